@@ -1,4 +1,4 @@
-"""A lab of three nodes for the commands that run as an operator runs them: ``fab`` and ``inv`` as processes."""
+"""Fixtures for the system tests: a three-node lab, and an operator that runs ``fab`` and ``inv`` as processes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CHANGE_SECONDS = 200.0
 
 @dataclass(frozen=True)
 class Ran:
-    """What a command left behind."""
+    """The exit code, output and duration of a finished command."""
 
     exit: int
     out: str
@@ -43,26 +43,26 @@ class Ran:
 
     @property
     def document(self) -> dict[str, Any]:
-        """Standard output as one JSON document."""
+        """Standard output, parsed as one JSON document."""
         return dict(json.loads(self.out))
 
     @property
     def findings(self) -> list[tuple[str, str]]:
-        """Code and subject of each finding of a JSON report."""
-        return [(one["code"], one["subject"]) for one in self.document["findings"]]
+        """The code and subject of each finding in the JSON report."""
+        return [(finding["code"], finding["subject"]) for finding in self.document["findings"]]
 
     def node(self, name: str) -> dict[str, Any]:
-        """One node's row of a JSON report."""
+        """Return the row of node *name* in the JSON report."""
         return dict(next(row for row in self.document["nodes"] if name in (row.get("name"), row.get("node"))))
 
 
 @dataclass(frozen=True)
 class Operator:
-    """Somebody at a shell with one inventory.
+    """Runs commands against one inventory, as an operator does in a shell.
 
     Attributes:
         hosts: the hosts.toml in use.
-        timed: does a test ask how long ``fab`` takes? Only then is it loaded anew each time.
+        timed: whether the test measures how long ``fab`` takes. Only then does each call start a new interpreter.
     """
 
     hosts: Path
@@ -70,15 +70,15 @@ class Operator:
 
     def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:
         environment = {key: value for key, value in os.environ.items() if key not in ("COLUMNS", "NO_COLOR")}
-        # A machine of its own: on this one, interrupted tests may have left runs.
+        # Use a separate state directory, because interrupted tests may have left runs in the default one.
         state = str(self.hosts.with_name("operator"))
         return environment | {"PVEFLEET_HOSTS": str(self.hosts), "PVEFLEET_STATE": state, **variables}
 
     def run(self, *argv: str, stdin: str | None = None, cwd: Path = ROOT, **variables: str) -> Ran:
-        """Run ``fab`` or ``inv`` from the tool's environment."""
+        """Run ``fab`` or ``inv`` from the Python environment that runs the tests."""
         tool = Path(sys.executable).with_name(argv[0])
         began = time.monotonic()
-        done = subprocess.run(
+        process = subprocess.run(
             [tool, *argv[1:]],
             cwd=cwd,
             env=self._environment(variables),
@@ -88,20 +88,20 @@ class Operator:
             timeout=COMMAND_SECONDS,
             check=False,
         )
-        assert "Traceback" not in done.stderr, done.stderr
-        return Ran(done.returncode, done.stdout, done.stderr, time.monotonic() - began)
+        assert "Traceback" not in process.stderr, process.stderr
+        return Ran(process.returncode, process.stdout, process.stderr, time.monotonic() - began)
 
     def fab(self, *argv: str, seconds: float = COMMAND_SECONDS, **variables: str) -> Ran:
         """Run ``fab``."""
         if self.timed:
             return self.run("fab", *argv, **variables)
-        done = forked.run("fab", *argv, env=self._environment(variables), seconds=seconds)
-        assert "Traceback" not in done.err, done.err
-        return Ran(done.exit, done.out, done.err, inf)
+        process = forked.run("fab", *argv, env=self._environment(variables), seconds=seconds)
+        assert "Traceback" not in process.err, process.err
+        return Ran(process.exit, process.out, process.err, inf)
 
-    def change(self, machine: Path, *argv: str) -> dict[str, Any]:
-        """Make a change to its end, from the machine that has this folder, and return its report. It has to succeed."""
-        ran = self.fab(*argv, "--yes", "--json", seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(machine))
+    def change(self, state_directory: Path, *argv: str) -> dict[str, Any]:
+        """Run a change with the given workstation state directory, assert that it succeeds, and return its report."""
+        ran = self.fab(*argv, "--yes", "--json", seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(state_directory))
         last = ran.out.splitlines()[-1:]
         assert ran.exit == 0, f"{last}\n{ran.err}"
         return dict(json.loads(*last))
@@ -111,7 +111,7 @@ class Operator:
         return self.fab("cluster.status", "--json")
 
     def runs(self, **variables: str) -> list[dict[str, Any]]:
-        """Run ``fab run.list --json``: the runs that are known, the newest first."""
+        """Return the known runs from ``fab run.list --json``, newest first."""
         ran = self.fab("run.list", "--json", **variables)
         assert ran.exit == 0, ran.err
         return list(json.loads(ran.out))
@@ -123,44 +123,44 @@ class Operator:
         others: bool = False,
         states: Mapping[str, str] = MappingProxyType({}),
     ) -> Ran:
-        """Ask for the status until it has these findings (code, subject); return the last answer either way.
+        """Poll the status until it has the given findings, and return the last result even after a timeout.
 
-        A fault takes its time to be noticed, and is noticed by one node before the other.
+        The nodes need time to detect a fault, and they do not all detect it at once.
 
         Args:
-            findings: those that are waited for.
-            seconds: how long.
-            others: may there be others as well?
-            states: what has to be said of nodes besides.
+            findings: the expected findings, each as code and subject.
+            seconds: the timeout.
+            others: whether additional findings are allowed.
+            states: the state that the status must also report for each named node.
         """
 
-        def settled(ran: Ran) -> bool:
+        def is_settled(ran: Ran) -> bool:
             found = set(findings) <= set(ran.findings) if others else ran.findings == list(findings)
             return found and all(ran.node(name)["state"] == state for name, state in states.items())
 
-        return last_of(self.status, settled, seconds)
+        return last_of(self.status, is_settled, seconds)
 
 
 def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
-    """Wait until the cluster is well, and return whether it is; a run that is named may still be open.
+    """Wait until the cluster is healthy, and return whether it is. The run *but_for_run* may still be open.
 
-    A replication job that ran while a node was away has failed, and is tried again five minutes later by itself. Who
-    has mended the node runs the job at once.
+    A replication job that failed while a node was offline is retried only after five minutes. This function runs such
+    jobs at once, as an operator would after repairing the node.
     """
 
-    def ill(ran: Ran) -> bool:
-        told = {(code, subject) for code, subject in ran.findings if "-I-" not in code}
-        mixed = lab.spec.pve == MIXED and {code for code, _ in told} == {"VER-W-0001"}
-        return ran.exit != 0 and not mixed and told != {("RUN-W-0001", but_for_run)}
+    def is_unhealthy(ran: Ran) -> bool:
+        problems = {(code, subject) for code, subject in ran.findings if "-I-" not in code}
+        mixed = lab.spec.pve == MIXED and {code for code, _ in problems} == {"VER-W-0001"}
+        return ran.exit != 0 and not mixed and problems != {("RUN-W-0001", but_for_run)}
 
-    end = time.monotonic() + SETTLE_SECONDS
-    while ill(ran := operator.status()) and time.monotonic() < end:
+    deadline = time.monotonic() + SETTLE_SECONDS
+    while is_unhealthy(ran := operator.status()) and time.monotonic() < deadline:
         for code, job in ran.findings:
             if code in ("REP-E-0001", "REP-W-0002"):
                 for node in lab.names:
                     lab.exec(node, ["pvesr", "run", "--id", job])
-    if ill(ran):
-        # A test that fails here shows it.
+    if is_unhealthy(ran):
+        # pytest shows this output if the calling test fails.
         print(ran.out, ran.err)
         return False
     seen_whole(lab)
@@ -169,19 +169,22 @@ def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Spare the processor in stories. All other tests on labs look as often as an operator's changes do."""
+    """Poll less often in the main lab scenarios to save CPU time. Other lab tests keep the default poll interval."""
     if item.get_closest_marker("story"):
         look_rarely()
 
 
 def haste_of(request: pytest.FixtureRequest) -> float:
-    """Every change waits for the stories, and they for HA's rounds and for the scheduler: those come sooner there."""
+    """Return the factor by which the lab speeds up its HA rounds and its replication scheduler.
+
+    The main lab scenarios run for every change to the project and spend their time waiting for these timers.
+    """
     return 2.5 if request.node.get_closest_marker("story") else 1.0
 
 
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """A cluster of three nodes with six guests, none of them under HA: that would reset a node without quorum."""
+    """A cluster of three nodes with six guests. No guest is an HA resource, because HA fences a node without quorum."""
     haste = haste_of(request)
 
     def start() -> Lab:
@@ -192,51 +195,53 @@ def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
 
 @pytest.fixture
 def operator(lab_cluster: Lab, request: pytest.FixtureRequest) -> Operator:
-    """An operator whose cluster is well."""
-    somebody = Operator(lab_cluster.hosts_toml, timed=request.node.get_closest_marker("clocked") is not None)
-    assert undisturbed(lab_cluster) or well(somebody, lab_cluster)
-    return somebody
+    """An operator whose cluster is healthy."""
+    lab_operator = Operator(lab_cluster.hosts_toml, timed=request.node.get_closest_marker("clocked") is not None)
+    assert undisturbed(lab_cluster) or well(lab_operator, lab_cluster)
+    return lab_operator
 
 
 @pytest.fixture
 def lab(lab_cluster: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
-    """The cluster for a test that breaks it; what it has broken is mended afterwards.
+    """The cluster for a test that injects faults. The faults are repaired after the test.
 
-    Where guests are on other nodes then, or gone, it is replaced: the next test would begin with another cluster.
+    If the test moves or removes a guest, the lab is replaced, so that every test starts from the same state.
     """
-    goes_on = request.node.get_closest_marker("chained") is not None
-    before = "" if goes_on else guests(lab_cluster)
+    is_chained = request.node.get_closest_marker("chained") is not None
+    before = "" if is_chained else list_guest_configs(lab_cluster)
     yield lab_cluster
     if not is_sick(lab_cluster) and not at_rest(lab_cluster):
         mend(lab_cluster)
-    if goes_on or is_sick(lab_cluster):
+    if is_chained or is_sick(lab_cluster):
         return
-    if guests(lab_cluster) != before:
+    if list_guest_configs(lab_cluster) != before:
         replace_later()
     else:
         everywhere(lab_cluster, "sh", "-c", _STOP_GUESTS + ("" if lab_cluster.spec.protects else _RELEASE_WATCHDOG))
 
 
 _STOP_GUESTS = "for id in 101 104; do [ ! -e /run/qemu-server/$id.pid ] || qm stop $id; done\n"
-"""Those that are off in a new lab."""
+"""Stops the guests that are not running in a new lab."""
 _RELEASE_WATCHDOG = "[ ! -d /run/watchdog-mux.active ] || systemctl restart pve-ha-lrm pve-ha-crm"
-"""HA holds it for minutes after its last guest has gone, and the next test would find a cluster that resets nodes."""
+"""Releases the watchdog. HA keeps it armed for minutes after the last resource is removed, which could fence a node in
+the next test.
+"""
 
 
-def guests(lab: Lab) -> str:
-    """Return the configuration files of all guests; nothing where nobody can read them."""
+def list_guest_configs(lab: Lab) -> str:
+    """Return the paths of all guest configuration files, or an empty string if no node can list them."""
     argv = ["timeout", "5", "sh", "-c", "ls -d /etc/pve/nodes/*/*/*.conf"]
     return next((out.decode() for code, out, _ in everywhere(lab, *argv) if code == 0), "")
 
 
 def mend(lab: Lab) -> None:
-    """Undo every fault there is: those the lab made, units that a test stopped, leases of runs that it left open."""
+    """Undo injected faults, start the units that a test stopped, and remove the leases of the runs that it left open."""
     for node in lab.status()["nodes"]:
         if node["state"] == "running":
             lab.exec(node["name"], ["systemctl", "start", "pve-cluster", "corosync", "ssh"])
     lab.restore()
-    # Not before: with pmxcfs hung this would hang as well.
-    # A scheduler whose node went down in the middle of a pass has left its lock, for two minutes.
+    # Remove the locks only after restore(), because rm would block on a hung pmxcfs. A replication scheduler whose node
+    # went down during a pass leaves its lock for two minutes.
     locks = (f"/etc/pve/priv/lock/{name}" for name in ("pvefleet", "file-replication_cfg"))
     everywhere(lab, "rm", "-rf", "/var/lib/pvefleet", *locks)
     everywhere(lab, "sh", "-c", _START_GUESTS)
@@ -247,11 +252,11 @@ cd /etc/pve/local || exit
 for id in 100 103; do [ ! -e qemu-server/$id.conf ] || qm start $id; done
 for id in 102 105; do [ ! -e lxc/$id.conf ] || pct start $id; done
 """
-"""Those that run in a new lab do not start with their node."""
+"""Starts the guests that are running in a new lab. They do not have onboot set."""
 
 
 def tidy(lab: Lab) -> None:
-    """Undo every fault there is, and let all links be there: no lab is whole without them."""
+    """Undo all faults, and restore the original corosync.conf, because a healthy lab needs all of its links."""
     if is_sick(lab):
         return
     if all(node["state"] == "running" for node in lab.status()["nodes"]):
@@ -262,7 +267,7 @@ def tidy(lab: Lab) -> None:
 
 @pytest.fixture
 def inventory(lab_cluster: Lab, tmp_path: Path) -> Path:
-    """A copy of the lab's hosts.toml, with its key and known_hosts, for a test that spoils it."""
+    """A copy of the lab's hosts.toml, with its SSH key and known_hosts, that a test may modify."""
     folder = tmp_path / "inventory"
     folder.mkdir()
     secrets = (lab_cluster.identity, lab_cluster.state.bmc_password)

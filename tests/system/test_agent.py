@@ -1,4 +1,4 @@
-"""The agent: installed, at work while nodes die or hang, and gone without a trace."""
+"""Tests for the pvefleet agent: installation, operation while nodes are dead or hung, and complete removal."""
 
 from __future__ import annotations
 
@@ -26,32 +26,32 @@ _TRACES = f"find /etc/ssh /etc/systemd /usr/local {FOLDER} {ALERTS_DIRECTORY} -p
 _TRACES += "; systemctl list-timers | grep pvefleet"
 
 
-def traces(lab: Lab) -> list[bytes]:
+def list_agent_files(lab: Lab) -> list[bytes]:
     return [out for _, out, _ in everywhere(lab, "sh", "-c", _TRACES)]
 
 
 @pytest.fixture
 def installed(operator: Operator, lab: Lab) -> Iterator[None]:
-    """All nodes have the agent; in the end they are as before."""
-    before = traces(lab)
+    """Install the agent on all nodes. After the test, uninstall it and assert that nothing is left behind."""
+    before = list_agent_files(lab)
     ran = operator.fab("node.install", "--yes")
     assert ran.exit == 0, ran.out + ran.err
     yield
     if not is_sick(lab):
         lab.restore()
         ran = typed(lab, "pve01", "pvefleet", "node.uninstall", "--yes")
-        assert (ran.exit, traces(lab)) == (0, before), ran.out + ran.err
+        assert (ran.exit, list_agent_files(lab)) == (0, before), ran.out + ran.err
 
 
 @pytest.fixture
 def receiver(operator: Operator, lab: Lab) -> Iterator[Receiver]:
-    """A receiver on pve03, and alert settings for it on the workstation."""
+    """An alert receiver on pve03, with matching alert settings on the workstation."""
     with lab_receiver(lab, "pve03") as receiver, receiver.configured(operator.hosts):
         yield receiver
 
 
 @pytest.mark.story
-def test_a_console_reaches_every_node_while_pmxcfs_hangs_here_and_there(
+def test_agent_on_a_console_reads_all_nodes_while_pmxcfs_hangs_on_two_of_them(
     operator: Operator, lab: Lab, receiver: Receiver, installed: None
 ) -> None:
     tested = operator.fab("node.test-alert")
@@ -106,7 +106,7 @@ def _unpacked(file: Path) -> bytes:
         return b"".join(map(archive.read, archive.namelist()))
 
 
-def test_alerts_are_switched_off_only_on_request(
+def test_reinstalling_the_agent_disables_alerts_only_if_the_settings_say_so(
     operator: Operator, lab: Lab, receiver: Receiver, installed: None
 ) -> None:
     settings = operator.hosts.with_name("alerts.toml")
@@ -130,7 +130,7 @@ def test_alerts_are_switched_off_only_on_request(
 
 
 @pytest.mark.usefixtures("installed")
-def test_the_boxes_go_on_without_the_node_that_wrote_them_and_tell_of_it(operator: Operator, lab: Lab) -> None:
+def test_black_box_keeps_recording_after_a_node_dies_and_reports_its_last_guests(operator: Operator, lab: Lab) -> None:
     assert operator.status().findings == []
     assert sh(lab, "pve02", f"stat -c %a {FOLDER} {FOLDER}/blackbox.zip")[1].split() == ["700", "600"]
 
@@ -138,20 +138,25 @@ def test_the_boxes_go_on_without_the_node_that_wrote_them_and_tell_of_it(operato
 
     newer = f"[ {FOLDER}/blackbox.zip -nt {LAST_SEEN}/pve01.zip ]"
     assert wait_until(lambda: sh(lab, "pve03", newer)[0] == 0, 120), "a new membership is written down"
-    for words in (("cluster.status",), ("guest.list",), ("replication.status",), ("guest.failover", "pve01", "--plan")):
-        found = operator.fab("-t", "3", *words, "--json").document["findings"]
-        (knew,) = (one for one in found if one["code"] == "AGT-I-0001")
-        assert knew["message"].startswith("pve01 had 2 guests (2 running) ")
-        assert knew["evidence"] == ["100 web01: running", "103 dns01: running"]
-    then = operator.fab(*knew["commands"][0].split()[1:], "--json")
-    assert [row["state"] for row in then.document["guests"] if row["node"] == "pve01"] == ["running"] * 2
+    for arguments in (
+        ("cluster.status",),
+        ("guest.list",),
+        ("replication.status",),
+        ("guest.failover", "pve01", "--plan"),
+    ):
+        found = operator.fab("-t", "3", *arguments, "--json").document["findings"]
+        (last_seen,) = (finding for finding in found if finding["code"] == "AGT-I-0001")
+        assert last_seen["message"].startswith("pve01 had 2 guests (2 running) ")
+        assert last_seen["evidence"] == ["100 web01: running", "103 dns01: running"]
+    recorded = operator.fab(*last_seen["commands"][0].split()[1:], "--json")
+    assert [row["state"] for row in recorded.document["guests"] if row["node"] == "pve01"] == ["running"] * 2
     assert ("NOD-E-0001", "pve01") in typed(
         lab, "pve03", "pvefleet", "cluster.status", "--offline", FOLDER, "--json"
     ).findings
 
 
 @pytest.mark.usefixtures("installed")
-def test_an_old_agent_is_named_and_replaced_from_a_console(operator: Operator, lab: Lab) -> None:
+def test_outdated_agent_is_reported_and_can_be_updated_from_a_node_console(operator: Operator, lab: Lab) -> None:
     sh(lab, "pve02", f"echo 0.1.9 >{FOLDER}/version")
     status = operator.status()
     assert (status.exit, status.findings) == (0, [("AGT-I-0002", "pve02")])
@@ -164,7 +169,7 @@ def test_an_old_agent_is_named_and_replaced_from_a_console(operator: Operator, l
 
 
 @pytest.mark.usefixtures("installed")
-def test_an_operators_key_stays_and_that_of_a_node_which_has_left_goes(operator: Operator, lab: Lab) -> None:
+def test_agent_removes_the_ssh_key_of_a_former_member_and_keeps_the_operator_key(operator: Operator, lab: Lab) -> None:
     replace_later()
     assert operator.fab("node.prepare", "pve02", "--yes").exit == 0
     before = sh(lab, "pve02", f"cat {KEYS}")
@@ -178,20 +183,22 @@ def test_an_operators_key_stays_and_that_of_a_node_which_has_left_goes(operator:
 
 
 @pytest.mark.parametrize(
-    ("spoil", "mend", "said"),
+    ("fault", "repair", "message"),
     [
         ("mv /usr/bin/python3 /root", "mv /root/python3 /usr/bin", "python3 is not installed"),
         ("mount -t tmpfs -o size=1m full /usr/local/sbin", "umount /usr/local/sbin", "No space left on device"),
     ],
     ids=["no python3", "a full disk"],
 )
-def test_nothing_is_half_installed(operator: Operator, lab: Lab, spoil: str, mend: str, said: str) -> None:
-    before = traces(lab)
-    assert sh(lab, "pve02", spoil)[0] == 0
+def test_failed_agent_installation_leaves_no_files_on_the_node(
+    operator: Operator, lab: Lab, fault: str, repair: str, message: str
+) -> None:
+    before = list_agent_files(lab)
+    assert sh(lab, "pve02", fault)[0] == 0
 
     ran = operator.fab("node.install", "pve02", "--yes", "--json")
 
-    after = traces(lab)
-    assert sh(lab, "pve02", mend)[0] == 0
+    after = list_agent_files(lab)
+    assert sh(lab, "pve02", repair)[0] == 0
     assert (ran.exit, after) == (3, before)
-    assert said in ran.node("pve02")["note"]
+    assert message in ran.node("pve02")["note"]

@@ -1,4 +1,4 @@
-"""The agents of a cluster with HA report a dead node once, and stay quiet about a planned reboot."""
+"""Tests that the agents of an HA cluster report a dead node once and send no alert for a planned reboot."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ program.run()
 """
 
 
-def test_the_death_of_the_node_whose_turn_it_is_gives_one_alert_and_one_all_clear(receiver: Receiver, lab: Lab) -> None:
+def test_death_of_the_node_that_runs_the_checks_sends_one_alert_and_one_resolution(
+    receiver: Receiver, lab: Lab
+) -> None:
     victim = next(name for name, turn in turns(lab).items() if turn == "0")
     survivor = next(name for name in lab.names if name != victim)
     down, back = ("firing", "NOD-E-0001", victim), ("resolved", "NOD-E-0001", victim)
@@ -48,7 +50,7 @@ def test_the_death_of_the_node_whose_turn_it_is_gives_one_alert_and_one_all_clea
     assert await_messages(receiver, 2, started) == [down, back]
 
 
-def test_a_rolling_reboot_sends_nothing(receiver: Receiver, operator: Operator, lab: Lab) -> None:
+def test_rolling_reboot_sends_heartbeats_but_no_alerts(receiver: Receiver, operator: Operator, lab: Lab) -> None:
     began = time.time()
 
     ran = operator.fab("node.reboot", *lab.names, "--stop-rest", "--yes", seconds=450)

@@ -1,4 +1,4 @@
-"""Each side of a partition sends one alert, whether or not SSH still crosses it."""
+"""Tests that each side of a partition sends one alert, whether or not SSH still works between the sides."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ end
 
 
 def senders(receiver: Receiver) -> list[tuple[bool, str]]:
-    """Return for each alert whether pve03 has sent it, and its code."""
+    """Return, for each alert, whether pve03 sent it and its finding code."""
     return sorted((alert["node"] == "pve03", alert["finding"]["code"]) for alert in alerts(receiver))
 
 

@@ -1,4 +1,4 @@
-"""After a UPS has shut the cluster down and power has returned, the guests run again without an operator."""
+"""Tests that the guests start without operator action when power returns after a UPS shutdown."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
     assert wait_until(
         lambda: sh(lab, owner(lab, 101), "grep -q ':vzdump:101:.* 0$' /var/log/pve/tasks/active")[0] == 0, 30
     )
-    # The lab's vzdump sets no lock, and refuses a guest that has one when it begins.
+    # The lab's vzdump sets no lock and refuses a guest that is already locked, so set the lock after it has started.
     time.sleep(2)
     lock(lab, 101, "backup")
     assert sh(lab, "pve01", "pvefleet node.record")[0] == 0

@@ -78,7 +78,7 @@ def test_lost_monitor_quorum_is_critical_and_blocks_a_reboot(lab: Lab) -> None:
     assert plan_reboot(lab, "pve01") == (3, [("DRN-W-0004", "pve01")])
 
 
-def test_a_missing_manager_is_reported_and_its_fix_works(lab: Lab) -> None:
+def test_missing_ceph_manager_is_reported_and_the_suggested_command_starts_one(lab: Lab) -> None:
     stop(lab, "mgr", *lab.names)
 
     ran = check(lab, ("CEP-W-0008", "lab"))
@@ -116,7 +116,7 @@ def test_a_damaged_placement_group_is_critical_and_blocks_a_reboot_at_plan_time(
     scenes.shell(lab, "pve01", f"ceph pg repair {group}")
 
 
-def test_a_health_error_without_a_finding_of_its_own_is_critical(lab: Lab) -> None:
+def test_ceph_health_error_without_a_specific_finding_is_reported_as_critical(lab: Lab) -> None:
     scenes.shell(lab, "pve01", "ceph osd set-nearfull-ratio 0.96")
 
     ran = check(lab, ("CEP-E-0011", "lab"))
@@ -125,7 +125,7 @@ def test_a_health_error_without_a_finding_of_its_own_is_critical(lab: Lab) -> No
     scenes.shell(lab, "pve01", "ceph osd set-nearfull-ratio 0.85")
 
 
-def test_full_osds_are_critical(lab: Lab) -> None:
+def test_cluster_check_reports_full_ceph_osds_as_critical(lab: Lab) -> None:
     ceph_faults.fill(lab)
 
     assert check(lab, ("CEP-E-0012", "lab"), ("CEP-W-0005", "lab")).exit == 5

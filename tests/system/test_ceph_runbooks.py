@@ -1,4 +1,7 @@
-"""The Ceph runbooks and conditions on real Ceph, by the tool and from the printed page. The tests share their labs."""
+"""Tests for the Ceph runbooks and conditions on real Ceph, run by pvefleet and from the printed page.
+
+The tests share their labs.
+"""
 
 from __future__ import annotations
 
@@ -128,20 +131,22 @@ CASES = {
 
 
 _pages: dict[Path, dict[str, Page]] = {}
-"""The pages of each lab, printed when it was new."""
+"""The printed runbook pages of each lab, generated while the lab was new."""
 
 
-def shared_lab(folders: pytest.TempPathFactory, *, nodes: int = 3, osds: int = 1) -> Lab:
+def shared_lab(tmp_path_factory: pytest.TempPathFactory, *, nodes: int = 3, osds: int = 1) -> Lab:
     """Return a healthy lab. It is replaced after a failed test."""
 
     def start() -> Lab:
         spec = LabSpec(nodes, guests=0, ha=False, token=TOKEN_TIMEOUT_MS, block=free_block(FIRST_BLOCK), ceph=osds)
-        return Lab.of(spec, folders.mktemp("ceph"), tied=True)
+        return Lab.of(spec, tmp_path_factory.mktemp("ceph"), tied=True)
 
     return labs.shared(f"ceph-runbooks-{nodes}-{osds}", start)
 
 
-def test_each_condition_fails_when_ceph_does(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_each_ceph_runbook_condition_fails_when_the_matching_daemons_are_stopped(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
     lab = shared_lab(tmp_path_factory)
     node = NodeValue("pve01", "pve01", osds=(0,), monitors=("pve01",))
     conditions = Conditions(str)
@@ -181,26 +186,26 @@ def test_each_condition_fails_when_ceph_does(tmp_path_factory: pytest.TempPathFa
     ceph_faults.settle(lab)
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("method", WAYS)
 @pytest.mark.parametrize("name", CASES)
-def test_the_runbook_repairs_ceph_and_keeps_the_data(
-    name: str, way: str, tmp_path_factory: pytest.TempPathFactory
+def test_ceph_runbook_repairs_the_fault_and_keeps_the_data(
+    name: str, method: str, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     case = CASES[name]
     lab = shared_lab(tmp_path_factory, nodes=case.nodes, osds=case.osds)
-    with open_lab(lab.state.path, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
+    with open_lab(lab.state.path, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as runner:
         if lab.state.path not in _pages:
-            _pages[lab.state.path] = print_pages(ours, {other.runbook for other in CASES.values()})
+            _pages[lab.state.path] = print_pages(runner, {other.runbook for other in CASES.values()})
         page = _pages[lab.state.path][case.runbook]
         markers = write_marker_objects(lab)
-        ours.run_lines((*case.before, *page.fault, *case.fault))
+        runner.run_lines((*case.before, *page.fault, *case.fault))
 
-        if way == "paper":
+        if method == "paper":
             done = run_by_paper(lab, page.report, case.declined)
         else:
-            done = run_by_tool(ours, case.runbook, page.settings, case.declined)
+            done = run_by_tool(runner, case.runbook, page.settings, case.declined)
 
         assert tuple(done) == case.steps
         assert_marker_objects(lab, markers)
-        ours.run_lines(case.afterwards)
+        runner.run_lines(case.afterwards)
         ceph_faults.settle(lab)

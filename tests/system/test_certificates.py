@@ -1,4 +1,4 @@
-"""Certificates on the lab: real ones, served by something that reads them only when it is told to."""
+"""Tests for the certificate tasks. The lab has real certificates, and its pveproxy reads them only on a reload."""
 
 from __future__ import annotations
 
@@ -17,21 +17,23 @@ pytestmark = pytest.mark.lab
 
 @pytest.fixture
 def certified(lab: Lab, operator: Operator) -> Operator:
-    """The operator, once every node has its certificate: the last thing that a booting node makes."""
+    """The operator, after every node has created its certificate, which is the last step of a node's boot."""
     for node in lab.names:
         Shell(lab).until(node, "test -e /etc/pve/local/pve-ssl.pem")
     return operator
 
 
 def fingerprints(operator: Operator) -> dict[str, str]:
-    """What each node's pveproxy serves."""
+    """Return the fingerprint of the certificate that pveproxy serves on each node."""
     ran = operator.fab("cluster.certs", "--json")
     assert (ran.exit, ran.findings) == (0, [])
     return {row["node"]: row["fingerprint"] for row in ran.document["api"]}
 
 
 @pytest.mark.story("cluster.renew-certs")
-def test_a_renewed_certificate_is_served_and_the_others_stay(certified: Operator, tmp_path: Path) -> None:
+def test_renew_certs_replaces_the_served_certificate_only_on_the_selected_node(
+    certified: Operator, tmp_path: Path
+) -> None:
     before = fingerprints(certified)
 
     certified.change(tmp_path, "-H", "pve02", "cluster.renew-certs")
@@ -41,7 +43,9 @@ def test_a_renewed_certificate_is_served_and_the_others_stay(certified: Operator
 
 
 @pytest.mark.story("cluster.cert-set", "cluster.cert-delete")
-def test_a_certificate_of_ones_own_and_back(certified: Operator, tmp_path: Path) -> None:
+def test_cert_set_serves_a_custom_certificate_and_cert_delete_restores_the_default(
+    certified: Operator, tmp_path: Path
+) -> None:
     before = fingerprints(certified)
     both = str(write_self_signed(tmp_path / "own.pem"))
 
@@ -54,7 +58,9 @@ def test_a_certificate_of_ones_own_and_back(certified: Operator, tmp_path: Path)
 
 
 @pytest.mark.story("cluster.acme-register", "cluster.acme-plugin", "cluster.acme-order")
-def test_an_order_at_the_staging_directory_with_a_dns_plugin(certified: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_acme_staging_order_with_a_dns_plugin_succeeds_without_leaking_the_token(
+    certified: Operator, lab: Lab, tmp_path: Path
+) -> None:
     data = tmp_path / "cf.env"
     data.write_text("CF_Token=correct-horse-battery\n")
     state = tmp_path / "state"
@@ -73,7 +79,7 @@ def test_an_order_at_the_staging_directory_with_a_dns_plugin(certified: Operator
     certified.change(state, "-H", "pve03", "cluster.cert-delete")
 
 
-def test_an_authority_that_asks_for_a_binding_gets_key_id_and_key(
+def test_acme_registration_with_external_account_binding_does_not_leak_the_key(
     certified: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     eab, key = tmp_path / "eab.txt", "bGFiLWtleQ"
@@ -87,7 +93,7 @@ def test_an_authority_that_asks_for_a_binding_gets_key_id_and_key(
         assert lab.exec(node, ["grep", "-rqs", key, "/var/log", "/var/lib/pvefleet/runs", "/run", "/tmp"])[0] == 1
 
 
-def test_an_order_that_fails_says_why_and_is_taken_back(certified: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_failed_acme_order_reports_the_reason_and_can_be_undone(certified: Operator, lab: Lab, tmp_path: Path) -> None:
     certified.change(tmp_path, "cluster.acme-register", "a@example.com", "--account", "other")
     order = ("--domain", "pve02.invalid", "--account", "other", "--yes")
     code, lines, _ = Changing(certified.hosts, tmp_path, "-H", "pve02", "cluster.acme-order", *order).end()
@@ -99,7 +105,9 @@ def test_an_order_that_fails_says_why_and_is_taken_back(certified: Operator, lab
     assert certified.fab("cluster.certs", "--json").exit == 0
 
 
-def test_a_new_authority_signs_every_nodes_certificate(certified: Operator, tmp_path: Path) -> None:
+def test_renew_certs_with_authority_creates_a_new_ca_and_valid_node_certificates(
+    certified: Operator, tmp_path: Path
+) -> None:
     before = certified.fab("cluster.certs", "--json").document["authority"]["fingerprint"]
 
     certified.change(tmp_path, "cluster.renew-certs", "--authority")

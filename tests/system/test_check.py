@@ -1,4 +1,4 @@
-"""``fab cluster.check`` on the lab as it comes: nothing is found but what is true of it."""
+"""Tests that ``fab cluster.check`` reports no false findings on an unmodified lab."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ from tests.system.conftest import Operator
 
 pytestmark = pytest.mark.lab
 
-TRUE_OF_THE_LAB = ("BKP-I-0001", "PRE-I-0001", "REP-I-0019")
-"""Notes, which change no exit code: no node is prepared, and the guests lack backups and some replicas."""
+EXPECTED_INFO_CODES = ("BKP-I-0001", "PRE-I-0001", "REP-I-0019")
+"""Informational findings, which do not affect the exit code: no node is prepared, and the guests lack backups and some
+replicas.
+"""
 
 
 @pytest.fixture
 def certified(lab_cluster: Lab) -> Lab:
-    """The cluster, once every node has its certificate, the last thing that a booting node makes, and knows its paths.
+    """The cluster, after every node has created its certificate and corosync has finished path MTU discovery.
 
-    Until corosync has found out what a path carries it sends small packets there.
+    The certificate is the last step of a node's boot. Until discovery ends, corosync reports a small MTU.
     """
     for node in lab_cluster.names:
         Shell(lab_cluster).until(node, "test -e /etc/pve/local/pve-ssl.pem")
@@ -28,17 +30,17 @@ def certified(lab_cluster: Lab) -> Lab:
 
 
 @pytest.mark.usefixtures("certified")
-def test_a_healthy_cluster_has_no_finding_but_what_is_true_of_it(operator: Operator) -> None:
+def test_cluster_check_reports_only_the_expected_findings_on_a_healthy_lab(operator: Operator) -> None:
     checked = operator.fab("cluster.check", "--json")
 
     codes = [code for code, _ in checked.findings]
     slow = [code for code in codes if code in TRUE_OF_THE_MACHINE]
-    assert [code for code in codes if code not in slow and code not in TRUE_OF_THE_LAB] == []
+    assert [code for code in codes if code not in slow and code not in EXPECTED_INFO_CODES] == []
     assert checked.exit == (4 if slow else 0)
 
 
 @pytest.mark.usefixtures("certified")
-def test_every_certificate_and_the_clock_were_looked_at(operator: Operator) -> None:
+def test_cluster_check_reads_all_certificates_and_clocks_without_findings(operator: Operator) -> None:
     checked = operator.fab("cluster.check", "--json", "--only", "OUT,CRT,CLK")
 
     assert (checked.exit, checked.findings) == (0, [])

@@ -1,4 +1,4 @@
-"""All nodes are reinstalled. One file from ``cluster.backup`` and the guests' backups bring everything back."""
+"""Tests that one ``cluster.backup`` file and the guest backups rebuild a cluster after all nodes were reinstalled."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def assert_rebuilt(site: Rehearsal, before: set[str]) -> None:
         assert f"-{guest.vmid}-disk-" in shell(site.lab, guest.replica, "zfs list -H -o name")
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_every_guest_returns_with_its_data_and_settings(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_cluster_lost_runbook_restores_every_guest_with_its_data_and_settings(method: str, tmp_path: Path) -> None:
     with rehearsal(RUNBOOK, tmp_path, lost_cluster.VARIANT) as site:
         before = healthy_settings(site)
 
-        site.run(way)
+        site.run(method)
 
         assert_rebuilt(site, before)
 

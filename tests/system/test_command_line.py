@@ -1,4 +1,4 @@
-"""fab and inv as processes: what is refused before anything connects, and what a shell, a pipe or a script sees."""
+"""Tests for fab and inv as processes: argument validation, and the output in a terminal, a pipe or a script."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.system.conftest import ROOT, Operator
 pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
 
-def test_an_unknown_name_is_refused_before_any_connection_with_a_suggestion(operator: Operator) -> None:
+def test_unknown_node_name_is_rejected_with_a_suggestion_before_any_connection(operator: Operator) -> None:
     ran = operator.fab("-H", "pve1", "cluster.status")
 
     assert (ran.exit, ran.out) == (2, "")
@@ -24,15 +24,15 @@ def test_an_unknown_name_is_refused_before_any_connection_with_a_suggestion(oper
 
 
 @pytest.mark.parametrize("hosts", ["nosuch", "@nosuch", ",", "", "pve01,nosuch"])
-def test_names_that_mean_nothing_end_with_2(operator: Operator, hosts: str) -> None:
+def test_empty_or_unknown_host_selection_exits_with_code_2(operator: Operator, hosts: str) -> None:
     assert operator.fab("-H", hosts, "cluster.status").exit == 2
 
 
-def test_names_groups_blanks_and_repetition_are_understood(operator: Operator) -> None:
+def test_host_selection_accepts_names_groups_whitespace_and_duplicates(operator: Operator) -> None:
     assert operator.fab("-H", " pve02 , @lab,pve02", "cluster.status").exit == 0
 
 
-def test_a_broken_hosts_toml_names_file_and_place(inventory: Path) -> None:
+def test_invalid_hosts_toml_error_names_the_file_or_the_unknown_key(inventory: Path) -> None:
     inventory.write_text("[clusters.lab\n")
     ran = Operator(inventory).fab("cluster.status")
     assert ran.exit == 2
@@ -44,14 +44,14 @@ def test_a_broken_hosts_toml_names_file_and_place(inventory: Path) -> None:
     assert "adress" in ran.err
 
 
-def test_a_missing_hosts_toml_says_where_it_looked(tmp_path: Path) -> None:
+def test_missing_hosts_toml_error_names_the_expected_path(tmp_path: Path) -> None:
     ran = Operator(tmp_path / "nothing.toml").fab("cluster.status")
 
     assert ran.exit == 2
     assert str(tmp_path / "nothing.toml") in ran.err
 
 
-def test_a_key_that_is_missing_or_no_key_is_one_finding_per_node(operator: Operator, inventory: Path) -> None:
+def test_status_reports_a_missing_or_invalid_ssh_private_key(operator: Operator, inventory: Path) -> None:
     key = inventory.with_name("id_ed25519")
     key.unlink()
     missing = Operator(inventory).status()
@@ -62,14 +62,14 @@ def test_a_key_that_is_missing_or_no_key_is_one_finding_per_node(operator: Opera
     assert {code for code, _ in Operator(inventory).status().findings} == {"NOD-W-0007"}
 
 
-def test_from_another_folder_with_r(operator: Operator, tmp_path: Path) -> None:
+def test_fab_runs_from_another_directory_with_the_search_root_option(operator: Operator, tmp_path: Path) -> None:
     ran = operator.run("fab", "-r", str(ROOT), "cluster.status", "--json", cwd=tmp_path)
 
     assert ran.exit == 0
     assert ran.document["cluster"] == "lab"
 
 
-def test_without_our_executor_nothing_runs(operator: Operator, tmp_path: Path) -> None:
+def test_fab_refuses_to_run_tasks_without_the_pvefleet_executor(operator: Operator, tmp_path: Path) -> None:
     for name in ("fabfile", "parsers", "pvefleet"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
 
@@ -79,32 +79,32 @@ def test_without_our_executor_nothing_runs(operator: Operator, tmp_path: Path) -
         assert "executor" in ran.err
 
 
-def test_inv_on_a_workstation_is_refused(operator: Operator) -> None:
+def test_inv_on_a_workstation_is_refused_with_the_equivalent_fab_command(operator: Operator) -> None:
     ran = operator.run("inv", "cluster.status")
 
     assert ran.exit == 2
     assert "fab cluster.status" in ran.err
 
 
-def test_piped_input_is_left_alone(operator: Operator) -> None:
+def test_status_succeeds_with_unrelated_data_on_standard_input(operator: Operator) -> None:
     ran = operator.run("fab", "cluster.status", "--json", stdin="a\nb\n" * 1000)
 
     assert ran.exit == 0
 
 
-def test_the_tables_have_no_colour_in_a_pipe(operator: Operator) -> None:
+def test_status_output_has_no_colour_codes_in_a_pipe(operator: Operator) -> None:
     assert "\x1b" not in operator.fab("cluster.status").out
 
 
-def test_narrow_terminals_get_narrow_lines(operator: Operator) -> None:
+def test_status_output_fits_a_terminal_with_40_columns(operator: Operator) -> None:
     ran = operator.fab("cluster.status", COLUMNS="40")
 
     assert ran.exit == 0
     assert max(map(len, fitting(ran.out))) <= 40
 
 
-def on_a_terminal(operator: Operator, columns: int, **variables: str) -> str:
-    """Run the status on a pseudo-terminal of its own."""
+def run_status_on_terminal(operator: Operator, columns: int, **variables: str) -> str:
+    """Run ``cluster.status`` on a new pseudo-terminal, and return its output."""
     script = shutil.which("script")
     if script is None:
         pytest.skip("needs script(1) of bsdutils")
@@ -123,12 +123,12 @@ def on_a_terminal(operator: Operator, columns: int, **variables: str) -> str:
     return done.stdout.decode()
 
 
-def test_a_terminal_gets_colour_unless_it_says_no(operator: Operator) -> None:
-    assert "\x1b[32m" in on_a_terminal(operator, 80)
-    assert "\x1b[3" not in on_a_terminal(operator, 80, NO_COLOR="1")
+def test_status_output_on_a_terminal_is_coloured_unless_no_color_is_set(operator: Operator) -> None:
+    assert "\x1b[32m" in run_status_on_terminal(operator, 80)
+    assert "\x1b[3" not in run_status_on_terminal(operator, 80, NO_COLOR="1")
 
 
-def test_a_reader_that_leaves_early_gets_no_complaint(operator: Operator) -> None:
+def test_status_prints_no_error_when_the_reader_closes_the_pipe_early(operator: Operator) -> None:
     import os
     import subprocess
     import sys
@@ -148,7 +148,7 @@ def test_a_reader_that_leaves_early_gets_no_complaint(operator: Operator) -> Non
     assert done.stderr == ""
 
 
-def test_two_reports_in_one_command_line_end_with_the_worst(operator: Operator, lab: Lab) -> None:
+def test_two_report_tasks_in_one_command_both_run_and_the_worst_exit_code_wins(operator: Operator, lab: Lab) -> None:
     lab.cut("pve02", link=1)
     operator.until(("LNK-W-0001", "pve02/link1"))
 
@@ -158,7 +158,7 @@ def test_two_reports_in_one_command_line_end_with_the_worst(operator: Operator, 
     assert "NODE" in ran.out, "the second task ran although the first ended with a warning"
 
 
-def test_nodes_and_links_as_json(operator: Operator) -> None:
+def test_cluster_nodes_and_cluster_links_print_json_reports(operator: Operator) -> None:
     nodes = operator.fab("cluster.nodes", "--json")
     assert (nodes.exit, nodes.document["kind"]) == (0, "NodesReport")
     links = operator.fab("cluster.links", "--json")
@@ -166,7 +166,7 @@ def test_nodes_and_links_as_json(operator: Operator) -> None:
     assert {row["mtu"] for row in links.document["links"]} != {None}
 
 
-def test_a_plain_command_on_nodes(operator: Operator) -> None:
+def test_cluster_exec_reports_the_output_and_exit_code_of_each_node(operator: Operator) -> None:
     ran = operator.fab("-H", "pve03,pve01", "cluster.exec", "--", "uname", "-n")
     assert (ran.exit, ran.out) == (0, "pve03  pve03\npve01  pve01\n")
 
@@ -179,7 +179,7 @@ def test_a_plain_command_on_nodes(operator: Operator) -> None:
     }
 
 
-def test_a_plain_command_over_its_limit_is_an_unknown_outcome(operator: Operator) -> None:
+def test_cluster_exec_exits_with_unknown_outcome_when_the_command_times_out(operator: Operator) -> None:
     ran = operator.fab("-H", "pve01", "cluster.exec", "--command", "sleep 30", "--timeout", "1", "--json")
 
     assert ran.exit == 22
@@ -195,15 +195,17 @@ def test_a_plain_command_over_its_limit_is_an_unknown_outcome(operator: Operator
         ("-H", "pve01", "cluster.exec", "--command", "true", "--timeout", "soon"),
     ],
 )
-def test_a_plain_command_without_target_or_command_is_refused(operator: Operator, argv: tuple[str, ...]) -> None:
+def test_cluster_exec_rejects_missing_conflicting_or_invalid_arguments(
+    operator: Operator, argv: tuple[str, ...]
+) -> None:
     assert operator.fab(*argv).exit == 2
 
 
-def test_exec_on_dead_nodes(operator: Operator, lab: Lab) -> None:
+def test_cluster_exec_exit_code_distinguishes_all_from_some_nodes_unreachable(operator: Operator, lab: Lab) -> None:
     lab.kill("pve02")
 
-    one = operator.fab("-H", "pve02", "cluster.exec", "--command", "true", "--json")
-    assert one.exit == 11
+    dead_only = operator.fab("-H", "pve02", "cluster.exec", "--command", "true", "--json")
+    assert dead_only.exit == 11
     both = operator.fab("-H", "pve02,pve01", "cluster.exec", "--command", "true", "--json")
     assert both.exit == 20
     assert [row["exit"] for row in both.document["nodes"]] == [None, 0]
@@ -211,7 +213,7 @@ def test_exec_on_dead_nodes(operator: Operator, lab: Lab) -> None:
 
 @pytest.fixture
 def on_node(lab_cluster: Lab) -> Path:
-    """The tree as a node would have it; the node's own python3 finds Invoke and the other pure libraries beside it."""
+    """Copy the source tree to pve01, with Invoke and the other pure-Python libraries, and return its path there."""
     import importlib.util
 
     target = "/root/pvefleet"
@@ -222,7 +224,11 @@ def on_node(lab_cluster: Lab) -> Path:
         data = io.BytesIO()
         with tarfile.open(fileobj=data, mode="w") as tar:
             for name in ("fabfile", "parsers", "pvefleet"):
-                tar.add(ROOT / name, f"pvefleet/{name}", filter=lambda i: None if "__pycache__" in i.name else i)
+                tar.add(
+                    ROOT / name,
+                    f"pvefleet/{name}",
+                    filter=lambda member: None if "__pycache__" in member.name else member,
+                )
             for library in (
                 "invoke",
                 "rich",
@@ -236,7 +242,7 @@ def on_node(lab_cluster: Lab) -> Path:
                     tar.add(
                         spec.submodule_search_locations[0],
                         f"pvefleet/{library}",
-                        filter=lambda i: None if "__pycache__" in i.name else i,
+                        filter=lambda member: None if "__pycache__" in member.name else member,
                     )
         code, _, err = lab_cluster.exec("pve01", ["tar", "-xf", "-", "-C", "/root"], stdin=data.getvalue())
         assert code == 0, err
@@ -258,7 +264,7 @@ finally:
 """
 
 
-def test_inv_on_a_node_shows_that_nodes_view_alone_without_any_ssh_library(on_node: Path, lab_cluster: Lab) -> None:
+def test_inv_on_a_node_reports_only_the_local_node_and_imports_no_ssh_library(on_node: Path, lab_cluster: Lab) -> None:
     code, out, err = lab_cluster.exec("pve01", ["python3", "-c", NODE_TASKS, "cluster.status", "--json"], timeout=60)
 
     assert "LOADED []" in err.decode()
@@ -273,7 +279,7 @@ def test_inv_on_a_node_shows_that_nodes_view_alone_without_any_ssh_library(on_no
     assert document["nodes_read"] == 1
 
 
-def test_the_list_of_tasks_loads_no_ssh_library_with_inv() -> None:
+def test_importing_the_fabfile_for_inv_list_loads_no_ssh_library() -> None:
     import subprocess
     import sys
 

@@ -1,4 +1,4 @@
-"""A node without SSH: what pvefleet says on its console, and the runbook that is run there."""
+"""Tests for a node that SSH cannot reach: the diagnosis on its console, and the runbook that is run there."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def codes(document: dict[str, Any]) -> list[str]:
     return [finding["code"] for finding in document["findings"]]
 
 
-def test_a_node_with_renamed_nics_says_that_it_is_cut_off(tmp_path: Path) -> None:
+def test_console_status_diagnoses_renamed_nics_and_offers_the_no_network_runbook(tmp_path: Path) -> None:
     with rehearsal("no-network", tmp_path) as broken:
         lab, operator = broken.lab, Operator(broken.lab.hosts_toml)
         assert codes(operator.fab("cluster.check", "--only", "NET", "--json").document) == []

@@ -1,4 +1,4 @@
-"""The texts that are made for corosync, taken by the real one; and cluster.corosync's word for what became of them."""
+"""Tests that real corosync accepts the generated configurations, and that cluster.corosync reports their state."""
 
 from __future__ import annotations
 
@@ -26,41 +26,41 @@ REPLACE = "cat > /etc/pve/corosync.conf.new && mv /etc/pve/corosync.conf.new /et
 
 @dataclass(frozen=True)
 class Corosync:
-    """The corosync of a lab, with its configuration through /etc/pve."""
+    """Reads the state of corosync on a lab, and changes its configuration through /etc/pve."""
 
     lab: Lab
 
     def say(self, node: str, *argv: str) -> str:
-        """What a command prints on *node*."""
+        """Return the standard output of a command on *node*."""
         return self.lab.exec(node, argv)[1].decode()
 
     def conf(self) -> corosync_conf.CorosyncConf:
-        """The configuration of record."""
+        """Return the parsed /etc/pve/corosync.conf."""
         return corosync_conf.read(self.say("pve01", "cat", "/etc/pve/corosync.conf"))
 
     def cmap(self, node: str = "pve01") -> corosync_cmapctl.CmapDump:
-        """What corosync says on *node*."""
+        """Return the parsed output of corosync-cmapctl on *node*."""
         return corosync_cmapctl.read(self.say(node, "corosync-cmapctl"))
 
     def versions(self) -> set[int | None]:
-        """The versions that the nodes run."""
+        """Return the config_version values that the nodes are running."""
         return {self.cmap(node).int("totem.config_version") for node in NODES}
 
     def links(self) -> set[int]:
-        """The numbers of the links that connect every node with every other."""
-        seen: list[set[int]] = []
+        """Return the numbers of the links that are connected between all pairs of nodes."""
+        connected: list[set[int]] = []
         for node in NODES:
             peers = corosync_cfgtool_n.read(self.say(node, "corosync-cfgtool", "-n")).peers
-            seen += [{link.number for link in peer.links if link.connected} for peer in peers]
-        return set.intersection(*seen) if len(seen) == len(NODES) * (len(NODES) - 1) else set()
+            connected += [{link.number for link in peer.links if link.connected} for peer in peers]
+        return set.intersection(*connected) if len(connected) == len(NODES) * (len(NODES) - 1) else set()
 
     def write(self, text: str) -> None:
-        """Put *text* into /etc/pve the safe way."""
-        code, _, said = self.lab.exec("pve01", ["sh", "-c", REPLACE], stdin=text.encode())
-        assert code == 0, said
+        """Replace /etc/pve/corosync.conf with *text* by an atomic rename."""
+        code, _, error = self.lab.exec("pve01", ["sh", "-c", REPLACE], stdin=text.encode())
+        assert code == 0, error
 
     def apply(self, text: str) -> None:
-        """Write *text* and wait until every node runs its version, within the time that the timers give it."""
+        """Write *text*, and wait up to the reload timeout until every node runs the new version."""
         wanted = corosync_conf.read(text).config_version
         limit = derive_timeouts(configured_timers(self.conf())).reload
         self.write(text)
@@ -68,43 +68,45 @@ class Corosync:
 
 
 def content(conf: corosync_conf.CorosyncConf) -> str:
-    """The text of a configuration but for its version."""
+    """Return the text of a configuration with its version set to 0, for comparisons."""
     return corosync_conf.serialise(with_version(conf, 0))
 
 
 @pytest.fixture
 def corosync(lab: Lab, operator: Operator) -> Iterator[Corosync]:
-    """The lab's corosync; its configuration is put back afterwards, link by link if need be."""
-    there = Corosync(lab)
-    before = there.conf()
-    yield there
-    now = there.conf()
-    # What runs last is only ever the old content or the one without a link of it: no address changes in place.
-    there.apply(corosync_conf.serialise(with_version(before, now.config_version + 1)))
-    # Link timers follow one reload late.
-    there.apply(corosync_conf.serialise(with_version(before, now.config_version + 2)))
+    """The lab's corosync. Its original configuration is restored after the test."""
+    lab_corosync = Corosync(lab)
+    before = lab_corosync.conf()
+    yield lab_corosync
+    now = lab_corosync.conf()
+    # A test leaves the original links or a subset of them, so restoring never changes an address in place.
+    lab_corosync.apply(corosync_conf.serialise(with_version(before, now.config_version + 1)))
+    # The knet link timers take effect one reload late, so reload again.
+    lab_corosync.apply(corosync_conf.serialise(with_version(before, now.config_version + 2)))
 
 
 def addresses(network: int) -> dict[str, str]:
     return {name: f"10.{network}.0.{n}" for n, name in enumerate(NODES, 1)}
 
 
-def test_running_timers_are_the_computed_ones(corosync: Corosync) -> None:
-    works = running_timers(corosync.cmap())
-    assert works == configured_timers(corosync.conf())
+def test_timers_of_the_running_corosync_equal_those_computed_from_corosync_conf(corosync: Corosync) -> None:
+    timers = running_timers(corosync.cmap())
+    assert timers == configured_timers(corosync.conf())
 
 
-def test_a_planned_token_runs_and_its_revert_takes_it_back(corosync: Corosync, operator: Operator) -> None:
+def test_planned_token_change_takes_effect_and_its_revert_restores_the_old_value(
+    corosync: Corosync, operator: Operator
+) -> None:
     before = corosync.conf()
     plan = plan_totem(before, parse_settings(["token=2000", "token_coefficient=125", "link_mode=active"]), 3, False)
     assert plan.edit is not None
 
     corosync.apply(plan.edit.text)
 
-    works = running_timers(corosync.cmap("pve02"))
-    assert works is not None
+    timers = running_timers(corosync.cmap("pve02"))
+    assert timers is not None
     assert plan.after is not None
-    assert (works.token, works.consensus, works.hold, works.token_retransmit) == (
+    assert (timers.token, timers.consensus, timers.hold, timers.token_retransmit) == (
         plan.after.token,
         plan.after.consensus,
         plan.after.hold,
@@ -116,12 +118,12 @@ def test_a_planned_token_runs_and_its_revert_takes_it_back(corosync: Corosync, o
     corosync.apply(plan.edit.revert)
 
     assert content(corosync.conf()) == content(before)
-    works = running_timers(corosync.cmap("pve02"))
-    assert works is not None
-    assert works.token == configured_timers(before).token
+    timers = running_timers(corosync.cmap("pve02"))
+    assert timers is not None
+    assert timers.token == configured_timers(before).token
 
 
-OTHERS = {
+LIVE_SETTINGS = {
     "token": "1500",
     "token_warning": "80",
     "token_retransmit": "300",
@@ -139,22 +141,27 @@ OTHERS = {
     "max_messages": "20",
     "knet_pmtud_interval": "60",
 }
-"""Another value for each live setting whose running value has the same form."""
+"""A new value for each live totem setting that corosync reports at runtime in the same format."""
 
 
-def test_every_live_setting_runs_after_one_reload(corosync: Corosync) -> None:
-    shaped_otherwise = {"token_coefficient", "block_unlisted_ips"}
-    assert set(OTHERS) == {name for name, key in TOTEM_KEYS.items() if key.applies is Applies.LIVE} - shaped_otherwise
+def test_every_live_totem_setting_takes_effect_after_one_corosync_reload(corosync: Corosync) -> None:
+    different_format = {"token_coefficient", "block_unlisted_ips"}
+    assert (
+        set(LIVE_SETTINGS)
+        == {name for name, key in TOTEM_KEYS.items() if key.applies is Applies.LIVE} - different_format
+    )
     link = {"interface.1.knet_ping_timeout": "900", "interface.1.knet_ping_interval": "300"}
-    wanted = parse_settings([f"{key}={value}" for key, value in {**OTHERS, **link, "block_unlisted_ips": "no"}.items()])
+    wanted = parse_settings(
+        [f"{key}={value}" for key, value in {**LIVE_SETTINGS, **link, "block_unlisted_ips": "no"}.items()]
+    )
     plan = plan_totem(corosync.conf(), wanted, 3, False)
     assert plan.edit is not None
 
     corosync.apply(plan.edit.text)
 
     now = corosync.cmap("pve03")
-    runs = {**OTHERS, **link, "block_unlisted_ips": "0"}
-    assert {key: now.get(f"runtime.config.totem.{key}") for key in runs} == runs
+    expected = {**LIVE_SETTINGS, **link, "block_unlisted_ips": "0"}
+    assert {key: now.get(f"runtime.config.totem.{key}") for key in expected} == expected
     other = {
         key: now.get(f"runtime.config.totem.interface.0.{key}") for key in ("knet_ping_timeout", "knet_ping_interval")
     }
@@ -163,7 +170,9 @@ def test_every_live_setting_runs_after_one_reload(corosync: Corosync) -> None:
     )
 
 
-def test_what_waits_for_a_restart_is_found(corosync: Corosync, operator: Operator) -> None:
+def test_totem_setting_that_needs_a_corosync_restart_is_reported_as_drift(
+    corosync: Corosync, operator: Operator
+) -> None:
     plan = plan_totem(corosync.conf(), parse_settings(["ip_version=ipv4"]), 3, False)
     assert plan.edit is not None
 
@@ -174,45 +183,45 @@ def test_what_waits_for_a_restart_is_found(corosync: Corosync, operator: Operato
     assert [(row["key"], row["waits"]) for row in ran.document["drift"]] == [("totem.ip_version", "restart")]
 
 
-def applied(corosync: Corosync, edits: tuple[ConfEdit, ...], after: tuple[set[int], ...]) -> None:
-    """Apply one edit after the other; each ends with its links connected, and the cluster never loses quorum."""
+def apply_edits(corosync: Corosync, edits: tuple[ConfEdit, ...], after: tuple[set[int], ...]) -> None:
+    """Apply the edits in order. After each edit, assert that the expected links are connected and quorum holds."""
     limit = derive_timeouts(configured_timers(corosync.conf())).link_return
-    for one, links in zip(edits, after, strict=True):
-        corosync.apply(one.text)
-        assert wait_until(lambda links=links: corosync.links() == links, limit), (one.what, corosync.links())  # type: ignore[misc]
+    for edit, links in zip(edits, after, strict=True):
+        corosync.apply(edit.text)
+        assert wait_until(lambda links=links: corosync.links() == links, limit), (edit.what, corosync.links())  # type: ignore[misc]
         assert corosync.lab.exec("pve03", ["corosync-quorumtool", "-s"])[0] == 0
 
 
-def give(corosync: Corosync, network: int, device: str) -> None:
+def assign_addresses(corosync: Corosync, network: int, device: str) -> None:
     for name, address in addresses(network).items():
         corosync.lab.exec(name, ["ip", "address", "add", f"{address}/24", "dev", device])
 
 
-def test_a_link_is_added_and_removed_live(corosync: Corosync) -> None:
-    give(corosync, 79, "eth0")
+def test_corosync_link_can_be_added_and_removed_without_a_restart(corosync: Corosync) -> None:
+    assign_addresses(corosync, 79, "eth0")
     start = corosync.conf()
 
     added = add_link(start, 2, addresses(79), priority=5)
-    applied(corosync, added, ({0, 1, 2},))
-    applied(corosync, remove_link(corosync.conf(), 2), ({0, 1},))
+    apply_edits(corosync, added, ({0, 1, 2},))
+    apply_edits(corosync, remove_link(corosync.conf(), 2), ({0, 1},))
     assert running_timers(corosync.cmap()) == configured_timers(corosync.conf()), "nothing of it is left"
 
     assert content(corosync.conf()) == content(start)
 
 
-def test_addresses_change_by_the_path_of_whole_configurations(corosync: Corosync) -> None:
-    give(corosync, 80, "eth1")
+def test_link_addresses_change_by_removing_the_link_and_adding_it_again(corosync: Corosync) -> None:
+    assign_addresses(corosync, 80, "eth1")
     start = corosync.conf()
 
-    applied(corosync, change_link(start, 1, addresses(80)), ({0}, {0, 1}))
+    apply_edits(corosync, change_link(start, 1, addresses(80)), ({0}, {0, 1}))
     back = change_link(corosync.conf(), 1, addresses(78))
-    applied(corosync, back, ({0}, {0, 1}))
+    apply_edits(corosync, back, ({0}, {0, 1}))
 
     assert content(corosync.conf()) == content(start)
 
 
-def test_each_edit_on_the_way_can_be_taken_back(corosync: Corosync) -> None:
-    give(corosync, 81, "eth1")
+def test_each_edit_of_a_link_address_change_can_be_reverted(corosync: Corosync) -> None:
+    assign_addresses(corosync, 81, "eth1")
     start = corosync.conf()
     first, second = change_link(start, 1, addresses(81))
 
@@ -227,8 +236,10 @@ def test_each_edit_on_the_way_can_be_taken_back(corosync: Corosync) -> None:
     assert content(corosync.conf()) == content(corosync_conf.read(first.text))
 
 
-def test_an_address_changed_in_place_is_refused_by_corosync_and_named(corosync: Corosync, operator: Operator) -> None:
-    """The trap that the path of whole configurations goes around."""
+def test_corosync_rejects_an_in_place_address_change_and_the_drift_is_reported(
+    corosync: Corosync, operator: Operator
+) -> None:
+    """This rejection is the reason why change_link removes the link before it adds the new addresses."""
     before = corosync.conf()
     text = corosync_conf.serialise(with_version(before, before.config_version + 1)).replace(
         "10.78.0.1\n", "10.78.0.9\n"
@@ -245,7 +256,7 @@ def test_an_address_changed_in_place_is_refused_by_corosync_and_named(corosync: 
     assert corosync.versions() == {before.config_version}
 
 
-def test_the_report_is_whole_without_quorum(operator: Operator, lab: Lab) -> None:
+def test_corosync_report_includes_every_node_when_the_cluster_has_no_quorum(operator: Operator, lab: Lab) -> None:
     lab.partition(["pve01"], ["pve02"], ["pve03"])
     operator.until(("QUO-E-0001", "lab"), ("QUO-E-0002", "lab"), others=True)
 
@@ -257,7 +268,7 @@ def test_the_report_is_whole_without_quorum(operator: Operator, lab: Lab) -> Non
     assert ran.document["drift"] == []
 
 
-def test_a_healthy_cluster_is_shown_whole(operator: Operator) -> None:
+def test_corosync_report_of_a_healthy_cluster_has_no_findings_and_is_not_truncated(operator: Operator) -> None:
     ran = operator.fab("cluster.corosync", "--json")
     assert (ran.exit, ran.findings) == (0, [])
     shown = operator.fab("cluster.corosync", COLUMNS="80")

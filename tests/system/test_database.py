@@ -1,4 +1,4 @@
-"""A damaged pmxcfs database on the lab: found by status and by the check, and replaced from each source."""
+"""Tests that a damaged pmxcfs database is detected, and repaired from peers, a local copy or a backup."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ def damage(lab: Lab, fault: str) -> None:
 
 
 @pytest.mark.story("node.repair-db")
-def test_a_member_gets_a_new_database_from_its_peers(prepared: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_repair_db_replaces_a_damaged_pmxcfs_database_from_the_peers(
+    prepared: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = shell(lab, NODE, GUESTS)
     damage(lab, "bad-page")
 
@@ -53,7 +55,7 @@ def test_a_member_gets_a_new_database_from_its_peers(prepared: Operator, lab: La
 
 
 @pytest.mark.parametrize("scope", [(), ("--alone",)])
-def test_a_node_that_refuses_logins_is_repaired_from_its_console(
+def test_repair_db_works_from_the_console_of_a_node_that_refuses_ssh_logins(
     scope: tuple[str, ...], operator: Operator, lab: Lab
 ) -> None:
     before, program = shell(lab, NODE, GUESTS), ["python3", "-I", "-S", "/root/pvefleet.pyz", *scope]
@@ -70,7 +72,7 @@ def test_a_node_that_refuses_logins_is_repaired_from_its_console(
     assert well(operator, lab)
 
 
-def test_the_last_node_uses_a_repaired_copy_and_then_a_backup_file(
+def test_repair_db_on_the_last_node_uses_a_repaired_copy_or_a_backup_file(
     prepared: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     replace_later()
@@ -88,7 +90,7 @@ def test_the_last_node_uses_a_repaired_copy_and_then_a_backup_file(
     for fault, options in (("missing-directory", ()), ("bad-page", ("--backup", str(file), *with_passphrase))):
         damage(lab, fault)
         plan = prepared.fab(*repair[:2], *options, "--plan", "--json")
-        accepts = [word for code, _ in plan.findings for word in ("--accept", f"{code}=test")]
+        accepts = [argument for code, _ in plan.findings for argument in ("--accept", f"{code}=test")]
         ran = prepared.fab(*repair, *options, *accepts, seconds=CHANGE_SECONDS)
 
         assert set(accepts) <= set(risks if options else ())

@@ -59,17 +59,17 @@ def unpacked(deb: Path) -> Path:
     return deb.parent / "root"
 
 
-def test_the_same_commit_gives_the_same_package(deb: Path, tmp_path: Path) -> None:
+def test_debian_package_build_is_reproducible_across_time_zones_and_locales(deb: Path, tmp_path: Path) -> None:
     assert build(tmp_path, TZ="Asia/Tokyo", PYTHONHASHSEED="7", LC_ALL="C").read_bytes() == deb.read_bytes()
 
 
-def test_lintian_reports_no_error_or_warning(deb: Path) -> None:
+def test_lintian_reports_no_error_or_warning_for_the_debian_package(deb: Path) -> None:
     require("lintian")
 
     assert run("lintian", "--allow-root", "--no-override", "--fail-on", "error,warning", deb) == ""
 
 
-def test_dpkg_sorts_the_versions_like_the_releases(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dpkg_sorts_the_debian_versions_in_release_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(ROOT / "setup")
     version = runpy.run_path(str(ROOT / "setup/deb.py"))["debian_version"]
     releases = [("0.2.0", 9), ("0.3.0.dev0", 1), ("0.3.0.dev0", 2), ("0.3.0rc1", 0), ("0.3.0", 0)]
@@ -78,7 +78,7 @@ def test_dpkg_sorts_the_versions_like_the_releases(monkeypatch: pytest.MonkeyPat
         run("dpkg", "--compare-versions", version(*older), "lt", version(*newer))
 
 
-def test_the_documentation_covers_every_task_and_library(unpacked: Path) -> None:
+def test_debian_package_documents_every_task_and_bundled_library(unpacked: Path) -> None:
     page = run("zcat", unpacked / "usr/share/man/man1/pvefleet.1.gz").replace("\\-", "-")
     notices = (unpacked / "usr/share/doc/pvefleet/copyright").read_text()
 
@@ -98,7 +98,7 @@ COMPLETE = {
 
 
 @pytest.mark.parametrize("shell", COMPLETE)
-def test_each_shell_loads_its_completions(unpacked: Path, tmp_path: Path, shell: str) -> None:
+def test_each_shell_loads_its_completions_from_the_debian_package(unpacked: Path, tmp_path: Path, shell: str) -> None:
     require(shell)
     variables = {"R": f"{unpacked}/usr/share", "PATH": f"{unpacked}/usr/bin:/usr/bin:/bin", "HOME": str(tmp_path)}
 

@@ -1,4 +1,4 @@
-"""cluster.discover on real sshd: an operator with nothing but a login, also while the cluster has no quorum."""
+"""Tests for cluster.discover against real sshd, for an operator who has only an SSH login, with and without quorum."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["newcomer"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
 
-def test_from_one_login_to_the_first_status(newcomer: Newcomer) -> None:
+def test_discover_writes_a_working_hosts_toml_from_one_ssh_login(newcomer: Newcomer) -> None:
     planned = newcomer.discover("pve01", "--yes", "--plan")
     assert (planned["exit"], planned["state"], newcomer.hosts.exists()) == (0, "would", False)
 
@@ -29,7 +29,7 @@ def test_from_one_login_to_the_first_status(newcomer: Newcomer) -> None:
     assert newcomer.hosts.read_bytes() == before
 
 
-def test_without_quorum_and_with_dead_members(newcomer: Newcomer, lab: Lab) -> None:
+def test_discover_lists_dead_members_when_the_cluster_has_no_quorum(newcomer: Newcomer, lab: Lab) -> None:
     lab.kill("pve02")
     lab.kill("pve03")
 
@@ -41,7 +41,7 @@ def test_without_quorum_and_with_dead_members(newcomer: Newcomer, lab: Lab) -> N
     assert newcomer.until().exit == 0, "the dead ones are found at the addresses that were written down"
 
 
-def test_without_a_terminal_nobody_is_trusted(newcomer: Newcomer) -> None:
+def test_discover_without_a_terminal_refuses_an_untrusted_host_key(newcomer: Newcomer) -> None:
     ran = newcomer.fab("cluster.discover", "pve01", PATH=f"{newcomer.hosts.parents[1]}/bin:{os.environ['PATH']}")
 
     assert ran.exit == 3

@@ -1,4 +1,4 @@
-"""Nodes that are emptied and rebooted while something goes wrong: no guest is lost, and no node is fenced."""
+"""Tests that no guest is lost and no node is fenced when a fault occurs during a drain or a reboot."""
 
 from __future__ import annotations
 
@@ -23,17 +23,20 @@ __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
-MANY = "pve01"
-"""Two machines run there, both under HA."""
+TWO_VM_NODE = "pve01"
+"""The node that runs two VMs, both of which are HA resources."""
 REFUSED = 3
 INTERRUPTED = 130
 
-Whole = Callable[..., None]
+AssertRestored = Callable[..., None]
 
 
 @pytest.fixture
-def whole(lab: Lab, ha: Ha) -> Whole:
-    """Wait until all is as it was before the test, and each node was booted as often as is said here, else never."""
+def assert_restored(lab: Lab, ha: Ha) -> AssertRestored:
+    """Return a function that waits until the cluster is back in its initial state.
+
+    Its keyword arguments give the expected number of reboots per node. Other nodes must not have rebooted.
+    """
     before, boots, resources = running(lab), ha.boots(), read(lab, RESOURCES)
 
     def check(**rebooted: int) -> None:
@@ -46,18 +49,18 @@ def whole(lab: Lab, ha: Ha) -> Whole:
 
 
 @contextmanager
-def bound(lab: Lab, *, managed: bool) -> Iterator[None]:
-    """Have 101 run with a device of its node, and 104 with an ISO that no other node has."""
-    orders = [
+def guests_with_local_resources(lab: Lab, *, managed: bool) -> Iterator[None]:
+    """Run VM 101 with a passed-through PCI device, and VM 104 with an ISO image that exists only on its node."""
+    commands = [
         "mkdir -p /var/lib/vz/template/iso && touch /var/lib/vz/template/iso/a.iso",
         "qm set 101 --hostpci0 0000:01:00.0",
         "qm set 104 --ide2 local:iso/a.iso,media=cdrom",
         *(f"qm start {vmid}" for vmid in (101, 104)),
         *(f"ha-manager add vm:{vmid} --state started" for vmid in (101, 104) if managed),
     ]
-    for order in orders:
-        code, said = sh(lab, SPARE, order)
-        assert code == 0, (order, said)
+    for command in commands:
+        code, output = sh(lab, SPARE, command)
+        assert code == 0, (command, output)
     try:
         yield
     finally:
@@ -66,11 +69,11 @@ def bound(lab: Lab, *, managed: bool) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("managed", [False, True], ids=["plain", "under-ha"])
-def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_down(
+def test_drain_is_refused_for_guests_with_local_resources_until_stop_rest_is_given(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path, managed: bool
 ) -> None:
     boots = ha.boots()
-    with bound(lab, managed=managed):
+    with guests_with_local_resources(lab, managed=managed):
         ha.until(is_well)
         before = running(lab)
 
@@ -104,8 +107,15 @@ def test_who_is_bound_to_the_node_keeps_everybody_there_until_it_may_be_shut_dow
         ("node.reboot", "home/", "intent"),
     ],
 )
-def test_killed_in_a_step_it_ends_as_an_undisturbed_one(
-    operator: Operator, lab: Lab, ha: Ha, whole: Whole, tmp_path: Path, task: str, step: str, phase: str
+def test_killed_drain_or_reboot_resumes_to_the_same_result_as_an_uninterrupted_run(
+    operator: Operator,
+    lab: Lab,
+    ha: Ha,
+    assert_restored: AssertRestored,
+    tmp_path: Path,
+    task: str,
+    step: str,
+    phase: str,
 ) -> None:
     guests = running(lab).keys()
     killed = Changing(operator.hosts, tmp_path / "one", task, NODE, "--yes")
@@ -116,20 +126,20 @@ def test_killed_in_a_step_it_ends_as_an_undisturbed_one(
 
     assert code == 0, (report, err)
     if task == "node.reboot":
-        whole(**{NODE: 1})
+        assert_restored(**{NODE: 1})
         return
     drained = running(lab)
     assert drained.keys() == guests
     assert NODE not in drained.values()
     assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
     operator.change(tmp_path / "three", "node.undrain", NODE)
-    whole()
+    assert_restored()
 
 
-def test_a_node_that_does_not_come_back_keeps_the_next_one_up(
-    operator: Operator, lab: Lab, ha: Ha, whole: Whole, tmp_path: Path
+def test_rolling_reboot_does_not_reboot_the_next_node_while_one_stays_offline(
+    operator: Operator, lab: Lab, ha: Ha, assert_restored: AssertRestored, tmp_path: Path
 ) -> None:
-    """Its power fails while it boots. The run waits for it, and goes on from another machine once it is on again."""
+    """The node loses power while it boots. After it is on again, another workstation resumes the run."""
     guests, boots = running(lab).keys(), ha.boots()
     rebooting = Changing(operator.hosts, tmp_path / "one", "node.reboot", SPARE, NODE, "--yes")
     event = rebooting.until_waiting("reboot/")
@@ -147,19 +157,19 @@ def test_a_node_that_does_not_come_back_keeps_the_next_one_up(
     assert code == INTERRUPTED, err
     assert running(lab, [name for name in lab.names if name != lost]).keys() == guests
     steps = operator.fab("run.show", event["run"], "--json", PVEFLEET_STATE=str(tmp_path / "two")).document["steps"]
-    assert {one["phase"] for one in steps if one["id"].endswith(f"/{other}")} == {"waiting"}
+    assert {step["phase"] for step in steps if step["id"].endswith(f"/{other}")} == {"waiting"}
 
     lab.start(lost)
     lab.settle()
     code, report, err = resume(operator.hosts, tmp_path / "two", event["run"])
     assert code == 0, (report, err)
-    whole(**{lost: 1 + 1, other: 1})
+    assert_restored(**{lost: 1 + 1, other: 1})
 
 
-def test_nobody_is_moved_to_a_node_that_somebody_else_empties_meanwhile(
-    operator: Operator, lab: Lab, ha: Ha, whole: Whole, tmp_path: Path
+def test_reboot_does_not_migrate_guests_to_a_node_that_enters_maintenance_meanwhile(
+    operator: Operator, lab: Lab, ha: Ha, assert_restored: AssertRestored, tmp_path: Path
 ) -> None:
-    """The run waits, with its node up, until the other one is in service again."""
+    """The run waits, without rebooting its node, until the target node leaves maintenance mode."""
     boots, guests = ha.boots(), running(lab).keys()
     plan = operator.fab("node.reboot", NODE, "--plan", "--json").document
     other = next(row["target"] for row in plan["guests"] if row["guest"] == 105)
@@ -168,61 +178,65 @@ def test_nobody_is_moved_to_a_node_that_somebody_else_empties_meanwhile(
     rebooting = Changing(operator.hosts, tmp_path, "node.reboot", NODE, "--yes")
     rebooting.until("maintenance/", "intent")
     with standing_still(rebooting):
-        assert sh(lab, MANY, maintenance.format("enable"))[0] == 0
+        assert sh(lab, TWO_VM_NODE, maintenance.format("enable"))[0] == 0
         ha.until(lambda ran: ran.exit in (0, 4) and ran.node(other)["maintenance"] in ("draining", "drained"))
     rebooting.until_waiting("move/105", why=f"the CRM reports the state of {other} as maintenance")
 
-    # HA may have begun to move its container before: that is a short stop.
+    # HA may already be migrating the HA container, which stops it briefly.
     assert wait_until(lambda: running(lab).keys() == guests, SETTLES), running(lab)
     assert running(lab)[105] == NODE
     assert ha.boots() == boots
 
-    assert sh(lab, MANY, maintenance.format("disable"))[0] == 0
+    assert sh(lab, TWO_VM_NODE, maintenance.format("disable"))[0] == 0
     code, lines, err = rebooting.end()
     assert code == 0, (lines[-1:], err)
-    whole(**{NODE: 1})
+    assert_restored(**{NODE: 1})
 
 
-def test_a_guest_that_ha_moves_between_plan_and_act_is_left_where_it_is(
+def test_drain_leaves_a_guest_where_ha_moved_it_after_the_plan_was_made(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
-    """The lab's guests have no load: the test gives the order that a manager which balances gives itself."""
+    """The lab's guests have no load, so the test issues the relocation that the CRM's load balancer would issue."""
     before, boots = running(lab), ha.boots()
-    assert sh(lab, MANY, "echo 'crs: ha=dynamic,ha-auto-rebalance=1' >/etc/pve/datacenter.cfg")[0] == 0
+    assert sh(lab, TWO_VM_NODE, "echo 'crs: ha=dynamic,ha-auto-rebalance=1' >/etc/pve/datacenter.cfg")[0] == 0
 
     draining = Changing(operator.hosts, tmp_path / "one", "node.drain", NODE, "--yes")
     next(event for event in draining.events() if event["kind"] == "RunEvent")
     with standing_still(draining):
-        assert sh(lab, MANY, f"ha-manager crm-command relocate ct:102 {SPARE}")[0] == 0
+        assert sh(lab, TWO_VM_NODE, f"ha-manager crm-command relocate ct:102 {SPARE}")[0] == 0
         assert wait_until(lambda: running(lab).get(102) == SPARE, SETTLES), running(lab)
     code, lines, err = draining.end()
 
     assert code == 0, (lines[-1:], err)
-    assert running(lab) == before | {102: SPARE, 105: MANY}
+    assert running(lab) == before | {102: SPARE, 105: TWO_VM_NODE}
     operator.change(tmp_path / "two", "node.undrain", NODE)
     ha.until(lambda ran: is_well(ran) and ha.at_home())
     assert (running(lab), ha.boots()) == (before | {102: SPARE}, boots)
 
 
 @pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
-def test_a_drain_goes_by_the_groups_of_proxmox_ve_8(operator: Operator, lab: Lab, whole: Whole, tmp_path: Path) -> None:
-    """103 is in a group. Where that leaves it no other node, nobody moves."""
+def test_drain_respects_restricted_ha_groups_on_proxmox_ve_8(
+    operator: Operator, lab: Lab, assert_restored: AssertRestored, tmp_path: Path
+) -> None:
+    """VM 103 is in an HA group. If the group allows no other node, the whole drain is refused."""
     before = running(lab)
-    assert sh(lab, MANY, "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")[0] == 0, "they keep it there"
+    assert sh(lab, TWO_VM_NODE, "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")[0] == 0, (
+        "they keep it there"
+    )
     replace_later()
     change = "ha-manager groupset prefer-first --nodes {} --restricted {}"
-    assert sh(lab, MANY, change.format(MANY, 1))[0] == 0
+    assert sh(lab, TWO_VM_NODE, change.format(TWO_VM_NODE, 1))[0] == 0
 
-    refused = operator.fab("node.drain", MANY, "--plan", "--json")
-    assert (refused.exit, refused.document["refusals"]) == (REFUSED, [f"DRN-E-0001:{MANY}"])
+    refused = operator.fab("node.drain", TWO_VM_NODE, "--plan", "--json")
+    assert (refused.exit, refused.document["refusals"]) == (REFUSED, [f"DRN-E-0001:{TWO_VM_NODE}"])
     assert [row["guest"] for row in refused.document["guests"] if not row["target"]] == [103]
 
-    assert sh(lab, MANY, change.format(f"{MANY}:2,{SPARE}:1", 1))[0] == 0
-    plan = operator.fab("node.drain", MANY, "--plan", "--json").document
-    operator.change(tmp_path / "one", "node.drain", MANY)
+    assert sh(lab, TWO_VM_NODE, change.format(f"{TWO_VM_NODE}:2,{SPARE}:1", 1))[0] == 0
+    plan = operator.fab("node.drain", TWO_VM_NODE, "--plan", "--json").document
+    operator.change(tmp_path / "one", "node.drain", TWO_VM_NODE)
     after = running(lab)
     assert after == before | {row["guest"]: row["target"] for row in plan["guests"]}
     assert after[103] == SPARE
 
-    operator.change(tmp_path / "two", "node.undrain", MANY)
-    whole()
+    operator.change(tmp_path / "two", "node.undrain", TWO_VM_NODE)
+    assert_restored()

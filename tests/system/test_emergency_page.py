@@ -20,17 +20,17 @@ from tests.system.conftest import FIRST_BLOCK
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).resolve().parents[2]
-STORY = re.compile(r"<!-- story -->\n+```text\n(.*?)```", re.S)
+SESSION = re.compile(r"<!-- story -->\n+```text\n(.*?)```", re.S)
 LEFT_OUT = "…"
 """Marks any number of omitted lines."""
-ASKS = re.compile(r"^Type '(.*)' to ", re.M)
+CONFIRMATION_PROMPT = re.compile(r"^Type '(.*)' to ", re.M)
 PVEFLEET = (sys.executable, "-c", "from pvefleet.__main__ import main; main()")
 """The entry point of the installed command, which a checkout's environment does not have."""
 
 
 @pytest.fixture
 def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes; 105 starts with its node, pve03, and has a copy on pve01."""
+    """A cluster of three nodes. CT 105 runs on pve03 and has a replica on pve01."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("page"), nodes=3, block=free_block(FIRST_BLOCK), tied=True)
@@ -38,43 +38,43 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared("system-page", start)
 
 
-def told() -> list[tuple[str, list[str]]]:
-    """The commands of the page, each with the lines below it."""
-    found = STORY.search((ROOT / "docs" / "emergency.md").read_text())
+def documented_commands() -> list[tuple[str, list[str]]]:
+    """Return each command on the page with the output lines that follow it."""
+    found = SESSION.search((ROOT / "docs" / "emergency.md").read_text())
     assert found is not None
     commands = [part.splitlines() for part in re.split(r"^\$ ", found[1], flags=re.M)[1:]]
     return [(lines[0], [line for line in lines[1:] if line]) for lines in commands]
 
 
-def typed(command: str, lab: Lab, state: Path) -> list[str]:
-    """What stands on the screen after a command, whose question is answered as it asks for."""
-    program, *words = command.split()
+def run_on_terminal(command: str, lab: Lab, state: Path) -> list[str]:
+    """Run *command* on a terminal, answer its confirmation prompt, and return the lines on the screen."""
+    program, *arguments = command.split()
     assert program == "pvefleet"
     environment = os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(state), "NO_COLOR": "1"}
     environment.pop("COLUMNS", None)
     with terminal() as screen:
-        argv = [*PVEFLEET, *words]
+        argv = [*PVEFLEET, *arguments]
         running = subprocess.Popen(
             argv, cwd=ROOT, env=environment, stdin=screen.its, stdout=screen.its, stderr=screen.its
         )
-        answer(running, screen)
+        confirm_and_wait(running, screen)
         time.sleep(0.2)
         return [line for line in shown(screen.written) if line]
 
 
-def answer(running: subprocess.Popen[bytes], screen: Terminal) -> None:
-    """Wait for its end, and type what it asks for."""
+def confirm_and_wait(running: subprocess.Popen[bytes], screen: Terminal) -> None:
+    """Wait for the process to exit, and type the confirmation text if it asks for one."""
     end = time.monotonic() + 120
     asked = False
     while running.poll() is None and time.monotonic() < end:
-        if not asked and (question := ASKS.search("\n".join(shown(screen.written)))):
+        if not asked and (question := CONFIRMATION_PROMPT.search("\n".join(shown(screen.written)))):
             screen.type(f"{question[1]}\n")
             asked = True
         time.sleep(0.1)
     assert running.poll() is not None, screen.written
 
 
-def alike(line: str) -> str:
+def normalize(line: str) -> str:
     """Return *line* without the parts that differ between runs: numbers, ages and step durations."""
     line = re.sub(r", after [\d.]+ s$", "", " ".join(line.split()))
     line = re.sub(r"\b\d+[dhms]( \d+[hms])?\b", "AGE", line)
@@ -87,14 +87,14 @@ def test_emergency_page_matches_the_real_output(lab: Lab, tmp_path: Path) -> Non
     lab.kill("pve03")
     time.sleep(8)
 
-    for command, expected in told():
-        left = [alike(line) for line in typed(command, lab, tmp_path / "state")]
-        print(f"$ {command}", *left, sep="\n")
+    for command, expected in documented_commands():
+        remaining = [normalize(line) for line in run_on_terminal(command, lab, tmp_path / "state")]
+        print(f"$ {command}", *remaining, sep="\n")
         skips = True
         for line in expected:
             if line == LEFT_OUT:
                 skips = True
                 continue
-            assert alike(line) in (left if skips else left[:1]), (command, line, left)
-            left = left[left.index(alike(line)) + 1 :]
+            assert normalize(line) in (remaining if skips else remaining[:1]), (command, line, remaining)
+            remaining = remaining[remaining.index(normalize(line)) + 1 :]
             skips = False

@@ -1,4 +1,4 @@
-"""Every runbook from a broken lab to a well one: by the tool, and on another lab by its printed page alone."""
+"""Tests that each runbook repairs its fault, once run by pvefleet and once on another lab from its printed page."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
-OF_THE_CLUSTER = (
+CLUSTER_RUNBOOKS = (
     *("lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice", "split-brain", "corosync-will-not-start"),
     *("pmxcfs-hangs", "pmxcfs-will-not-start", "web-interface-down", "certificates", "change-corosync-addresses"),
 )
-OF_A_NODE = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node", "power-loss")
+NODE_RUNBOOKS = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node", "power-loss")
 PLANNED = ("rolling-reboot", "site-power", "upgrade-8-to-9", "ha-failover-test")
-CHOSEN = (
+NEVER_OFFERED = (
     *PLANNED,
     "change-corosync-addresses",
     "restore-node",
@@ -28,20 +28,20 @@ CHOSEN = (
     "guest-from-backup",
     "encrypted-datasets",
 )
-"""No finding offers them."""
+"""Runbooks that the operator selects, because no finding offers them."""
 SECOND_CHOICE = ("node-does-not-boot",)
-"""Their fault looks like a lost node from outside."""
-NOT_BROKEN = (
+"""Runbooks whose fault looks like a lost node from outside, so that lost-node is offered first."""
+NOT_DETECTABLE_IN_LAB = (
     "pool-degraded",
     "power-loss",
 )
-"""The lab cannot make the fault that offers them. Its nodes have the host's uptime and no ZFS kstat."""
+"""Runbooks whose triggering fault the lab cannot produce: its nodes have the host's uptime and no ZFS kstat."""
 ON_THE_CONSOLE = ("no-network",)
-"""Only the node itself can see the fault; tests/system/test_console_runbooks.py checks that it offers them."""
+"""Runbooks whose fault only the node itself can detect. test_console_runbooks.py checks that they are offered."""
 WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
-"""They need real Ceph, and have tests of their own."""
+"""Runbooks that need real Ceph and have their own tests."""
 WITH_TWO_SITES = ("site-lost", "site-return")
-"""They need two labs; tests/system/test_second_site_runbooks.py follows them."""
+"""Runbooks that need two labs. test_second_site_runbooks.py runs them."""
 OWN_TESTS = (*WITH_CEPH, *WITH_TWO_SITES, "cluster-lost")
 VARIANTS = {
     # HA recovers the guests of the fenced node, and the disks of the sample's HA guests would stay behind.
@@ -53,44 +53,52 @@ VARIANTS = {
 }
 
 
-def both_ways(name: str, folders: pytest.TempPathFactory) -> None:
+def assert_tool_and_paper_agree(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     variant = VARIANTS.get(name, USUAL)
-    with rehearsal(name, folders.mktemp("tool"), variant) as one:
-        state = one.break_it()
+    with rehearsal(name, tmp_path_factory.mktemp("tool"), variant) as by_tool:
+        state = by_tool.break_it()
         if name in SECOND_CHOICE:
-            assert one.fitting()[:2] == ["lost-node", name]
-        elif name not in (*CHOSEN, *NOT_BROKEN, *ON_THE_CONSOLE):
-            assert one.fitting()[:1] == [name]
-        one.by_the_tool(state)
-        after_the_tool = one.picture()
-    with rehearsal(name, folders.mktemp("paper"), variant) as other:
-        assert other.by_paper()
-        assert other.picture() == after_the_tool
+            assert by_tool.fitting()[:2] == ["lost-node", name]
+        elif name not in (*NEVER_OFFERED, *NOT_DETECTABLE_IN_LAB, *ON_THE_CONSOLE):
+            assert by_tool.fitting()[:1] == [name]
+        by_tool.by_the_tool(state)
+        after_the_tool = by_tool.picture()
+    with rehearsal(name, tmp_path_factory.mktemp("paper"), variant) as by_paper:
+        assert by_paper.by_paper()
+        assert by_paper.picture() == after_the_tool
 
 
-@pytest.mark.parametrize("name", OF_THE_CLUSTER)
-def test_for_the_cluster(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    both_ways(name, tmp_path_factory)
+@pytest.mark.parametrize("name", CLUSTER_RUNBOOKS)
+def test_cluster_runbook_gives_the_same_result_when_automated_and_followed_on_paper(
+    name: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    assert_tool_and_paper_agree(name, tmp_path_factory)
 
 
-@pytest.mark.parametrize("name", OF_A_NODE)
-def test_for_a_node(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    both_ways(name, tmp_path_factory)
+@pytest.mark.parametrize("name", NODE_RUNBOOKS)
+def test_node_runbook_gives_the_same_result_when_automated_and_followed_on_paper(
+    name: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    assert_tool_and_paper_agree(name, tmp_path_factory)
 
 
 @pytest.mark.parametrize(
-    "name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED, *OWN_TESTS)]
+    "name", [name for name in SHIPPED if name not in (*CLUSTER_RUNBOOKS, *NODE_RUNBOOKS, *PLANNED, *OWN_TESTS)]
 )
-def test_for_guests_and_storage(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    both_ways(name, tmp_path_factory)
+def test_guest_or_storage_runbook_gives_the_same_result_when_automated_and_on_paper(
+    name: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    assert_tool_and_paper_agree(name, tmp_path_factory)
 
 
 @pytest.mark.parametrize("name", PLANNED)
-def test_for_planned_work(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    both_ways(name, tmp_path_factory)
+def test_planned_work_runbook_gives_the_same_result_when_automated_and_on_paper(
+    name: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    assert_tool_and_paper_agree(name, tmp_path_factory)
 
 
-def test_one_is_rehearsed_on_a_lab_like_the_cluster_and_the_drill_knows(
+def test_rehearsal_on_a_lab_copy_leaves_the_cluster_unchanged_and_feeds_the_drill(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     end()
@@ -99,17 +107,17 @@ def test_one_is_rehearsed_on_a_lab_like_the_cluster_and_the_drill_knows(
     try:
         operator = Operator(lab.hosts_toml)
         assert operator.until().exit == 0
-        before = [(one["vmid"], one["node"], one["state"]) for one in operator.status().document["guests"]]
+        before = [(row["vmid"], row["node"], row["state"]) for row in operator.status().document["guests"]]
 
         ran = operator.fab("runbook.rehearse", "lost-node", "--set", "node=south", "--json", seconds=900)
 
         assert ran.exit == 0, ran.out + ran.err
         assert (ran.document["cluster"], ran.document["settings"]) == ("office", ["node=south", "start=all"])
         assert "start guest 105 on north" in ran.err
-        assert [(one["vmid"], one["node"], one["state"]) for one in operator.status().document["guests"]] == before
+        assert [(row["vmid"], row["node"], row["state"]) for row in operator.status().document["guests"]] == before
         assert operator.runs() == []
         drilled = operator.fab("runbook.drill", "--lost", "south", "--json").document["guests"]
-        (guest,) = (one for one in drilled if one["measured"])
+        (guest,) = (row for row in drilled if row["measured"])
         assert (guest["vmid"], bool(guest["proven_at"])) == (105, True)
         assert 0 < guest["recovery_seconds"] <= ran.document["seconds"] + 30
     finally:

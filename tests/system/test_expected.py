@@ -1,4 +1,4 @@
-"""cluster.expected on real corosync: with the power proven off it works, with anything else it is refused."""
+"""Tests for cluster.expected on real corosync. It lowers the expected votes only if the other nodes are proven off."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ LOCK = "/etc/pve/priv/lock/file-corosync_conf"
 
 
 @pytest.mark.story("cluster.expected")
-def test_the_last_of_three_gets_quorum_once_the_others_power_is_proven_off(
+def test_expected_gives_the_last_node_quorum_once_the_others_are_proven_powered_off(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    # As a delnode leaves it whose own reload has cost quorum.
+    # pvecm delnode leaves this lock behind if its own reload causes a loss of quorum.
     assert lab.exec("pve01", ["mkdir", LOCK])[0] == 0
     for name in ("pve02", "pve03"):
         lab.kill(name)
     lost = operator.until(("QUO-E-0001", "lab"), ("NOD-E-0001", "pve02"), ("NOD-E-0001", "pve03"))
     assert lost.exit == 5, lost.out
     state = {"PVEFLEET_STATE": str(tmp_path)}
-    # Two nodes are silent, and each look waits for them.
+    # Use a short timeout, because every poll waits for the two unresponsive nodes.
     expected = ("-t", "2", "cluster.expected")
 
     plan = operator.fab(*expected, "1", "--plan", "--json", **state)
@@ -51,7 +51,9 @@ def test_the_last_of_three_gets_quorum_once_the_others_power_is_proven_off(
     assert lab.exec("pve01", ["rm", "/etc/pve/a-test"])[0] == 0
 
 
-def test_whoever_holds_the_votes_sets_them_anew_after_a_reload(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_expected_with_hold_lowers_the_votes_again_after_a_corosync_reload(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     for name in ("pve02", "pve03"):
         lab.kill(name)
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
@@ -65,7 +67,9 @@ def test_whoever_holds_the_votes_sets_them_anew_after_a_reload(operator: Operato
     assert held.end()[0] == 0
 
 
-def test_killed_while_it_lowers_the_votes_it_is_gone_on_with(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_expected_can_be_resumed_after_it_was_killed_while_lowering_the_votes(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     for name in ("pve02", "pve03"):
         lab.kill(name)
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
@@ -79,19 +83,21 @@ def test_killed_while_it_lowers_the_votes_it_is_gone_on_with(operator: Operator,
     assert b"Expected votes:   1" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]
     lab.restore()
     assert well(operator, lab)
-    # Whoever returns raises the expected votes: with everybody back nothing is left to do.
+    # Returning nodes raise the expected votes, so nothing is left to restore once all are back.
     restored = operator.fab("cluster.expected", "--restore", "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
     assert restored.exit == 0
     assert "Nothing to do on lab: expected votes already equal the total of all nodes." in restored.out
 
 
-@pytest.mark.parametrize("how", ["partitioned", "frozen", "no ssh, no pmxcfs"])
-def test_whoever_may_live_refuses_it(operator: Operator, lab: Lab, tmp_path: Path, how: str) -> None:
-    """pve03 is dead. pve02 lives: cut off, standing still, or without anything that would answer a login."""
+@pytest.mark.parametrize("fault", ["partitioned", "frozen", "no ssh, no pmxcfs"])
+def test_expected_is_refused_while_a_missing_node_shows_signs_of_life(
+    operator: Operator, lab: Lab, tmp_path: Path, fault: str
+) -> None:
+    """pve03 is dead. pve02 is still powered on, but it is partitioned, frozen, or without sshd and pmxcfs."""
     lab.kill("pve03")
-    if how == "partitioned":
+    if fault == "partitioned":
         lab.partition(["pve01"], ["pve02", "pve03"])
-    elif how == "frozen":
+    elif fault == "frozen":
         lab.freeze("pve02")
     else:
         lab.exec("pve02", ["systemctl", "stop", "corosync", "pve-cluster", "ssh"])
@@ -102,7 +108,7 @@ def test_whoever_may_live_refuses_it(operator: Operator, lab: Lab, tmp_path: Pat
     ran = operator.fab(*command, "--confirm=pve02 is off, pve03 is off", PVEFLEET_STATE=str(tmp_path))
 
     # A node that is only partitioned can still be read, and reports its own membership.
-    code, subject = ("EXP-E-0002", "lab") if how == "partitioned" else ("EVD-E-0001", "pve02")
+    code, subject = ("EXP-E-0002", "lab") if fault == "partitioned" else ("EVD-E-0001", "pve02")
     assert (code, subject) in plan.findings
     assert ran.exit == 3, ran.err
     assert f"blocked by {code}" in ran.err

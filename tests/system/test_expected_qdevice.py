@@ -22,7 +22,7 @@ def wait_for(lab: Lab, test: str) -> None:
         assert code == 0, output.decode()
 
 
-def test_the_last_node_gets_quorum_and_the_qdevice_gets_its_vote_back(tmp_path: Path) -> None:
+def test_expected_forces_quorum_without_qnetd_and_restore_returns_the_qdevice_vote(tmp_path: Path) -> None:
     with rehearsal("lost-quorum-qdevice", tmp_path, Variant({"guests": 0})) as rehearsed:
         lab, operator = rehearsed.lab, Operator(rehearsed.lab.hosts_toml)
         rehearsed.ours.run_lines(["lab.kill qnetd pve02"])

@@ -1,4 +1,4 @@
-"""A rollback task is killed on the node. The commands that pvefleet prints repair the guest."""
+"""Tests that the commands that pvefleet suggests repair a guest whose rollback task was killed on the node."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def is_repaired(lab: Lab) -> bool:
     return is_running and "lock:" not in text(lab, "pve01", "qm", "config", "900")
 
 
-def test_another_guest_is_rescued_and_the_advised_resume_repairs_the_guest(
+def test_failed_rollback_does_not_block_another_guest_and_the_advised_resume_repairs_it(
     operator: Operator, lab: Lab, failed_run: str, tmp_path: Path
 ) -> None:
     operator.change(tmp_path / "rescue", "guest.unlock", "901")
@@ -59,7 +59,9 @@ def test_another_guest_is_rescued_and_the_advised_resume_repairs_the_guest(
     assert operator.status().exit == 0
 
 
-def test_undo_advises_the_rollback_that_repairs_the_guest(operator: Operator, lab: Lab, failed_run: str) -> None:
+def test_undo_of_a_failed_rollback_suggests_a_command_that_repairs_the_guest(
+    operator: Operator, lab: Lab, failed_run: str
+) -> None:
     undone = operator.fab("run.undo", failed_run, "--yes", "--json")
     assert undone.exit == 21, undone.out
     report = json.loads(undone.out.splitlines()[-1])

@@ -1,4 +1,8 @@
-"""Every fault: a complete report of the rest, one finding, the right exit code, in time, never a traceback."""
+"""Tests for cluster.status under faults.
+
+Each fault must give one finding, the right exit code and a complete report of the other nodes, within the time limit
+and without a traceback.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +16,10 @@ from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
-WITHIN = 10.0
+MAX_STATUS_SECONDS = 10.0
 
 
-def rest_is_complete(ran: object, names: tuple[str, ...]) -> None:
+def assert_nodes_fully_reported(ran: object, names: tuple[str, ...]) -> None:
     for name in names:
         row = ran.node(name)  # type: ignore[attr-defined]
         assert row["state"] == "online"
@@ -24,8 +28,8 @@ def rest_is_complete(ran: object, names: tuple[str, ...]) -> None:
         assert row["vms"] is not None
 
 
-def test_a_healthy_cluster(operator: Operator, lab: Lab) -> None:
-    # Tests before this one may have switched nodes off, and with them the guests.
+def test_status_of_a_healthy_cluster_lists_all_links_and_guests_without_findings(operator: Operator, lab: Lab) -> None:
+    # Earlier tests may have powered off nodes, which also stops their guests.
     lab.exec("pve01", ["qm", "start", "100"])
 
     ran = operator.status()
@@ -39,10 +43,10 @@ def test_a_healthy_cluster(operator: Operator, lab: Lab) -> None:
     assert len(document["guests"]) == 6
     assert {row["state"] for row in document["guests"]} <= {"running", "stopped"}
     assert "running" in {row["state"] for row in document["guests"]}
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_a_dead_node(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_dead_node_as_offline_and_still_lists_its_guests(operator: Operator, lab: Lab) -> None:
     lab.kill("pve02")
 
     ran = operator.until(("NOD-E-0001", "pve02"))
@@ -50,52 +54,54 @@ def test_a_dead_node(operator: Operator, lab: Lab) -> None:
     assert ran.findings == [("NOD-E-0001", "pve02")]
     assert ran.exit == 5
     assert ran.node("pve02")["state"] == "offline"
-    rest_is_complete(ran, ("pve01", "pve03"))
-    assert ran.seconds < WITHIN
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
+    assert ran.seconds < MAX_STATUS_SECONDS
     owners = {row["node"] for row in ran.document["guests"]}
     assert owners == {"pve01", "pve02", "pve03"}, "the dead node's guests are still listed"
     assert {row["state"] for row in ran.document["guests"] if row["node"] == "pve02"} == {"unknown"}
 
 
-def test_a_frozen_node(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_frozen_node_as_down_within_the_time_limit(operator: Operator, lab: Lab) -> None:
     lab.freeze("pve02")
 
     ran = operator.until(("NOD-E-0001", "pve02"))
 
     assert ran.findings == [("NOD-E-0001", "pve02")]
     assert ran.exit == 5
-    rest_is_complete(ran, ("pve01", "pve03"))
-    assert ran.seconds < WITHIN
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_a_node_that_freezes_while_it_is_still_a_member(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_frozen_node_before_corosync_drops_it_from_the_membership(
+    operator: Operator, lab: Lab
+) -> None:
     lab.freeze("pve02")
 
     ran = operator.status()
 
     assert ran.findings[0][1] == "pve02"
     assert ran.exit in (4, 5)
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_a_split(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_partition_and_marks_the_minority_node_as_not_quorate(operator: Operator, lab: Lab) -> None:
     lab.partition(["pve01", "pve02"], ["pve03"])
 
-    # For a moment each of them is alone.
+    # Right after the partition, each node briefly forms a membership of its own.
     ran = operator.until(("QUO-E-0002", "lab"), states={"pve01": "online", "pve02": "online"})
 
     assert ran.findings == [("QUO-E-0002", "lab")]
     assert ran.exit == 5
     assert ran.node("pve03")["state"] == "apart"
     assert ran.node("pve03")["quorate"] is False
-    rest_is_complete(ran, ("pve01", "pve02"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve02"))
 
 
-def test_a_node_that_refuses_the_key(operator: Operator, lab: Lab, inventory: Path) -> None:
-    strange = inventory.parent / "strange"
+def test_status_warns_about_a_node_that_rejects_the_ssh_key(operator: Operator, lab: Lab, inventory: Path) -> None:
+    unauthorized_key = inventory.parent / "strange"
     lab.exec("pve01", ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "/run/strange"])
-    strange.write_bytes(lab.exec("pve01", ["cat", "/run/strange"])[1])
-    strange.chmod(0o600)
+    unauthorized_key.write_bytes(lab.exec("pve01", ["cat", "/run/strange"])[1])
+    unauthorized_key.chmod(0o600)
     lab.exec("pve01", ["rm", "/run/strange", "/run/strange.pub"])
     text = inventory.read_text()
     at = text.index("[clusters.lab.nodes.pve02]\n") + len("[clusters.lab.nodes.pve02]\n")
@@ -106,10 +112,10 @@ def test_a_node_that_refuses_the_key(operator: Operator, lab: Lab, inventory: Pa
     assert ran.findings == [("NOD-W-0005", "pve02")]
     assert ran.exit == 4
     assert ran.node("pve02")["state"] == "unreached"
-    rest_is_complete(ran, ("pve01", "pve03"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
 
 
-def test_a_host_key_that_has_changed(operator: Operator, inventory: Path) -> None:
+def test_status_reports_a_changed_ssh_host_key_as_critical(operator: Operator, inventory: Path) -> None:
     known = inventory.with_name("known_hosts")
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in known.read_text().splitlines() if line.strip()}
     lines["pve02"] = lines["pve01"]
@@ -119,10 +125,10 @@ def test_a_host_key_that_has_changed(operator: Operator, inventory: Path) -> Non
 
     assert ran.findings == [("NOD-E-0003", "pve02")]
     assert ran.exit == 5
-    rest_is_complete(ran, ("pve01", "pve03"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
 
 
-def test_a_host_key_that_is_not_known(operator: Operator, inventory: Path) -> None:
+def test_status_suggests_cluster_trust_for_an_unknown_ssh_host_key(operator: Operator, inventory: Path) -> None:
     known = inventory.with_name("known_hosts")
     known.write_text("".join(line for line in known.read_text().splitlines(True) if not line.startswith("pve02 ")))
 
@@ -132,7 +138,7 @@ def test_a_host_key_that_is_not_known(operator: Operator, inventory: Path) -> No
     assert "cluster.trust" in ran.document["findings"][0]["fix"]
 
 
-def test_lost_quorum(operator: Operator, lab: Lab) -> None:
+def test_status_reports_lost_quorum_and_both_dead_nodes(operator: Operator, lab: Lab) -> None:
     lab.kill("pve02")
     lab.kill("pve03")
 
@@ -142,10 +148,10 @@ def test_lost_quorum(operator: Operator, lab: Lab) -> None:
     assert ran.exit == 5
     assert ran.document["quorum"]["quorate"] is False
     assert ran.node("pve01")["writable"] is False
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_stopped_corosync(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_node_on_which_corosync_is_stopped(operator: Operator, lab: Lab) -> None:
     lab.exec("pve02", ["systemctl", "stop", "corosync"])
 
     ran = operator.until(("COR-E-0001", "pve02"))
@@ -153,31 +159,31 @@ def test_stopped_corosync(operator: Operator, lab: Lab) -> None:
     assert ran.findings == [("COR-E-0001", "pve02")]
     assert ran.exit == 5
     assert ran.node("pve02")["state"] == "no-corosync"
-    rest_is_complete(ran, ("pve01", "pve03"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
 
 
-def test_frozen_corosync(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_frozen_corosync_process_within_the_time_limit(operator: Operator, lab: Lab) -> None:
     lab.exec("pve02", ["pkill", "-STOP", "-x", "corosync"])
     try:
         ran = operator.until(("COR-E-0002", "pve02"))
         assert ran.findings == [("COR-E-0002", "pve02")]
         assert ran.exit == 5
-        assert ran.seconds < WITHIN
+        assert ran.seconds < MAX_STATUS_SECONDS
     finally:
         lab.exec("pve02", ["pkill", "-CONT", "-x", "corosync"])
 
 
-def test_a_cut_link(operator: Operator, lab: Lab) -> None:
+def test_status_warns_about_one_disconnected_corosync_link(operator: Operator, lab: Lab) -> None:
     lab.cut("pve02", link=1)
 
     ran = operator.until(("LNK-W-0001", "pve02/link1"))
 
     assert ran.findings == [("LNK-W-0001", "pve02/link1")]
     assert ran.exit == 4
-    rest_is_complete(ran, ("pve01", "pve02", "pve03"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve02", "pve03"))
 
 
-def test_a_cut_first_address_is_passed_by_the_next(operator: Operator, lab: Lab) -> None:
+def test_status_reaches_a_node_through_its_next_address_when_link_0_is_down(operator: Operator, lab: Lab) -> None:
     lab.cut("pve02", link=0)
 
     ran = operator.until(("LNK-W-0001", "pve02/link0"))
@@ -187,40 +193,42 @@ def test_a_cut_first_address_is_passed_by_the_next(operator: Operator, lab: Lab)
     assert "127." in ran.node("pve02")["via"]
 
 
-def test_a_node_that_only_its_peers_can_reach_is_asked_through_one(operator: Operator, lab: Lab) -> None:
+def test_status_reads_a_node_through_a_peer_when_the_workstation_cannot_reach_it(operator: Operator, lab: Lab) -> None:
     lab.cut("pve02", outside=True)
 
     ran = operator.status()
 
     assert (ran.exit, ran.findings) == (0, [])
     assert " via pve0" in ran.node("pve02")["via"]
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_stopped_pmxcfs_without_node_prepare_refuses_the_login(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_rejected_login_when_pmxcfs_is_stopped_on_an_unprepared_node(
+    operator: Operator, lab: Lab
+) -> None:
     lab.exec("pve02", ["systemctl", "stop", "pve-cluster"])
 
     ran = operator.until(("NOD-W-0005", "pve02"))
 
     assert ran.findings == [("NOD-W-0005", "pve02")]
     assert ran.exit == 4
-    rest_is_complete(ran, ("pve01", "pve03"))
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
 
 
-def test_hung_pmxcfs_without_node_prepare_lets_no_login_end(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_hanging_login_when_pmxcfs_hangs_on_an_unprepared_node(operator: Operator, lab: Lab) -> None:
     lab.hang("pve02")
 
     ran = operator.status()
 
     assert ran.findings == [("NOD-W-0006", "pve02")]
     assert ran.exit == 4
-    assert ran.seconds < WITHIN
-    rest_is_complete(ran, ("pve01", "pve03"))
+    assert ran.seconds < MAX_STATUS_SECONDS
+    assert_nodes_fully_reported(ran, ("pve01", "pve03"))
 
 
 @pytest.fixture
 def prepared(operator: Operator, lab: Lab) -> Iterator[Operator]:
-    """An operator whose pve02 was prepared for a pmxcfs that fails."""
+    """An operator who has run node.prepare on pve02, so that SSH logins work without pmxcfs."""
     ran = operator.fab("-H", "pve02", "node.prepare", "--yes")
     assert ran.exit == 0, ran.err + ran.out
     yield operator
@@ -228,7 +236,7 @@ def prepared(operator: Operator, lab: Lab) -> Iterator[Operator]:
     lab.exec("pve02", ["systemctl", "reload", "ssh"])
 
 
-def test_stopped_pmxcfs_on_a_prepared_node(prepared: Operator, lab: Lab) -> None:
+def test_status_logs_in_to_a_prepared_node_and_reports_its_stopped_pmxcfs(prepared: Operator, lab: Lab) -> None:
     lab.exec("pve02", ["systemctl", "stop", "pve-cluster"])
 
     ran = prepared.until(("PMX-E-0001", "pve02"))
@@ -239,7 +247,7 @@ def test_stopped_pmxcfs_on_a_prepared_node(prepared: Operator, lab: Lab) -> None
     assert ran.node("pve02")["quorate"] is True, "corosync is well and says so without pmxcfs"
 
 
-def test_hung_pmxcfs_on_a_prepared_node(prepared: Operator, lab: Lab) -> None:
+def test_status_logs_in_to_a_prepared_node_and_reports_its_hung_pmxcfs(prepared: Operator, lab: Lab) -> None:
     lab.hang("pve02")
 
     ran = prepared.status()
@@ -247,4 +255,4 @@ def test_hung_pmxcfs_on_a_prepared_node(prepared: Operator, lab: Lab) -> None:
     assert ran.findings == [("PMX-E-0002", "pve02")]
     assert ran.exit == 5
     assert ran.node("pve02")["state"] == "online"
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS

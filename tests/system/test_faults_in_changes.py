@@ -1,7 +1,7 @@
-"""A fault in the middle of a change that is no restart: a stated end, nothing half done, and it is brought to its end.
+"""Tests for faults during test-link, refresh-node, expected and set-totem.
 
-What is struck is always the node that the change is about, while the process stands still for a moment: the fault comes
-between two things that it does.
+The run must exit with a defined code, leave nothing half done, and be able to finish later. The fault always hits the
+node that is being changed. The pvefleet process is suspended meanwhile, so the fault occurs between two of its actions.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(autouse=True)
-def mended(changed: Lab) -> Iterator[None]:
-    """Whatever a test did, every node runs again with all links, and no run holds the cluster."""
+def reset_lab_afterwards(changed: Lab) -> Iterator[None]:
+    """After each test, restore all nodes and links and release any lease on the cluster."""
     yield
     tidy(changed)
 
 
 @dataclass(frozen=True)
 class Change:
-    """A change, and the moment in which its node is struck.
+    """A change, and the point at which a fault is injected on its node.
 
     Attributes:
         argv: the task and its options.
-        node: the one that it is about.
-        reached: reads on until that moment.
-        before: what makes the change necessary.
+        node: the node that the task changes.
+        reached: reads the run's events until the injection point.
+        before: creates the condition that makes the change necessary.
     """
 
     argv: tuple[str, ...]
@@ -95,27 +95,27 @@ CHANGES = {
 }
 
 
-def struck(lab: Lab, operator: Operator, folder: Path, change: str, fault: str) -> tuple[int, dict[str, Any]]:
-    """Strike the change's node in the middle, and mend it once the process has ended: its exit status and report."""
-    wanted, (strike, heal) = CHANGES[change], FAULTS[fault]
-    wanted.before(lab)
-    running = Changing(operator.hosts, folder, *wanted.argv)
-    wanted.reached(running)
+def run_with_fault(lab: Lab, operator: Operator, folder: Path, change: str, fault: str) -> tuple[int, dict[str, Any]]:
+    """Inject a fault during the change, repair it after the process exits, and return the exit code and report."""
+    case, (inject, heal) = CHANGES[change], FAULTS[fault]
+    case.before(lab)
+    running = Changing(operator.hosts, folder, *case.argv)
+    case.reached(running)
     with standing_still(running):
-        strike(lab, wanted.node)
+        inject(lab, case.node)
     try:
         code, lines, _ = running.end()
     finally:
-        heal(lab, wanted.node)
+        heal(lab, case.node)
     return code, lines[-1]
 
 
-ENDS = {
+EXPECTED_EXIT_CODES = {
     ("test-link", "killed"): {21},
     ("test-link", "frozen"): {21},
     ("test-link", "a link cut"): {21},
     ("test-link", "no corosync"): {21},
-    # It keeps nothing there that the test would need.
+    # The link test needs to store nothing on that disk.
     ("test-link", "disk full"): {0},
     ("test-link", "no quorum"): {21},
     ("refresh-node", "killed"): {20},
@@ -123,22 +123,23 @@ ENDS = {
     ("refresh-node", "a link cut"): {0},
     ("refresh-node", "no corosync"): {21},
     ("refresh-node", "disk full"): {20},
-    # What is still to be done there needs neither. Without room pmxcfs ends as soon as it is a member again.
+    # The remaining steps need neither disk space nor the cut link. However, pmxcfs exits on a full disk as soon as the
+    # node rejoins.
     ("test-link, put back", "disk full"): {0},
     ("refresh-node, started", "a link cut"): {0},
     ("refresh-node, started", "disk full"): {21},
 }
-"""The exit codes where there is but one."""
+"""The exit code for each combination of change and fault that has only one possible result."""
 
 
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("change", ["test-link", "refresh-node", "test-link, put back", "refresh-node, started"])
-def test_it_ends_with_its_code_and_goes_on_once_the_fault_is_gone(
+def test_change_hit_by_a_fault_exits_with_the_expected_code_and_resumes_after_repair(
     changed: Lab, operator: Operator, tmp_path: Path, change: str, fault: str
 ) -> None:
-    code, report = struck(changed, operator, tmp_path / "one", change, fault)
+    code, report = run_with_fault(changed, operator, tmp_path / "one", change, fault)
 
-    assert code in ENDS.get((change, fault), STOPS), report["steps"]
+    assert code in EXPECTED_EXIT_CODES.get((change, fault), STOPS), report["steps"]
     assert wait_until(lambda: not any(text(changed, node, "nft", "list", "tables") for node in changed.names), GOES_ON)
     if code:
         assert report["state"] in ("stopped", "stuck")
@@ -151,23 +152,23 @@ def test_it_ends_with_its_code_and_goes_on_once_the_fault_is_gone(
 @pytest.mark.parametrize(
     ("fault", "codes"),
     [
-        # 3 where it was struck before it could do anything.
+        # The exit code is 3 if the fault occurs before the run has changed anything.
         ("killed", {3, 21}),
         ("frozen", {3, 21}),
         ("a link cut", {0}),
         ("no corosync", {3, 21}),
-        # Votes are no matter of the disk.
+        # Changing the expected votes needs no disk space.
         ("disk full", {0}),
     ],
 )
-def test_lowered_votes_are_put_back_whatever_happened_while_they_were(
+def test_expected_votes_can_be_restored_after_a_fault_while_they_were_being_lowered(
     changed: Lab, operator: Operator, tmp_path: Path, fault: str, codes: set[int]
 ) -> None:
-    ended, report = struck(changed, operator, tmp_path / "one", "expected", fault)
+    first_code, report = run_with_fault(changed, operator, tmp_path / "one", "expected", fault)
 
-    assert ended in codes, report
+    assert first_code in codes, report
     changed.restore()
-    back = ("run.undo", report["id"]) if ended else ("cluster.expected", "--restore")
+    back = ("run.undo", report["id"]) if first_code else ("cluster.expected", "--restore")
     code, lines, err = Changing(operator.hosts, tmp_path / "two", *back, "--yes").end()
     assert code == 0, (lines, err)
     assert "Expected votes:   3" in text(changed, "pve01", "corosync-quorumtool", "-s")
@@ -175,14 +176,17 @@ def test_lowered_votes_are_put_back_whatever_happened_while_they_were(
 
 
 @pytest.mark.parametrize("change", ["refresh-node", "test-link", "expected", "set-totem"])
-def test_a_second_operator_is_refused(changed: Lab, operator: Operator, tmp_path: Path, change: str) -> None:
-    wanted = CHANGES[change]
-    wanted.before(changed)
-    running = Changing(operator.hosts, tmp_path / "one", *wanted.argv)
-    wanted.reached(running)
-    # What a link test or an edit has set for a time would end by itself; the others may be over before the second asks.
+def test_second_operator_is_refused_while_a_corosync_change_is_running(
+    changed: Lab, operator: Operator, tmp_path: Path, change: str
+) -> None:
+    case = CHANGES[change]
+    case.before(changed)
+    running = Changing(operator.hosts, tmp_path / "one", *case.argv)
+    case.reached(running)
+    # Suspend only the changes that could finish before the second operator starts. The temporary settings of a link
+    # test or an edit would expire during a suspension.
     with standing_still(running) if change in ("expected", "refresh-node") else nullcontext():
-        code, _, err = Changing(operator.hosts, tmp_path / "two", *wanted.argv).end()
+        code, _, err = Changing(operator.hosts, tmp_path / "two", *case.argv).end()
 
     assert code == 3, err
     assert running.end()[0] == 0
@@ -193,19 +197,19 @@ def test_a_second_operator_is_refused(changed: Lab, operator: Operator, tmp_path
     assert well(operator, changed)
 
 
-# What is searched for must not match this text itself.
-MOMENT = (
+# The pgrep pattern must not match this script's own command line.
+AT_COMMAND = (
     "for i in $(seq 1500); do pid=$(pgrep -of 'sh -s -- [0-9]*-[0-9]*-[0-9a-f]* 1 20'); "
     'if [ -n "$pid" ] && pgrep -f "$1" >/dev/null; then {deed}; exit 0; fi; sleep 0.01; done; exit 1'
 )
-"""Does something to the script that acts, once that has come to a command."""
-DISCONNECTED = MOMENT.format(deed='kill -9 "$(ps -o ppid= -p "$pid" | tr -d " ")"')
-"""Ends the sshd that it belongs to."""
-KILLED = "all() { echo $1; for one in $(pgrep -P $1); do all $one; done; }; " + MOMENT.format(
+"""Runs an action on the node's step script as soon as that script has started the command that matches $1."""
+DISCONNECTED = AT_COMMAND.format(deed='kill -9 "$(ps -o ppid= -p "$pid" | tr -d " ")"')
+"""Kills the sshd process that is the parent of the step script."""
+KILLED = "all() { echo $1; for one in $(pgrep -P $1); do all $one; done; }; " + AT_COMMAND.format(
     deed="kill -9 $(all $pid)"
 )
-"""Kills the script with all that it has started."""
-ACTING = pytest.mark.parametrize(
+"""Kills the step script and all of its descendants."""
+FOR_EACH_CHANGE = pytest.mark.parametrize(
     ("argv", "node", "during"),
     [
         (("cluster.set-totem", "--set", "token=1310", "--yes"), "pve01", "[p]vefleet-write"),
@@ -216,11 +220,11 @@ ACTING = pytest.mark.parametrize(
 )
 
 
-@ACTING
-def test_the_connection_is_lost_while_the_command_runs(
+@FOR_EACH_CHANGE
+def test_corosync_change_succeeds_when_ssh_disconnects_during_its_node_command(
     changed: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
 ) -> None:
-    """The command goes on without it, and the world tells what became of it."""
+    """The command continues without the connection, and pvefleet reads its outcome from the cluster state."""
     if node == "pve03":
         fall_asleep(changed)
     running = Changing(operator.hosts, tmp_path / "one", *argv)
@@ -237,11 +241,11 @@ def test_the_connection_is_lost_while_the_command_runs(
     assert left_behind(changed) == []
 
 
-@ACTING
-def test_the_script_on_the_node_is_killed_at_its_command(
+@FOR_EACH_CHANGE
+def test_corosync_change_can_finish_after_its_script_on_the_node_is_killed(
     changed: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
 ) -> None:
-    """Whatever it has done by then: the run comes to its end, now or when it is gone on with."""
+    """However far the script got, the run finishes either immediately or after a resume."""
     if node == "pve03":
         fall_asleep(changed)
     running = Changing(operator.hosts, tmp_path / "one", *argv)

@@ -1,4 +1,4 @@
-"""A fault in the middle of an edit of corosync.conf: one configuration everywhere, and the run comes to its end."""
+"""Tests that after a fault during a corosync.conf edit, all nodes have the same configuration and the run can end."""
 
 from __future__ import annotations
 
@@ -20,25 +20,26 @@ __all__ = ["changed", "operator"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-COMES_BACK = 120.0
-"""Seconds in which the nodes have one configuration again, the waiting of their fallback included."""
+CONVERGENCE_TIMEOUT = 120.0
+"""Seconds within which all nodes must have the same configuration again, including the rollback timer's delay."""
 
 
 @pytest.fixture(autouse=True)
-def mended(changed: Lab) -> Iterator[None]:
-    """Whatever a test did, every node runs again with all links, and no run holds the cluster."""
+def reset_lab_afterwards(changed: Lab) -> Iterator[None]:
+    """After each test, restore all nodes and links and release any lease on the cluster."""
     yield
     tidy(changed)
 
 
-GO_ON = {"killed", "frozen", "a link cut", "no quorum"}
-"""Faults after which the nodes need no fallback."""
+FAULTS_WITHOUT_ROLLBACK = {"killed", "frozen", "a link cut", "no quorum"}
+"""The faults after which the nodes do not need to roll back."""
 AFTER_CANCEL = {"killed": STOPS, "frozen": STOPS, "disk full": {0}}
 EDITS = [
     *(("set-totem", step, fault, STOPS) for step in ("stage/", "arm/", "write/") for fault in FAULTS),
-    # All was proven well by then: the fallback is given up wherever a login works. The reload after it waits for all.
+    # The edit is already verified, so the timer is cancelled on every reachable node. The following reload waits for
+    # all nodes.
     *(("set-totem", "cancel/", fault, AFTER_CANCEL.get(fault, {20})) for fault in FAULTS),
-    # The setting is in place: what is left is a reload, which no disk has a part in.
+    # The setting is already written. The remaining reload needs no disk space.
     *(("set-totem", "reload/", fault, {0} if fault == "disk full" else STOPS) for fault in FAULTS),
     ("remove-link", "stage/", "killed", STOPS),
     ("remove-link", "stage/", "disk full", STOPS),
@@ -53,41 +54,41 @@ EDITS = [
     ("add-link", "write/", "killed", STOPS),
     ("add-link", "write/", "a link cut", STOPS),
     ("add-link", "write/", "no corosync", STOPS),
-    # Its first reload: the link is gone then, and comes back with its other address or as it was.
+    # The first reload has removed the link. It returns with either its new or its old address.
     ("change-link", "write/", "killed", STOPS),
     ("change-link", "write/", "no quorum", STOPS),
     ("change-link", "cancel/", "frozen", STOPS),
 ]
-"""Change, the step that has just begun, what strikes pve02 then, and the exit codes."""
+"""Each case is the change, the step that has just started, the fault on pve02, and the allowed exit codes."""
 
 
 @pytest.mark.parametrize(("change", "step", "fault", "codes"), EDITS)
-def test_an_edit_ends_in_one_configuration_whatever_strikes_a_node(
+def test_corosync_conf_edit_leaves_one_configuration_on_all_nodes_after_any_fault(
     changed: Lab, operator: Operator, tmp_path: Path, change: str, step: str, fault: str, codes: set[int]
 ) -> None:
-    """Either it is in place everywhere or nowhere, by the nodes alone; then the run goes on to its end."""
-    strike, heal = FAULTS[fault]
+    """The nodes apply the edit everywhere or nowhere without the workstation. The run is then resumed or undone."""
+    inject, heal = FAULTS[fault]
     EDITED[change].before(changed)
     before = unversioned(conf(changed))
     running = Changing(operator.hosts, tmp_path / "one", *EDITED[change].argv)
     run = running.until(step, "intent")["run"]
     with standing_still(running):
-        strike(changed, "pve02")
+        inject(changed, "pve02")
     try:
         code, lines, err = running.end()
     finally:
         heal(changed, "pve02")
     assert code in codes, (lines[-1]["steps"], err)
 
-    assert wait_until(lambda: len(set(state(changed))) == 1 and quorate(changed), COMES_BACK), state(changed)
+    assert wait_until(lambda: len(set(state(changed))) == 1 and quorate(changed), CONVERGENCE_TIMEOUT), state(changed)
     assert well(operator, changed, but_for_run=run)
-    back = code != 0 and ended(operator.hosts, tmp_path, run) == "undone"
-    # Short of a node that cannot come back by itself, a setting that was being written is in place in the end.
-    assert not (back and (change, step) == ("set-totem", "write/") and fault in GO_ON)
-    assert (unversioned(conf(changed)) == before) is back
+    is_undone = code != 0 and ended(operator.hosts, tmp_path, run) == "undone"
+    # A setting that was being written ends up applied, unless the node cannot recover on its own.
+    assert not (is_undone and (change, step) == ("set-totem", "write/") and fault in FAULTS_WITHOUT_ROLLBACK)
+    assert (unversioned(conf(changed)) == before) is is_undone
     if code == 0 and fault == "no quorum":
-        # Nobody could give the lock in /etc/pve up then: whoever comes next does.
-        assert {one.partition(": ")[2] for one in left_behind(changed)} == {"/etc/pve/priv/lock/pvefleet"}
+        # Without quorum the run could not release its lock in /etc/pve. The next run releases it.
+        assert {leftover.partition(": ")[2] for leftover in left_behind(changed)} == {"/etc/pve/priv/lock/pvefleet"}
         code, _, err = Changing(
             operator.hosts, tmp_path / "next", "cluster.set-totem", "--set", "token=1330", "--yes"
         ).end()
@@ -110,7 +111,7 @@ def test_a_disk_that_fills_up_before_the_edit_keeps_the_old_configuration_everyw
     changed.exec("pve02", ["sh", "-c", "rm -f /var/lib/filling; systemctl restart pve-cluster"], timeout=60)
 
     assert code == 20, (lines[-1]["steps"], err)
-    assert any("the disk of pve02 is full" in one["why"] for one in lines[-1]["steps"]), lines[-1]["steps"]
+    assert any("the disk of pve02 is full" in step["why"] for step in lines[-1]["steps"]), lines[-1]["steps"]
     assert found == before
     assert well(operator, changed, but_for_run=run)
     code, report, err = resume(operator.hosts, tmp_path / "two", run)

@@ -1,6 +1,7 @@
-"""A fault in the middle of a rolling restart: a stated end, no second node touched, and it goes on once mended.
+"""Tests for faults during a rolling corosync restart.
 
-The node that is struck is pve02, after pve01 or as the first: pve03 is the one that nobody may touch then.
+The run must exit with a defined code, restart no further node, and resume after the repair. The fault hits pve02, which
+is restarted first or after pve01. pve03 must then stay untouched.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ from tests.system.conftest import SETTLE_SECONDS, Operator, well
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-STRUCK, NEXT = "pve02", "pve03"
-STAYING = "checks pass; confirming stability"
-"""How it is told that all is well again, and looked at for a while before the next node's turn."""
+FAULTY, NEXT = "pve02", "pve03"
+STABILITY_WAIT = "checks pass; confirming stability"
+"""The progress message while a restarted node is healthy and is observed for a while before the next restart."""
 SCRIPT = "sh -s -- [0-9]*-[0-9]*-[0-9a-f]* 1 20"
-"""How the script that acts shows in a node's process list."""
+"""The pattern that matches the step script in a node's process list."""
 
 
 @dataclass
-class Struck:
-    """What a fault has left: the end of the process, its report, and how often corosync was started since."""
+class RestartOutcome:
+    """The exit code, report and standard error of a run, and the number of corosync restarts on each node."""
 
     code: int
     report: dict[str, Any]
@@ -36,22 +37,22 @@ class Struck:
 
     @property
     def phases(self) -> dict[str, str]:
-        """Step to phase."""
-        return {one["id"].removeprefix("restart/"): one["phase"] for one in self.report["steps"]}
+        """The phase of each restart step, by node name."""
+        return {step["id"].removeprefix("restart/"): step["phase"] for step in self.report["steps"]}
 
     @property
     def why(self) -> str:
-        """Why it stopped."""
-        return str(next(one["why"] for one in self.report["steps"] if one["id"] == f"restart/{STRUCK}"))
+        """The reason why the restart of the faulty node stopped."""
+        return str(next(step["why"] for step in self.report["steps"] if step["id"] == f"restart/{FAULTY}"))
 
 
 @pytest.fixture(autouse=True)
-def _begins_well(operator: Operator, lab: Lab) -> None:
-    """A link that another test has cut takes a moment to come back."""
+def _wait_for_healthy_cluster(operator: Operator, lab: Lab) -> None:
+    """Wait for a healthy cluster, because a link that an earlier test cut needs time to reconnect."""
     assert well(operator, lab)
 
 
-def sh(lab: Lab, text: str, *, node: str = STRUCK, seconds: float = 30) -> tuple[int, str]:
+def sh(lab: Lab, text: str, *, node: str = FAULTY, seconds: float = 30) -> tuple[int, str]:
     code, out, err = lab.exec(node, ["sh", "-c", text], timeout=seconds)
     return code, (out + err).decode()
 
@@ -60,24 +61,24 @@ def restart(operator: Operator, state: Path, nodes: str = "pve02,pve03") -> Chan
     return Changing(operator.hosts, state, "-H", nodes, "cluster.restart-corosync", "--yes")
 
 
-def ended(lab: Lab, running: Changing, before: dict[str, int]) -> Struck:
+def wait_for_outcome(lab: Lab, running: Changing, before: dict[str, int]) -> RestartOutcome:
     code, lines, err = running.end()
-    return Struck(code, lines[-1], err, restarted(lab, before))
+    return RestartOutcome(code, lines[-1], err, restarted(lab, before))
 
 
-def goes_on(lab: Lab, operator: Operator, state: Path, run: str) -> None:
-    """Everything is mended: the run comes to its end from another machine, and the cluster is well."""
+def assert_resumes(lab: Lab, operator: Operator, state: Path, run: str) -> None:
+    """Resume the run from another workstation after the repair, and assert that it leaves a healthy cluster."""
     assert well(operator, lab, but_for_run=run)
     before = starts(lab, NEXT)
     code, report, err = resume(operator.hosts, state, run)
     assert code == 0, err
-    assert {one["phase"] for one in report["steps"]} <= {"done", "already"}
+    assert {step["phase"] for step in report["steps"]} <= {"done", "already"}
     assert restarted(lab, before) == {NEXT: 1}
     assert well(operator, lab)
 
 
-def nobody_has_quorum(operator: Operator) -> bool:
-    """Wait until the loss of it has come around."""
+def wait_until_no_node_is_quorate(operator: Operator) -> bool:
+    """Wait until every node has detected the loss of quorum. Return False after a timeout."""
     end = time.monotonic() + SETTLE_SECONDS
     while any(node["quorate"] for node in operator.status().document["nodes"]):
         if time.monotonic() > end:
@@ -85,149 +86,165 @@ def nobody_has_quorum(operator: Operator) -> bool:
     return True
 
 
-def harmed_before_its_turn(lab: Lab, operator: Operator, state: Path, *, harm: str, mend: str) -> Struck:
-    """Let pve01 be back, do harm to the next one, see how the run ends, and mend it."""
-    before = starts(lab, STRUCK, NEXT)
+def run_with_fault_before_restart(
+    lab: Lab, operator: Operator, state: Path, *, fault: str, repair: str
+) -> RestartOutcome:
+    """Inject a fault on pve02 after pve01 has restarted, wait for the run to exit, and repair the fault."""
+    before = starts(lab, FAULTY, NEXT)
     running = restart(operator, state, "pve01,pve02,pve03")
-    running.until_waiting("restart/pve01", why=STAYING)
+    running.until_waiting("restart/pve01", why=STABILITY_WAIT)
     with standing_still(running):
-        sh(lab, harm)
+        sh(lab, fault)
     try:
-        return ended(lab, running, before)
+        return wait_for_outcome(lab, running, before)
     finally:
-        sh(lab, mend)
+        sh(lab, repair)
 
 
-def test_the_node_freezes(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_stops_when_the_restarting_node_freezes_and_resumes_later(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
-    running.until_waiting(f"restart/{STRUCK}")
-    lab.freeze(STRUCK)
+    running.until_waiting(f"restart/{FAULTY}")
+    lab.freeze(FAULTY)
 
-    struck = ended(lab, running, before)
+    outcome = wait_for_outcome(lab, running, before)
 
-    assert (struck.code, struck.report["state"]) == (21, "stuck")
-    assert struck.phases == {STRUCK: "stuck", NEXT: "waiting"}
-    assert struck.restarts == {NEXT: 0}
+    assert (outcome.code, outcome.report["state"]) == (21, "stuck")
+    assert outcome.phases == {FAULTY: "stuck", NEXT: "waiting"}
+    assert outcome.restarts == {NEXT: 0}
     lab.restore()
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_one_of_its_links_is_cut(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_stops_when_a_link_of_the_restarting_node_is_cut(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
-    running.until_waiting(f"restart/{STRUCK}")
-    lab.cut(STRUCK, link=1)
+    running.until_waiting(f"restart/{FAULTY}")
+    lab.cut(FAULTY, link=1)
 
-    struck = ended(lab, running, before)
+    outcome = wait_for_outcome(lab, running, before)
 
-    assert struck.code == 21
-    assert struck.phases == {STRUCK: "stuck", NEXT: "waiting"}
-    assert "link 1" in struck.why
-    assert struck.restarts == {NEXT: 0}
+    assert outcome.code == 21
+    assert outcome.phases == {FAULTY: "stuck", NEXT: "waiting"}
+    assert "link 1" in outcome.why
+    assert outcome.restarts == {NEXT: 0}
     lab.restore()
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_the_connection_is_lost_while_the_command_runs(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """The command goes on without it, and the world tells what became of it: nothing is done twice."""
+def test_rolling_restart_restarts_each_node_once_when_ssh_disconnects_mid_command(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """The command continues without the connection, and pvefleet reads its outcome from the cluster state."""
     before = starts(lab)
     running = restart(operator, tmp_path)
-    running.until(f"restart/{STRUCK}", "intent")
-    code, said = sh(
+    running.until(f"restart/{FAULTY}", "intent")
+    code, output = sh(
         lab,
         f"for i in $(seq 500); do pid=$(pgrep -of '{SCRIPT}'); "
         'if [ -n "$pid" ] && pgrep -f "systemctl restart corosync" >/dev/null; then '
         'kill -9 "$(ps -o ppid= -p "$pid" | tr -d " ")"; exit 0; fi; sleep 0.01; done; exit 1',
     )
-    assert code == 0, said
+    assert code == 0, output
 
-    struck = ended(lab, running, before)
+    outcome = wait_for_outcome(lab, running, before)
 
-    assert struck.code == 0, struck.err
-    assert struck.restarts == {"pve01": 0, STRUCK: 1, NEXT: 1}
+    assert outcome.code == 0, outcome.err
+    assert outcome.restarts == {"pve01": 0, FAULTY: 1, NEXT: 1}
 
 
-def test_corosync_does_not_start_again(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """For a reason that no check sees before."""
+def test_rolling_restart_stops_when_corosync_fails_to_start_on_a_node(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """The cause is a failing ExecStartPre command, which no pre-check can detect."""
     before = starts(lab, NEXT)
     running = restart(operator, tmp_path / "one", "pve01,pve02,pve03")
-    running.until_waiting("restart/pve01", why=STAYING)
+    running.until_waiting("restart/pve01", why=STABILITY_WAIT)
     folder = "/etc/systemd/system/corosync.service.d"
     with standing_still(running):
         sh(lab, f"mkdir -p {folder} && printf '[Service]\nExecStartPre=/bin/false\n' >{folder}/broken.conf")
         sh(lab, "systemctl daemon-reload")
     try:
-        struck = ended(lab, running, before)
+        outcome = wait_for_outcome(lab, running, before)
     finally:
         sh(lab, f"rm -r {folder}; systemctl daemon-reload")
 
-    assert struck.code == 21, struck.report
-    assert struck.phases == {"pve01": "done", STRUCK: "stuck", NEXT: "waiting"}
-    assert "corosync" in struck.why
-    assert struck.restarts == {NEXT: 0}
+    assert outcome.code == 21, outcome.report
+    assert outcome.phases == {"pve01": "done", FAULTY: "stuck", NEXT: "waiting"}
+    assert "corosync" in outcome.why
+    assert outcome.restarts == {NEXT: 0}
     assert sh(lab, "systemctl reset-failed corosync; systemctl start corosync")[0] == 0
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_what_corosync_needs_is_gone_before_its_turn(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """``corosync -t`` tells: it is left running."""
-    struck = harmed_before_its_turn(
+def test_rolling_restart_refuses_a_node_whose_corosync_state_directory_is_missing(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """``corosync -t`` detects the problem, so the running corosync is not restarted."""
+    outcome = run_with_fault_before_restart(
         lab,
         operator,
         tmp_path / "one",
-        harm="mv /var/lib/corosync /var/lib/corosync.away && touch /var/lib/corosync",
-        mend="rm -f /var/lib/corosync; mv /var/lib/corosync.away /var/lib/corosync",
+        fault="mv /var/lib/corosync /var/lib/corosync.away && touch /var/lib/corosync",
+        repair="rm -f /var/lib/corosync; mv /var/lib/corosync.away /var/lib/corosync",
     )
 
-    assert struck.code == 20
-    assert struck.phases == {"pve01": "done", STRUCK: "refused", NEXT: "waiting"}
-    assert struck.why.startswith("could not validate corosync.conf on pve02 with corosync -t: "), struck.why
-    assert "/var/lib/corosync" in struck.why
-    assert struck.restarts == {STRUCK: 0, NEXT: 0}
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert outcome.code == 20
+    assert outcome.phases == {"pve01": "done", FAULTY: "refused", NEXT: "waiting"}
+    assert outcome.why.startswith("could not validate corosync.conf on pve02 with corosync -t: "), outcome.why
+    assert "/var/lib/corosync" in outcome.why
+    assert outcome.restarts == {FAULTY: 0, NEXT: 0}
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_its_key_is_replaced_before_its_turn(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """The running corosync has the old one in memory; the next would be alone with the new one. It is left running."""
-    struck = harmed_before_its_turn(
+def test_rolling_restart_refuses_a_node_whose_authkey_file_was_replaced(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """The running corosync has the old key in memory. A restart would load the new key and isolate the node."""
+    outcome = run_with_fault_before_restart(
         lab,
         operator,
         tmp_path / "one",
-        harm="cd /etc/corosync && mv authkey authkey.away && head -c 256 /dev/urandom >authkey",
-        mend="mv /etc/corosync/authkey.away /etc/corosync/authkey",
+        fault="cd /etc/corosync && mv authkey authkey.away && head -c 256 /dev/urandom >authkey",
+        repair="mv /etc/corosync/authkey.away /etc/corosync/authkey",
     )
 
-    assert struck.code == 20
-    assert struck.phases == {"pve01": "done", STRUCK: "refused", NEXT: "waiting"}
-    assert struck.why.startswith("/etc/corosync/authkey differs between pve02 and pve01"), struck.why
-    assert struck.restarts == {STRUCK: 0, NEXT: 0}
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert outcome.code == 20
+    assert outcome.phases == {"pve01": "done", FAULTY: "refused", NEXT: "waiting"}
+    assert outcome.why.startswith("/etc/corosync/authkey differs between pve02 and pve01"), outcome.why
+    assert outcome.restarts == {FAULTY: 0, NEXT: 0}
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_its_disk_is_full(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """Its pmxcfs cannot write either: whichever of the two shows first, it is not touched, nor is anybody after it."""
-    before = starts(lab, STRUCK, NEXT)
+def test_rolling_restart_stops_before_a_node_whose_disk_is_full(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+    """The node's pmxcfs cannot write either. Whichever fault is detected first, no further node is restarted."""
+    before = starts(lab, FAULTY, NEXT)
     running = restart(operator, tmp_path / "one", "pve01,pve02,pve03")
     running.until_waiting("restart/pve01")
     with standing_still(running):
         fill = "for size in 64k 4k 512 1; do dd if=/dev/zero bs=$size 2>/dev/null; done >/var/lib/filling"
         full = sh(lab, f"{fill}; echo more >/var/lib/more")[0] != 0
     try:
-        struck = ended(lab, running, before)
+        outcome = wait_for_outcome(lab, running, before)
     finally:
         sh(lab, "rm -f /var/lib/filling /var/lib/more; systemctl restart pve-cluster", seconds=60)
 
     assert full
-    assert struck.code in (20, 21), struck.report["steps"]
-    assert struck.restarts == {STRUCK: 0, NEXT: 0}
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert outcome.code in (20, 21), outcome.report["steps"]
+    assert outcome.restarts == {FAULTY: 0, NEXT: 0}
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])
 
 
-def test_quorum_is_lost_before(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_corosync_restart_and_set_totem_are_refused_without_quorum(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
     lab.partition(("pve01",), ("pve02",), ("pve03",))
-    assert nobody_has_quorum(operator)
+    assert wait_until_no_node_is_quorate(operator)
 
     for number, change in enumerate((["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=1500"])):
         ran = operator.fab(*change, "--yes", PVEFLEET_STATE=str(tmp_path / str(number)))
@@ -237,16 +254,18 @@ def test_quorum_is_lost_before(operator: Operator, lab: Lab, tmp_path: Path) -> 
     assert restarted(lab, before) == dict.fromkeys(before, 0)
 
 
-def test_quorum_is_lost_in_the_middle(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_stops_when_quorum_is_lost_and_resumes_after_it_returns(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
-    running.until_waiting(f"restart/{STRUCK}")
+    running.until_waiting(f"restart/{FAULTY}")
     lab.partition(("pve01",), ("pve02",), ("pve03",))
 
-    struck = ended(lab, running, before)
+    outcome = wait_for_outcome(lab, running, before)
 
-    assert struck.code == 21
-    assert struck.phases == {STRUCK: "stuck", NEXT: "waiting"}
-    assert struck.restarts == {NEXT: 0}
+    assert outcome.code == 21
+    assert outcome.phases == {FAULTY: "stuck", NEXT: "waiting"}
+    assert outcome.restarts == {NEXT: 0}
     lab.join()
-    goes_on(lab, operator, tmp_path / "two", struck.report["id"])
+    assert_resumes(lab, operator, tmp_path / "two", outcome.report["id"])

@@ -1,4 +1,4 @@
-"""Procedures that touch every node, on five of them: undisturbed, killed and resumed elsewhere, with one dead."""
+"""Tests for cluster-wide procedures on five nodes: uninterrupted, killed and resumed, and with a node that dies."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FIRST_BLOCK = 183
 
 @pytest.fixture
 def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Five nodes, none of them under HA."""
+    """A cluster of five nodes without guests or HA resources."""
 
     def start() -> Lab:
         folder = tmp_path_factory.mktemp("five")
@@ -33,7 +33,9 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared("five", start)
 
 
-def test_a_rolling_restart(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_of_five_nodes_restarts_each_once_and_keeps_quorum(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
 
     with bystander(lab) as lost:
@@ -46,7 +48,7 @@ def test_a_rolling_restart(operator: Operator, lab: Lab, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(("step", "phase"), [("restart/pve01", "done"), ("restart/pve04", "intent")])
-def test_killed_and_resumed_on_another_machine(
+def test_killed_rolling_restart_of_five_nodes_resumes_on_another_workstation(
     operator: Operator, lab: Lab, tmp_path: Path, step: str, phase: str
 ) -> None:
     before = starts(lab)
@@ -62,7 +64,9 @@ def test_killed_and_resumed_on_another_machine(
     assert lost == []
 
 
-def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_of_five_nodes_stops_when_the_restarting_node_dies(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab, "pve03", "pve04", "pve05")
     running = Changing(operator.hosts, tmp_path / "one", "cluster.restart-corosync", "--yes")
     running.until_waiting("restart/pve02")
@@ -94,14 +98,14 @@ def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, la
     ],
     ids=str,
 )
-def test_a_change_that_is_killed_and_gone_on_with_ends_as_if_undisturbed(
+def test_killed_change_on_five_nodes_resumes_to_the_same_result_as_an_uninterrupted_run(
     operator: Operator, lab: Lab, tmp_path: Path, point: Point
 ) -> None:
-    wanted = undisturbed(lab, tmp_path / "calm", point.name, tidy)
+    expected = undisturbed(lab, tmp_path / "calm", point.name, tidy)
     assert well(operator, lab)
     CHANGES[point.name].before(lab)
 
     try:
-        assert taken_up(lab, tmp_path, point, "run.resume") == wanted
+        assert taken_up(lab, tmp_path, point, "run.resume") == expected
     finally:
         tidy(lab)

@@ -32,7 +32,9 @@ def deleted_guests(lab: Lab) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("deleted_guests")
-def test_deleted_guests_are_listed_until_a_secret_is_lost(operator: Operator, lab: Lab) -> None:
+def test_guest_backups_lists_deleted_guests_and_warns_when_a_pbs_secret_is_missing(
+    operator: Operator, lab: Lab
+) -> None:
     ran = operator.fab("guest.backups", "shop,files", "--json")
 
     assert ran.exit == 0, ran.out + ran.err

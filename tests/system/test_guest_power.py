@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @pytest.mark.story("guest.start", "guest.shutdown", "guest.stop", "guest.reboot", "guest.resume")
-def test_guests_pass_through_every_power_state(operator: Operator, lab: Lab) -> None:
+def test_guest_power_tasks_reboot_shut_down_start_resume_and_stop_a_vm(operator: Operator, lab: Lab) -> None:
     def on_node(*argv: str) -> str:
         return lab.exec("pve01", list(argv))[1].decode().strip()
 
@@ -44,7 +44,7 @@ def test_guests_pass_through_every_power_state(operator: Operator, lab: Lab) -> 
     succeeds("guest.start", "100", "--yes")
 
 
-def test_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> None:
+def test_guest_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> None:
     durations = "/etc/pvelab/durations.json"
     wait_for_script(lab, "pve01", f"""echo '{{"qmshutdown": 900}}' >{durations}""")
     wait_for_script(lab, "pve01", "systemd-run --collect qm shutdown 100 --timeout 900")
@@ -58,7 +58,9 @@ def test_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> No
     assert lab.exec("pve01", ["qm", "start", "100"])[0] == 0
 
 
-def test_onboot_guests_are_named_while_they_wait_for_quorum_and_if_they_fail(operator: Operator, lab: Lab) -> None:
+def test_onboot_guests_are_reported_while_they_wait_for_quorum_and_if_they_fail_to_start(
+    operator: Operator, lab: Lab
+) -> None:
     wait_for_script(lab, "pve02", "qm set 101 --onboot 1 && qm set 104 --onboot 1 --lock backup")
     for name in lab.names:
         lab.kill(name)

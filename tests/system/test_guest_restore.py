@@ -45,7 +45,9 @@ def test_a_damaged_vm_is_restored_and_its_old_disk_is_kept(operator: Operator, l
         shell(lab, node, "zfs list -H -o name | grep /old- | xargs -rn1 zfs destroy -r")
 
 
-def test_ha_rules_and_replication_survive_and_a_bad_archive_stops_no_other_guest(operator: Operator, lab: Lab) -> None:
+def test_restore_keeps_ha_rules_and_replication_and_a_bad_archive_blocks_no_other_guest(
+    operator: Operator, lab: Lab
+) -> None:
     replace_later()
     shell(lab, "pve01", "pvesr create-local-job 100-7 pve02; ha-manager add vm:100 --max_restart 3")
     shell(lab, "pve01", "ha-manager rules add node-affinity home --resources vm:100 --nodes pve01")
@@ -105,7 +107,7 @@ def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(op
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["pvefleet sees the crash", "pvefleet is killed first"])
-def test_a_resume_after_a_node_crash_reports_the_incomplete_volume(
+def test_restore_resumed_after_a_node_crash_reports_the_incomplete_volume(
     operator: Operator, lab: Lab, tmp_path: Path, is_killed: bool
 ) -> None:
     replace_later()
@@ -132,7 +134,7 @@ def test_a_resume_after_a_node_crash_reports_the_incomplete_volume(
     assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/*-vm-101-disk-0").strip() == "damaged"
 
 
-def test_old_and_incomplete_volumes_are_told_apart_on_a_storage_for_containers(
+def test_resumed_container_restore_suggests_freeing_only_the_incomplete_volume(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     replace_later()

@@ -1,4 +1,4 @@
-"""Restores and replication repairs on the variants that change their steps, by the tool and by paper."""
+"""Tests for the restore and replication repair runbooks on clusters where their steps differ, automated and on paper."""
 
 from __future__ import annotations
 
@@ -43,7 +43,9 @@ def old_volume(cluster: Rehearsal, node: str, vmid: int) -> str:
     return shell(cluster.lab, node, f"cat /dev/zvol/rpool/data/old-*-vm-{vmid}-disk-0").strip()
 
 
-def test_an_ha_guest_in_error_keeps_its_rule_and_a_deleted_container_returns(way: str, tmp_path: Path) -> None:
+def test_restore_runbook_keeps_the_rule_of_an_ha_guest_in_error_and_restores_a_deleted_container(
+    way: str, tmp_path: Path
+) -> None:
     variant = Variant(
         shape={"ha": True, "guests": 0},
         guests=(
@@ -84,7 +86,9 @@ def test_an_ha_guest_in_error_keeps_its_rule_and_a_deleted_container_returns(way
         cluster.assert_markers()
 
 
-def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way: str, tmp_path: Path) -> None:
+def test_restore_runbook_accepts_an_older_archive_and_preserves_the_data_of_a_failed_node(
+    way: str, tmp_path: Path
+) -> None:
     guests = (Guest(200, "pve03", replica="pve02"), Guest(201, "pve01", storage=SHARED))
     with rehearsal(RESTORE, tmp_path, Variant(shape={"guests": 0}, guests=guests)) as cluster:
         lab = cluster.lab

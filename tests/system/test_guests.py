@@ -1,4 +1,4 @@
-"""guest.list and snapshot.list on a real cluster: complete whatever is dead, and strict about what is asked for."""
+"""Tests that guest.list and snapshot.list stay complete when nodes are down, and reject invalid selectors."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def owned(ran: Ran, node: str) -> set[int]:
 
 @pytest.fixture
 def vmid(operator: Operator, lab: Lab) -> Iterator[int]:
-    """A machine of pve02 with two snapshots more than it had; its configuration is put back afterwards."""
+    """A guest on pve02 with two additional snapshots in its configuration, which is restored after the test."""
     row = next(row for row in guests(operator.fab("guest.list", "--json")).values() if row["node"] == "pve02")
     path = f"/etc/pve/nodes/pve02/{'qemu-server' if row['type'] == 'qemu' else 'lxc'}/{row['vmid']}.conf"
     code, before, _ = lab.exec("pve01", ["cat", path])
@@ -47,12 +47,12 @@ def vmid(operator: Operator, lab: Lab) -> Iterator[int]:
     lab.exec("pve01", ["sh", "-c", 'cat >"$1"', "sh", path], stdin=bytes(before) + more)
     yield int(str(row["vmid"]))
     mend(lab)
-    # Its replication job fails for as long as memory is saved on a storage without replication.
+    # The guest's replication job fails as long as a snapshot has its RAM state on a storage without replication.
     lab.exec("pve01", ["sh", "-c", 'cat >"$1"', "sh", path], stdin=bytes(before))
     assert well(operator, lab)
 
 
-def test_every_guest_is_listed_by_its_owners_own_copy(operator: Operator) -> None:
+def test_guest_list_reads_each_configuration_from_the_node_that_owns_the_guest(operator: Operator) -> None:
     ran = operator.fab("guest.list", "--json")
 
     assert (ran.exit, ran.findings) == (0, [])
@@ -66,7 +66,7 @@ def test_every_guest_is_listed_by_its_owners_own_copy(operator: Operator) -> Non
         assert isinstance(row["memory_mib"], int)
 
 
-def test_selectors_pick_from_the_real_cluster(operator: Operator) -> None:
+def test_guest_list_filters_by_state_selector_node_selector_and_hosts_option(operator: Operator) -> None:
     everything = guests(operator.fab("guest.list", "--json"))
     running = {vmid for vmid, row in everything.items() if row["state"] == "running"}
     on_two = {vmid for vmid, row in everything.items() if row["node"] == "pve02"}
@@ -79,7 +79,7 @@ def test_selectors_pick_from_the_real_cluster(operator: Operator) -> None:
 
 
 @pytest.mark.parametrize(
-    ("selector", "said"),
+    ("selector", "message"),
     [
         ("", "the guest selector is empty"),
         ("@runing", "did you mean @running?"),
@@ -89,16 +89,16 @@ def test_selectors_pick_from_the_real_cluster(operator: Operator) -> None:
     ],
 )
 @pytest.mark.parametrize("command", ["guest.list", "snapshot.list"])
-def test_a_selector_that_is_wrong_exits_2_and_names_it(
-    operator: Operator, command: str, selector: str, said: str
+def test_invalid_guest_selector_exits_with_code_2_and_explains_the_error(
+    operator: Operator, command: str, selector: str, message: str
 ) -> None:
     ran = operator.fab(command, "--guests", selector)
 
     assert (ran.exit, ran.out) == (2, "")
-    assert said in ran.err
+    assert message in ran.err
 
 
-def test_a_dead_nodes_guests_and_snapshots_are_all_there(operator: Operator, lab: Lab, vmid: int) -> None:
+def test_guests_and_snapshots_of_a_dead_node_are_listed_from_its_peers(operator: Operator, lab: Lab, vmid: int) -> None:
     before = operator.fab("guest.list", "--json")
     lab.kill("pve02")
     operator.until(("NOD-E-0001", "pve02"))
@@ -107,18 +107,25 @@ def test_a_dead_nodes_guests_and_snapshots_are_all_there(operator: Operator, lab
 
     assert (ran.exit, ran.findings) == (5, [("NOD-E-0001", "pve02")])
     assert set(guests(ran)) == set(guests(before))
-    for one in owned(ran, "pve02"):
-        row = guests(ran)[one]
+    for guest_id in owned(ran, "pve02"):
+        row = guests(ran)[guest_id]
         assert row["state"] == "unknown"
         assert row["config_from"] in ("pve01", "pve03")
-        assert (row["name"], row["memory_mib"]) == (guests(before)[one]["name"], guests(before)[one]["memory_mib"])
+        assert (row["name"], row["memory_mib"]) == (
+            guests(before)[guest_id]["name"],
+            guests(before)[guest_id]["memory_mib"],
+        )
     snapshots = guests(operator.fab("snapshot.list", "--json", "--guests", str(vmid)))[vmid]["snapshots"]
     assert isinstance(snapshots, list)
-    ours = {one["name"]: (one["parent"], one["ram"]) for one in snapshots if one["name"].startswith("our-")}
-    assert ours == {"our-first": (None, False), "our-second": ("our-first", True)}
+    added = {
+        snapshot["name"]: (snapshot["parent"], snapshot["ram"])
+        for snapshot in snapshots
+        if snapshot["name"].startswith("our-")
+    }
+    assert added == {"our-first": (None, False), "our-second": ("our-first", True)}
 
 
-def test_without_quorum_the_last_node_tells_of_every_guest(operator: Operator, lab: Lab) -> None:
+def test_guest_list_reads_every_guest_from_the_last_node_without_quorum(operator: Operator, lab: Lab) -> None:
     before = set(guests(operator.fab("guest.list", "--json")))
     lab.kill("pve01")
     lab.kill("pve02")
@@ -130,8 +137,8 @@ def test_without_quorum_the_last_node_tells_of_every_guest(operator: Operator, l
     assert {row["config_from"] for row in guests(ran).values()} == {"pve03"}
 
 
-def test_nodes_that_live_but_take_no_login_hide_no_guest(operator: Operator, lab: Lab) -> None:
-    """Both nodes that read everything are out of reach: the third is asked a second time."""
+def test_guest_list_is_complete_when_two_of_three_nodes_have_sshd_stopped(operator: Operator, lab: Lab) -> None:
+    """The two nodes that are chosen to read all configurations are unreachable, so the third is queried again."""
     before = set(guests(operator.fab("guest.list", "--json")))
     lab.exec("pve01", ["systemctl", "stop", "ssh"])
     lab.exec("pve02", ["systemctl", "stop", "ssh"])
@@ -143,7 +150,9 @@ def test_nodes_that_live_but_take_no_login_hide_no_guest(operator: Operator, lab
     assert {code for code, _ in ran.findings} == {"NOD-W-0002"}
 
 
-def test_a_recording_lists_the_same_again(operator: Operator, vmid: int, tmp_path: Path) -> None:
+def test_snapshot_list_replay_gives_the_same_report_as_the_recording(
+    operator: Operator, vmid: int, tmp_path: Path
+) -> None:
     ran = operator.fab("snapshot.list", "--json", "--record", str(tmp_path / "rec"))
     again = operator.fab("snapshot.list", "--json", "--replay", str(tmp_path / "rec"))
 
@@ -151,7 +160,7 @@ def test_a_recording_lists_the_same_again(operator: Operator, vmid: int, tmp_pat
     assert vmid in guests(again)
 
 
-def test_the_tree_at_a_terminal(operator: Operator, vmid: int) -> None:
+def test_snapshot_tree_shows_names_and_descriptions_within_80_columns(operator: Operator, vmid: int) -> None:
     ran = operator.fab("snapshot.list", "--guests", str(vmid), COLUMNS="80")
 
     assert "our-first " in ran.out
@@ -159,11 +168,11 @@ def test_the_tree_at_a_terminal(operator: Operator, vmid: int) -> None:
     assert max(map(len, fitting(ran.out))) <= 80
 
 
-def test_snapshots_made_by_the_commands_themselves_are_listed(operator: Operator) -> None:
+def test_snapshot_list_shows_parents_and_ram_state_of_snapshots_made_by_qm_and_pct(operator: Operator) -> None:
     found = guests(operator.fab("snapshot.list", "--json"))
 
     trees = {
-        vmid: {one["name"]: (one["parent"], one["ram"]) for one in row["snapshots"]}  # type: ignore[attr-defined]
+        vmid: {snapshot["name"]: (snapshot["parent"], snapshot["ram"]) for snapshot in row["snapshots"]}  # type: ignore[attr-defined]
         for vmid, row in found.items()
         if vmid in (100, 102)
     }

@@ -1,4 +1,4 @@
-"""ha.status, ha.rules and ha.groups on a lab with guests under HA: from the files its HA writes to a report."""
+"""Tests for ha.status, ha.rules and ha.groups on a lab with HA resources, using the files that its HA stack writes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 def is_disarmed(ran: Ran) -> bool:
-    """The manager says so, and no node's watchdog is held: which nodes are read an instant apart."""
+    """Check that the CRM reports HA as disarmed and that no watchdog is armed. The nodes are not read at the same
+    instant.
+    """
     held = {row["watchdog_armed"] for row in ran.document["nodes"]}
     return ran.document["summary"]["state"] == "disarmed" and held == {False}
 
@@ -32,10 +34,10 @@ def codes(ran: Ran) -> set[str]:
     return {code for code, _ in ran.findings}
 
 
-def test_a_healthy_lab_has_an_active_manager_and_started_guests(ha: Ha) -> None:
+def test_ha_status_of_a_healthy_cluster_shows_an_active_crm_and_all_resources(ha: Ha) -> None:
     ran = ha.until(is_well)
 
-    # Its guests have their disks on one node alone.
+    # The lab's HA guests have their disks on only one node.
     assert (ran.exit, ran.findings) == (4, [("HAV-W-0034", "lab")])
     document = ran.document
     assert document["summary"]["state"] == "armed"
@@ -49,7 +51,7 @@ def test_a_healthy_lab_has_an_active_manager_and_started_guests(ha: Ha) -> None:
     assert all(-2 < row["agent_age_seconds"] < 30 for row in document["nodes"])
 
 
-def test_the_text_names_every_guest_and_rule(operator: Operator, ha: Ha) -> None:
+def test_ha_status_text_lists_every_resource_and_rule_within_80_columns(operator: Operator, ha: Ha) -> None:
     ran = operator.fab("ha.status", COLUMNS="80")
 
     assert all(re.search(rf"^{sid} ", ran.out, re.M) for sid in ha.sids)
@@ -57,7 +59,7 @@ def test_the_text_names_every_guest_and_rule(operator: Operator, ha: Ha) -> None
     assert max(map(len, fitting(ran.out))) <= 80
 
 
-def test_rules_and_groups(operator: Operator, ha: Ha) -> None:
+def test_ha_rules_lists_the_rules_and_ha_groups_reports_that_groups_were_migrated(operator: Operator, ha: Ha) -> None:
     rules = operator.fab("ha.rules", "--json")
     groups = operator.fab("ha.groups", "--json")
 
@@ -67,7 +69,7 @@ def test_rules_and_groups(operator: Operator, ha: Ha) -> None:
     assert {rules.exit, groups.exit} == {0}, (rules.document["findings"], groups.document["findings"])
 
 
-def test_maintenance_shows_until_the_node_is_drained_and_back(ha: Ha) -> None:
+def test_ha_status_shows_a_node_in_maintenance_as_drained_until_it_is_disabled(ha: Ha) -> None:
     ha.lab.exec("pve01", ["ha-manager", "crm-command", "node-maintenance", "enable", "pve03"])
     drained = ha.until(lambda ran: ran.exit in (0, 4) and ran.node("pve03")["maintenance"] == "drained")
     assert ("HAV-W-0009", "pve03") in drained.findings
@@ -77,7 +79,7 @@ def test_maintenance_shows_until_the_node_is_drained_and_back(ha: Ha) -> None:
     ha.until(is_well)
 
 
-def test_disarmed_ha_is_told_of_until_it_is_armed_again(ha: Ha) -> None:
+def test_ha_status_warns_while_ha_is_disarmed_and_clears_after_it_is_armed(ha: Ha) -> None:
     ha.lab.exec("pve01", ["ha-manager", "crm-command", "disarm-ha", "freeze"])
     disarmed = ha.until(lambda ran: ran.exit in (0, 4) and is_disarmed(ran))
     assert "HAV-W-0008" in codes(disarmed)
@@ -87,7 +89,7 @@ def test_disarmed_ha_is_told_of_until_it_is_armed_again(ha: Ha) -> None:
     ha.until(is_well)
 
 
-def test_without_quorum_the_files_still_speak_and_a_running_watchdog_is_critical(
+def test_ha_status_without_quorum_lists_resources_and_reports_armed_watchdogs_as_critical(
     operator: Operator, lab: Lab, ha: Ha
 ) -> None:
     before = ha.boots()
@@ -106,7 +108,7 @@ def test_without_quorum_the_files_still_speak_and_a_running_watchdog_is_critical
     assert {name for name, count in ha.boots().items() if count > before[name]} == {"pve01", "pve03"}
 
 
-def test_a_hung_cluster_file_system_costs_that_nodes_copy_alone(operator: Operator, lab: Lab, ha: Ha) -> None:
+def test_ha_status_reads_another_node_when_pmxcfs_hangs_on_one(operator: Operator, lab: Lab, ha: Ha) -> None:
     lab.hang("pve01")
 
     ran = operator.fab("ha.status", "--json")
@@ -115,8 +117,10 @@ def test_a_hung_cluster_file_system_costs_that_nodes_copy_alone(operator: Operat
     assert {row["sid"] for row in ran.document["services"]} == ha.sids
 
 
-def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(operator: Operator, lab: Lab, ha: Ha) -> None:
-    foretold = operator.fab("ha.what-if", "--lost", "pve03", "--json").document["guests"]
+def test_ha_status_tracks_a_dead_nodes_resources_to_the_targets_that_what_if_predicted(
+    operator: Operator, lab: Lab, ha: Ha
+) -> None:
+    predicted = operator.fab("ha.what-if", "--lost", "pve03", "--json").document["guests"]
     lab.kill("pve03")
 
     dead = ha.until(lambda ran: ("NOD-E-0001", "pve03") in ran.findings)
@@ -127,29 +131,29 @@ def test_a_dead_nodes_guests_are_told_of_until_they_run_elsewhere(operator: Oper
     recovered = ha.until(lambda ran: "pve03" not in {row["node"] for row in ran.document["services"]})
     assert {row["sid"] for row in recovered.document["services"]} == ha.sids
     places = {row["sid"]: row["node"] for row in recovered.document["services"]}
-    # One that would be stuck has no target: its reason names the node that the manager chooses all the same.
+    # A resource that cannot start has no predicted target, but its reason names the node that the CRM selects anyway.
     assert places == {
         row["sid"]: row["target"] or row["why"].removesuffix(" has no replica of the guest's disks")
-        for row in foretold
+        for row in predicted
         if row["under_ha"]
     }
     assert recovered.document["last_failover"]["source"] == "pve03"
 
 
 @pytest.mark.timeout(500)
-def test_a_watchdog_that_was_armed_proves_a_dead_node_down_three_minutes_later(
+def test_armed_watchdog_proves_that_a_dead_node_is_down_after_three_minutes(
     operator: Operator, lab: Lab, ha: Ha
 ) -> None:
-    """Nobody states anything and no BMC is asked: E2."""
-    struck = next(row["node"] for row in ha.until(is_well).document["services"] if row["node"] != "pve01")
-    lab.kill(struck)
+    """Evidence level E2 needs neither an operator statement nor a BMC."""
+    victim = next(row["node"] for row in ha.until(is_well).document["services"] if row["node"] != "pve01")
+    lab.kill(victim)
     end = time.monotonic() + 260
 
     while True:
-        rungs = operator.fab("node.evidence", struck, "--json").document["proof"]["rungs"]
-        if "E2" in [rung["level"] for rung in rungs if rung["holds"]]:
+        levels = operator.fab("node.evidence", victim, "--json").document["proof"]["rungs"]
+        if "E2" in [level["level"] for level in levels if level["holds"]]:
             break
-        assert time.monotonic() < end, rungs
+        assert time.monotonic() < end, levels
         time.sleep(5)
 
     assert time.monotonic() > end - 260 + 170

@@ -1,6 +1,6 @@
-"""HA disarmed and armed where its manager cannot be told: labs that play Proxmox VE 8, 9.0, and both 8 and 9.2.
+"""Tests for ha.disarm and ha.arm where the CRM has no disarm command: Proxmox VE 8, 9.0, and a mix of 8 and 9.2.
 
-The proof is quorum that is lost for longer than a watchdog waits: no node may be reset.
+HA counts as disarmed if no node is fenced when quorum is lost for longer than the watchdog timeout.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["ha", "lab_cluster", "release"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 OUTAGE = 30.0
-"""Seconds. The lab's watchdog resets a node 20 s after its last renewal."""
+"""The outage in seconds. The lab's watchdog resets a node 20 s after its last renewal."""
 UNITS = ("pve-ha-lrm", "pve-ha-crm")
 
 Fab = Callable[..., int]
@@ -42,18 +42,20 @@ def fab(operator: Operator, tmp_path: Path) -> Fab:
 
 
 def units(lab: Lab) -> set[str]:
-    return {word for _, out, _ in everywhere(lab, "systemctl", "is-active", *UNITS) for word in out.decode().split()}
+    return {state for _, out, _ in everywhere(lab, "systemctl", "is-active", *UNITS) for state in out.decode().split()}
 
 
-def held(operator: Operator) -> set[str]:
+def nodes_with_armed_watchdog(operator: Operator) -> set[str]:
     return {row["name"] for row in operator.fab("ha.status", "--json").document["nodes"] if row["watchdog_armed"]}
 
 
-def test_no_node_is_reset_without_quorum_until_it_is_armed(operator: Operator, lab: Lab, ha: Ha, fab: Fab) -> None:
+def test_disarmed_ha_before_9_2_fences_no_node_during_a_loss_of_quorum(
+    operator: Operator, lab: Lab, ha: Ha, fab: Fab
+) -> None:
     boots = ha.boots()
 
     assert fab("ha.disarm") == 0
-    assert (units(lab), held(operator)) == ({"inactive"}, set())
+    assert (units(lab), nodes_with_armed_watchdog(operator)) == ({"inactive"}, set())
     for name in lab.names:
         lab.cut(name)
     time.sleep(OUTAGE)
@@ -65,19 +67,21 @@ def test_no_node_is_reset_without_quorum_until_it_is_armed(operator: Operator, l
     assert (units(lab), ha.boots()) == ({"active"}, boots)
 
 
-def test_a_node_that_reboots_meanwhile_stays_disarmed(operator: Operator, lab: Lab, ha: Ha, fab: Fab) -> None:
+def test_disarmed_ha_before_9_2_stays_disarmed_on_a_node_that_reboots(
+    operator: Operator, lab: Lab, ha: Ha, fab: Fab
+) -> None:
     assert fab("ha.disarm", "--ignore") == 0
     lab.kill("pve03")
     lab.start("pve03")
     lab.restore()
 
-    assert (units(lab), held(operator)) == ({"inactive"}, set())
+    assert (units(lab), nodes_with_armed_watchdog(operator)) == ({"inactive"}, set())
 
     assert fab("ha.arm") == 0
     ha.until(is_well)
 
 
-def test_it_is_not_armed_while_a_node_is_cut_off(lab: Lab, ha: Ha, fab: Fab) -> None:
+def test_ha_arm_before_9_2_is_refused_while_a_node_is_disconnected(lab: Lab, ha: Ha, fab: Fab) -> None:
     assert fab("ha.disarm") == 0
     lab.cut("pve03")
     time.sleep(10)
@@ -90,7 +94,7 @@ def test_it_is_not_armed_while_a_node_is_cut_off(lab: Lab, ha: Ha, fab: Fab) -> 
     ha.until(is_well)
 
 
-def test_a_second_operator_arms_what_a_killed_run_has_left(
+def test_undo_from_another_workstation_rearms_ha_after_a_killed_disarm(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
     boots = ha.boots()

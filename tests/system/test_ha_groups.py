@@ -1,4 +1,4 @@
-"""Groups of Proxmox VE 8 by their commands, on a lab that plays it."""
+"""Tests for the HA group tasks on a lab that emulates Proxmox VE 8."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 @pytest.mark.story("ha.add-group", "ha.set-group", "ha.remove-group")
 @pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
-def test_a_group_is_made_joined_and_removed(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_ha_group_can_be_added_given_a_guest_and_removed_on_proxmox_ve_8(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     def fab(*argv: str) -> None:
         ran = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
         assert ran.exit == 0, (argv, ran.out, ran.err)

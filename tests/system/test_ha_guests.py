@@ -1,4 +1,4 @@
-"""Guests put under HA, changed, left alone and taken out on a lab: its HA manager is what says that it is done."""
+"""Tests for adding, changing, ignoring and removing HA resources, verified by the state that the lab's CRM reports."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @pytest.mark.story("ha.add", "ha.set", "ha.disable", "ha.enable", "ha.remove")
-def test_a_guest_comes_under_ha_is_left_alone_and_goes_and_runs_all_the_while(
+def test_guest_keeps_running_through_ha_add_set_disable_enable_and_remove(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     def fab(*argv: str) -> str:
@@ -24,10 +24,10 @@ def test_a_guest_comes_under_ha_is_left_alone_and_goes_and_runs_all_the_while(
     def under_ha() -> dict[str, str]:
         return {row["sid"]: row["state"] for row in operator.fab("ha.status", "--json").document["services"]}
 
-    def runs() -> str:
+    def container_status() -> str:
         return lab.exec("pve03", ["pct", "status", "105"])[1].decode().strip()
 
-    assert (runs(), "ct:105" in under_ha()) == ("status: running", False)
+    assert (container_status(), "ct:105" in under_ha()) == ("status: running", False)
 
     fab("ha.add", "105", "--max-restart", "2", "--yes")
     assert under_ha()["ct:105"] == "started"
@@ -40,25 +40,25 @@ def test_a_guest_comes_under_ha_is_left_alone_and_goes_and_runs_all_the_while(
     assert "ct:105\n\tfailback 0\n\tmax_restart 2\n" in configured
     fab("ha.remove", "105", "--yes")
 
-    assert (runs(), "ct:105" in under_ha()) == ("status: running", False)
+    assert (container_status(), "ct:105" in under_ha()) == ("status: running", False)
 
 
 @pytest.mark.story("ha.disarm", "ha.arm")
 @pytest.mark.usefixtures("lab")
-def test_disarmed_no_node_holds_its_watchdog_until_it_is_armed(operator: Operator, tmp_path: Path) -> None:
-    def held() -> set[str]:
+def test_ha_disarm_releases_all_watchdogs_and_ha_arm_arms_them_again(operator: Operator, tmp_path: Path) -> None:
+    def armed_nodes() -> set[str]:
         return {row["name"] for row in operator.fab("ha.status", "--json").document["nodes"] if row["watchdog_armed"]}
 
-    def fab(task: str, *words: str) -> None:
-        ran = operator.fab(task, *words, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
+    def fab(task: str, *arguments: str) -> None:
+        ran = operator.fab(task, *arguments, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
         assert ran.exit == 0, (task, ran.out, ran.err)
 
     fab("ha.add", "105")
-    before = held()
+    before = armed_nodes()
     assert before
 
     fab("ha.disarm")
-    assert held() == set()
+    assert armed_nodes() == set()
     fab("ha.arm")
-    assert held() >= before
+    assert armed_nodes() >= before
     fab("ha.remove", "105")

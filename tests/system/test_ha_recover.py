@@ -1,4 +1,4 @@
-"""Guests that HA has given up, or has no node for, run again on a lab; and the wizard puts others under HA."""
+"""Tests for ha.recover on resources in the error or recovery state, and for ha.wizard."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ __all__ = ["fab"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 LOCK = 'text=$(cat /etc/pve/lxc/105.conf) && printf "%s\\nlock: backup\\n" "$text" >/etc/pve/lxc/105.conf'
-"""As a backup leaves it that was killed. The guest has no snapshots, which would stand last."""
+"""Adds the lock that a killed backup leaves. Appending works because the guest has no snapshot sections."""
 SETTLE_SECONDS = 240.0
-"""A dead node is fenced after two to three minutes."""
+"""The timeout for an HA state change. A dead node is fenced after two to three minutes."""
 
 
 def wait_for(operator: Operator, state: str) -> None:
-    """Wait until the HA manager has 105 in a state."""
+    """Wait until the CRM reports CT 105 in *state*."""
 
-    def now() -> str | None:
+    def current_state() -> str | None:
         services = operator.fab("ha.status", "--json").document["services"]
         return next((row["state"] for row in services if row["sid"] == "ct:105"), None)
 
-    assert last_of(now, lambda one: one == state, SETTLE_SECONDS) == state
+    assert last_of(current_state, lambda current: current == state, SETTLE_SECONDS) == state
 
 
 @pytest.mark.story("ha.recover")
@@ -39,10 +39,10 @@ def test_a_guest_that_could_not_start_is_mended_and_started_anew(operator: Opera
     assert lab.exec("pve01", ["ha-manager", "set", "ct:105", "--state", "started"])[0] == 0
     wait_for(operator, "error")
     found = operator.fab("ha.status", "--json").document["findings"]
-    assert [one["commands"][-1] for one in found if one["code"] == "HAV-E-0003"] == ["fab ha.recover 105"]
+    assert [finding["commands"][-1] for finding in found if finding["code"] == "HAV-E-0003"] == ["fab ha.recover 105"]
 
     shown = fab("ha.recover", "105", "--plan", "--json").document
-    assert [way["name"] for way in shown["ways"]] == ["restart", "stop", "remove"]
+    assert [option["name"] for option in shown["ways"]] == ["restart", "stop", "remove"]
     assert "the guest is locked (backup)" in shown["reasons"][0]
     fab("ha.recover", "105", "--way", "restart", "--yes", code=3)
 
@@ -53,10 +53,10 @@ def test_a_guest_that_could_not_start_is_mended_and_started_anew(operator: Opera
     fab("ha.remove", "105", "--yes")
 
 
-def test_a_guest_that_a_rule_keeps_on_its_dead_node_goes_on_from_its_copy(
+def test_ha_recover_widens_a_strict_rule_to_start_a_dead_nodes_guest_from_its_replica(
     operator: Operator, lab: Lab, fab: Fab
 ) -> None:
-    """Its copy is on pve01."""
+    """The replica of CT 105 is on pve01."""
     fab("ha.add", "105", "--yes")
     fab("ha.add-rule", "home", "--guests", "105", "--prefer", "pve03", "--strict", "--yes")
     lab.kill("pve03")
@@ -70,14 +70,14 @@ def test_a_guest_that_a_rule_keeps_on_its_dead_node_goes_on_from_its_copy(
     fab("ha.remove", "105", "--yes")
 
 
-def test_the_wizard_puts_guests_under_ha_by_the_commands_that_it_shows(fab: Fab, tmp_path: Path) -> None:
+def test_ha_wizard_runs_the_commands_of_its_plan_and_is_idempotent(fab: Fab, tmp_path: Path) -> None:
     answers = tmp_path / "answers.toml"
     answers.write_text('guests = "105"\nprefer = ["pve03"]\n')
 
     planned = fab("ha.wizard", "--answers", str(answers), "--plan", "--json").document
-    commands = [one["stage"]["command"] for one in planned["stages"]]
+    commands = [entry["stage"]["command"] for entry in planned["stages"]]
     assert commands == ["fab ha.add 105", "fab ha.add-rule prefer-105 --guests 105 --prefer pve03"]
-    assert [one["node"] for one in planned["losses"]] == ["pve01", "pve02", "pve03"]
+    assert [loss["node"] for loss in planned["losses"]] == ["pve01", "pve02", "pve03"]
 
     fab("ha.wizard", "--answers", str(answers), "--yes")
     assert "There are no commands to run" in fab("ha.wizard", "--answers", str(answers)).out

@@ -1,4 +1,4 @@
-"""Every command around HA where Proxmox VE is older than 9.2, or in the middle of its upgrade. No node is fenced."""
+"""Tests for the HA tasks on Proxmox VE releases before 9.2 and on mixed-version clusters. No node may be fenced."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def unfenced(ha: Ha) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("unfenced")
-def test_a_guest_is_left_alone_and_given_back_with_all_that_was_set(lab: Lab, fab: Fab) -> None:
+def test_ha_disable_and_enable_preserve_resource_settings_on_older_releases(lab: Lab, fab: Fab) -> None:
     before, places = read(lab, RESOURCES), running(lab)
 
     fab("ha.disable", "103", "--yes")
@@ -44,12 +44,16 @@ def test_a_guest_is_left_alone_and_given_back_with_all_that_was_set(lab: Lab, fa
 
 
 @pytest.mark.usefixtures("unfenced")
-def test_a_guest_is_added_given_up_recovered_and_removed(operator: Operator, lab: Lab, fab: Fab) -> None:
+def test_ha_recover_restarts_a_resource_in_error_state_on_older_releases(
+    operator: Operator, lab: Lab, fab: Fab
+) -> None:
     recovering.test_a_guest_that_could_not_start_is_mended_and_started_anew(operator, lab, fab)
 
 
 @pytest.mark.usefixtures("unfenced")
-def test_where_guests_run_is_written_as_the_release_has_it(lab: Lab, fab: Fab, release: str, tmp_path: Path) -> None:
+def test_ha_placement_uses_groups_on_8_and_rules_on_9_and_is_refused_on_mixed_clusters(
+    lab: Lab, fab: Fab, release: str, tmp_path: Path
+) -> None:
     files = "cat /etc/pve/ha/groups.cfg /etc/pve/ha/rules.cfg /etc/pve/ha/resources.cfg"
     before, answers = sh(lab, NODE, files), tmp_path / "answers.toml"
     if release == "mixed":
@@ -72,27 +76,37 @@ def test_where_guests_run_is_written_as_the_release_has_it(lab: Lab, fab: Fab, r
 
 
 @pytest.mark.usefixtures("unfenced")
-def test_ha_moves_a_guest_there_and_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    maintenance.test_ha_moves_a_guest_there_and_back(operator, lab, ha, tmp_path)
+def test_ha_migrate_and_relocate_move_a_container_to_another_node_and_back(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    maintenance.test_ha_migrate_and_relocate_move_a_container_to_another_node_and_back(operator, lab, ha, tmp_path)
 
 
 @pytest.mark.usefixtures("unfenced")
-def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    maintenance.test_everybody_leaves_as_foretold_and_comes_back(operator, lab, ha, tmp_path)
+def test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    maintenance.test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(operator, lab, ha, tmp_path)
 
 
-def test_a_node_is_switched_off_and_has_its_guests_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_node_shutdown_moves_guests_away_and_they_return_later_on_older_releases(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     maintenance.test_a_node_is_switched_off_and_has_its_guests_back_later(operator, lab, ha, tmp_path)
 
 
-def test_a_site_goes_off_with_ha_disarmed_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_cluster_shutdown_and_start_restore_all_guests_on_older_releases(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     site.test_a_site_goes_off_and_comes_back(operator, lab, ha, tmp_path)
 
 
-def test_a_node_is_upgraded_and_rebooted(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    updates.test_a_node_is_upgraded_and_rebooted(operator, lab, ha, tmp_path)
+def test_reboot_with_update_installs_the_packages_and_returns_the_guests(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    updates.test_reboot_with_update_installs_the_packages_and_returns_the_guests(operator, lab, ha, tmp_path)
 
 
-def test_guests_whose_disks_are_on_one_node_alone_are_named(operator: Operator, ha: Ha) -> None:
+def test_ha_guests_with_disks_on_only_one_node_are_reported_on_older_releases(operator: Operator, ha: Ha) -> None:
     assert ("HAV-W-0034", "lab") in ha.until(is_well).findings
     assert ("HAV-W-0034", "lab") in operator.fab("cluster.check", "--json").findings

@@ -1,4 +1,4 @@
-"""Guests put under HA, and rules for them, by their commands on a lab whose HA manager follows them."""
+"""Tests for the HA rule tasks on a lab whose CRM enforces the rules."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 SETTLE_SECONDS = 60.0
 
 
-class Shop:
-    """An operator's commands about guest 105, and what the cluster says of it."""
+class HaCluster:
+    """Runs HA tasks for CT 105, and reads the resulting cluster state."""
 
     def __init__(self, operator: Operator, lab: Lab, state: Path) -> None:
         self._operator, self._lab, self._state = operator, lab, state
@@ -36,7 +36,7 @@ class Shop:
     def owner(self, vmid: int) -> str:
         return self._lab.exec("pve01", ["sh", "-c", f"ls /etc/pve/nodes/*/*/{vmid}.conf"])[1].decode().split("/")[4]
 
-    def moves_to(self, node: str) -> None:
+    def wait_until_on_node(self, node: str) -> None:
         end = time.monotonic() + SETTLE_SECONDS
         while self._lab.exec(node, ["test", "-e", "/etc/pve/local/lxc/105.conf"])[0] != 0:
             assert time.monotonic() < end, self.file("rules")
@@ -44,8 +44,8 @@ class Shop:
 
 
 @pytest.fixture
-def shop(operator: Operator, lab: Lab, tmp_path: Path) -> Shop:
-    return Shop(operator, lab, tmp_path / "state")
+def cluster(operator: Operator, lab: Lab, tmp_path: Path) -> HaCluster:
+    return HaCluster(operator, lab, tmp_path / "state")
 
 
 @pytest.mark.story(
@@ -53,40 +53,42 @@ def shop(operator: Operator, lab: Lab, tmp_path: Path) -> Shop:
     "ha.set-rule",
     "ha.remove-rule",
 )
-def test_a_guest_follows_its_rule_as_foretold(shop: Shop) -> None:
-    shop.fab("ha.add", "105", "--yes")
+def test_ha_rule_moves_a_guest_to_the_node_that_what_if_predicted(cluster: HaCluster) -> None:
+    cluster.fab("ha.add", "105", "--yes")
 
-    foretold = shop.fab("ha.what-if", "--add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--json").document
-    shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
-    shop.moves_to("pve02")
-    for row in foretold["guests"]:
-        assert shop.owner(row["vmid"]) == row["target"]
-    assert [row["vmid"] for row in foretold["guests"] if row["fate"] == "moves"] == [105]
+    predicted = cluster.fab(
+        "ha.what-if", "--add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--json"
+    ).document
+    cluster.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
+    cluster.wait_until_on_node("pve02")
+    for row in predicted["guests"]:
+        assert cluster.owner(row["vmid"]) == row["target"]
+    assert [row["vmid"] for row in predicted["guests"] if row["fate"] == "moves"] == [105]
 
-    shop.fab("ha.set-rule", "shop", "--off", "--yes")
-    assert "\tdisable" in shop.file("rules")
-    shop.fab("ha.remove-rule", "shop", "--yes")
-    assert "shop" not in shop.file("rules")
+    cluster.fab("ha.set-rule", "shop", "--off", "--yes")
+    assert "\tdisable" in cluster.file("rules")
+    cluster.fab("ha.remove-rule", "shop", "--yes")
+    assert "shop" not in cluster.file("rules")
 
 
-def test_a_rule_is_planned_or_refused_and_goes_with_its_last_guest(shop: Shop) -> None:
-    shop.fab("ha.add", "105", "--yes")
-    shop.fab("ha.set", "105", "--comment", "the shop", "--yes")
-    planned = shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--plan")
+def test_conflicting_ha_rule_is_refused_and_a_rule_is_deleted_with_its_last_guest(cluster: HaCluster) -> None:
+    cluster.fab("ha.add", "105", "--yes")
+    cluster.fab("ha.set", "105", "--comment", "the shop", "--yes")
+    planned = cluster.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--plan")
     assert re.search(r"^105 .* pve02 ", planned.out, re.M), planned.out
-    shop.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
-    shop.moves_to("pve02")
+    cluster.fab("ha.add-rule", "shop", "--guests", "105", "--prefer", "pve02", "--yes")
+    cluster.wait_until_on_node("pve02")
 
-    refused = shop.fab("ha.add-rule", "pair", "--guests", "103,105", "--together", "--yes", exit_=3)
+    refused = cluster.fab("ha.add-rule", "pair", "--guests", "103,105", "--together", "--yes", exit_=3)
     assert "HAV-E-0036" in refused.err
-    assert "pair" not in shop.file("rules")
+    assert "pair" not in cluster.file("rules")
 
-    shop.fab("ha.set-rule", "shop", "--off", "--yes")
-    shop.fab("ha.set-rule", "shop", "--on", "--yes")
-    assert "\tdisable" not in shop.file("rules")
+    cluster.fab("ha.set-rule", "shop", "--off", "--yes")
+    cluster.fab("ha.set-rule", "shop", "--on", "--yes")
+    assert "\tdisable" not in cluster.file("rules")
 
-    shop.fab("ha.disable", "105", "--yes")
-    assert "ignored" in shop.file("resources")
-    shop.fab("ha.enable", "105", "--yes")
-    shop.fab("ha.remove", "105", "--yes")
-    assert "105" not in shop.file("resources") + shop.file("rules")
+    cluster.fab("ha.disable", "105", "--yes")
+    assert "ignored" in cluster.file("resources")
+    cluster.fab("ha.enable", "105", "--yes")
+    cluster.fab("ha.remove", "105", "--yes")
+    assert "105" not in cluster.file("resources") + cluster.file("rules")

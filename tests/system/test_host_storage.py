@@ -1,4 +1,4 @@
-"""A full root disk, and a mount that is slow or really hangs, on a lab."""
+"""Tests for cluster.status with a nearly full root disk, a slow mount and a hung mount."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def offered(operator: Operator) -> list[str]:
     return [row["name"] for row in operator.fab("runbook.list", "--json").document["runbooks"] if row["fits"]]
 
 
-def test_status_shows_usage_and_names_a_nearly_full_root_disk(operator: Operator, lab: Lab) -> None:
+def test_status_shows_resource_usage_and_warns_about_a_nearly_full_root_disk(operator: Operator, lab: Lab) -> None:
     usage = operator.until().document["usage"]
     assert [row["node"] for row in usage] == list(lab.names)
     assert all(row["cpus"] and row["memory_used_bytes"] and row["root_used_bytes"] and row["storages"] for row in usage)
@@ -50,7 +50,9 @@ def test_status_shows_usage_and_names_a_nearly_full_root_disk(operator: Operator
         shell(lab, "rm /var/tmp/ballast")
 
 
-def test_a_hung_mount_is_named_and_polls_leave_only_one_process_behind(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_hung_mount_and_repeated_polls_leave_only_one_blocked_process(
+    operator: Operator, lab: Lab
+) -> None:
     try:
         shell(lab, MOUNT_SHARE)
         assert operator.until().findings == []

@@ -1,8 +1,8 @@
-"""Changes around corosync, killed when each of their steps begins and while it waits; then gone on with or taken back.
+"""Tests that kill each corosync change at the start of each step and while it waits, and then resume or undo it.
 
-The second process knows nothing of the first: its machine has an empty state directory. In the end the cluster is what
-it is where nothing disturbs the change, and no majority was ever without quorum. Rolling restarts have the same in
-test_runs.py, and five nodes in test_five_nodes.py.
+The second process has an empty state directory, so it knows nothing about the first. A resumed change must give the
+same result as an uninterrupted one, and a majority of nodes must keep quorum throughout. test_runs.py covers rolling
+restarts, and test_five_nodes.py covers five nodes.
 """
 
 from __future__ import annotations
@@ -24,26 +24,28 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(autouse=True)
-def mended(changed: Lab) -> Iterator[None]:
-    """Whatever a test did, every node runs again, with all links."""
+def reset_lab_afterwards(changed: Lab) -> Iterator[None]:
+    """After each test, restore all nodes and links."""
     yield
     tidy(changed)
 
 
-def named(found: list[Point]) -> list[object]:
-    return [pytest.param(point, id=str(point).replace(" ", "-")) for point in found]
+def with_ids(kill_points: list[Point]) -> list[object]:
+    return [pytest.param(point, id=str(point).replace(" ", "-")) for point in kill_points]
 
 
-@pytest.mark.parametrize("point", named(points(CHANGES, "intent", "waiting")))
-def test_gone_on_with_it_ends_as_if_undisturbed(changed: Lab, operator: Operator, tmp_path: Path, point: Point) -> None:
-    wanted = undisturbed(changed, tmp_path / "calm", point.name, tidy)
+@pytest.mark.parametrize("point", with_ids(points(CHANGES, "intent", "waiting")))
+def test_corosync_change_killed_at_any_step_resumes_to_the_uninterrupted_result(
+    changed: Lab, operator: Operator, tmp_path: Path, point: Point
+) -> None:
+    expected = undisturbed(changed, tmp_path / "calm", point.name, tidy)
     CHANGES[point.name].before(changed)
 
-    assert taken_up(changed, tmp_path, point, "run.resume") == wanted
+    assert taken_up(changed, tmp_path, point, "run.resume") == expected
 
 
-@pytest.mark.parametrize("point", named(points(EDITS, "intent")))
-def test_taken_back_it_leaves_the_cluster_as_it_was(
+@pytest.mark.parametrize("point", with_ids(points(EDITS, "intent")))
+def test_corosync_conf_edit_killed_at_any_step_can_be_undone_to_the_original_state(
     changed: Lab, operator: Operator, tmp_path: Path, point: Point
 ) -> None:
     CHANGES[point.name].before(changed)

@@ -1,4 +1,7 @@
-"""lost-node on the clusters that change its steps. Each guest keeps its marker, and unreplicated data is saved."""
+"""Tests for the lost-node runbook on clusters where its steps differ.
+
+Each guest must keep its marker, and unreplicated data must be saved.
+"""
 
 from __future__ import annotations
 
@@ -56,10 +59,12 @@ def assert_recovered(rehearsed: Rehearsal) -> None:
     assert re.findall(r"\b(?:failback 0|nofailback 1|disable|rebalance=0)", settings) == []
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("method", WAYS)
 @pytest.mark.parametrize("name", VARIANTS)
-def test_the_guests_return_and_their_unreplicated_data_is_saved(name: str, way: str, tmp_path: Path) -> None:
+def test_lost_node_runbook_fails_the_guests_back_and_saves_their_unreplicated_data(
+    name: str, method: str, tmp_path: Path
+) -> None:
     with rehearsal("lost-node", tmp_path, VARIANTS[name]) as rehearsed:
-        rehearsed.run(way)
+        rehearsed.run(method)
 
         assert_recovered(rehearsed)

@@ -1,4 +1,4 @@
-"""A workstation that lacks the calls that only Linux has, or runs out of file descriptors."""
+"""Tests for a workstation that lacks Linux-only system calls or runs out of file descriptors."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_a_status_and_a_change_work_without_linux_calls(operator: Operator) -> N
         assert change.exit == 0, change.out + change.err
 
 
-def test_too_few_file_descriptors_are_never_a_fault_of_a_node(operator: Operator, tmp_path: Path) -> None:
+def test_running_out_of_file_descriptors_is_reported_as_a_workstation_error(operator: Operator, tmp_path: Path) -> None:
     variables = {**os.environ, "PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path)}
     exits = set()
     for limit in (5, 6, 7, 8, 64):

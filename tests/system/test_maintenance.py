@@ -1,4 +1,4 @@
-"""A node is emptied, rebooted, switched off and given back, with guests under HA and others: they all run on."""
+"""Tests that HA and non-HA guests keep running while a node is drained, updated, rebooted or shut down."""
 
 from __future__ import annotations
 
@@ -20,23 +20,25 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
 
 @pytest.mark.story("node.drain", "node.undrain")
-def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     before = running(lab)
     assert list(before.values()).count(NODE) > 1
-    foretold = operator.fab("ha.what-if", "--drain", NODE, "--json").document["guests"]
+    predicted = operator.fab("ha.what-if", "--drain", NODE, "--json").document["guests"]
 
     operator.change(tmp_path / "one", "node.drain", NODE)
 
     drained = running(lab)
     assert drained.keys() == before.keys()
     assert NODE not in drained.values()
-    assert {row["vmid"]: row["target"] for row in foretold if row["under_ha"]} == {
+    assert {row["vmid"]: row["target"] for row in predicted if row["under_ha"]} == {
         vmid: drained[vmid] for vmid in (100, 102, 103)
     }
     assert b"subvol-102-disk-0" in lab.exec(drained[102], ["zfs", "list"])[1]
     assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
 
-    # From another machine: the nodes know what was where.
+    # Undrain from another workstation. The nodes store the original placement of the guests.
     operator.change(tmp_path / "two", "node.undrain", NODE)
 
     ha.until(is_well)
@@ -44,7 +46,9 @@ def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: La
 
 
 @pytest.mark.story("node.update")
-def test_a_node_is_upgraded_with_its_guests(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_node_update_installs_packages_without_moving_guests_or_rebooting(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     before, boots = running(lab), ha.boots()
     offer = 'mkdir -p /var/lib/pvelab/apt && echo "Inst demo (1.0 Debian:13/stable [all])" >/var/lib/pvelab/apt/mirror'
     assert lab.exec(NODE, ["sh", "-c", offer])[0] == 0
@@ -57,7 +61,9 @@ def test_a_node_is_upgraded_with_its_guests(operator: Operator, lab: Lab, ha: Ha
 
 
 @pytest.mark.story("node.reboot")
-def test_a_node_reboots_without_its_guests(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_node_reboot_keeps_quorum_and_returns_the_guests_to_the_node(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     before, boots = running(lab), ha.boots()
 
     with bystander(lab) as lost:
@@ -79,7 +85,7 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 
     others = [name for name in lab.names if name != NODE]
     assert running(lab, others).keys() == before.keys()
-    assert wait_until(lambda: {one["name"]: one["state"] for one in lab.status()["nodes"]}[NODE] == "off", 30)
+    assert wait_until(lambda: {row["name"]: row["state"] for row in lab.status()["nodes"]}[NODE] == "off", 30)
 
     lab.start(NODE)
     lab.settle()
@@ -89,8 +95,10 @@ def test_a_node_is_switched_off_and_has_its_guests_back_later(
 
 
 @pytest.mark.story("ha.migrate", "ha.relocate")
-def test_ha_moves_a_guest_there_and_back(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    """100 has snapshots on disks of its node: with those no machine goes live."""
+def test_ha_migrate_and_relocate_move_a_container_to_another_node_and_back(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    """VM 100 has snapshots on local disks, which prevent a live migration."""
     refused = operator.fab("ha.migrate", "100", "pve02", "--plan", "--json")
     assert refused.document["refusals"] == ["DRN-W-0009:vm:100"]
 
@@ -101,7 +109,7 @@ def test_ha_moves_a_guest_there_and_back(operator: Operator, lab: Lab, ha: Ha, t
     assert running(lab)[102] == NODE
 
 
-def test_a_machine_with_snapshots_fails_to_go_live_as_was_said_and_goes_without_them(
+def test_ha_migrate_of_a_vm_with_local_snapshots_fails_until_they_are_deleted(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
     argv = ("ha.migrate", "100", "pve02")

@@ -1,4 +1,4 @@
-"""Many guests that move at once: to a node that is named, and off a node that leaves the cluster. They all run on."""
+"""Tests that guests keep running when many migrate at once, to a named node or off a node that is being removed."""
 
 from __future__ import annotations
 
@@ -18,37 +18,39 @@ __all__ = ["ha", "lab_cluster"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
 
-def test_all_that_run_on_a_node_move_by_one_command_and_back(
+def test_guest_migrate_moves_all_running_guests_of_a_node_away_and_back(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
-    """HA is told to move its own. A rule keeps 100 apart from 102."""
+    """HA resources are migrated through the CRM. An HA rule keeps guests 100 and 102 on different nodes."""
     before = running(lab)
     leaving = [str(vmid) for vmid, node in before.items() if node == NODE]
-    away = next(name for name in lab.names if name not in (NODE, before[100], before[102]))
+    target = next(name for name in lab.names if name not in (NODE, before[100], before[102]))
 
-    operator.change(tmp_path / "one", "guest.migrate", ",".join(leaving), away)
-    assert {running(lab)[int(vmid)] for vmid in leaving} == {away}
+    operator.change(tmp_path / "one", "guest.migrate", ",".join(leaving), target)
+    assert {running(lab)[int(vmid)] for vmid in leaving} == {target}
 
     operator.change(tmp_path / "two", "guest.migrate", ",".join(leaving), NODE)
     ha.until(is_well)
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
-def test_a_node_with_guests_leaves_the_cluster_and_nobody_goes_with_it(tmp_path: Path) -> None:
+def test_cluster_remove_with_drain_keeps_all_guests_running_on_the_other_nodes(tmp_path: Path) -> None:
     lab = Lab.up(tmp_path / "lab", block=free_block(101), tied=True)
     try:
         lab.settle()
         operator, before = Operator(lab.hosts_toml), running(lab)
         assert NODE in before.values()
 
-        # Its target would be gone.
+        # The job replicates to the node that is about to be removed.
         operator.change(tmp_path / "none", "replication.delete", "101-0", "--confirm", "delete the copy of 101-0")
         operator.change(tmp_path / "one", "cluster.remove", NODE, "--drain", "--confirm", f"remove {NODE}")
 
         others = [name for name in lab.names if name != NODE]
         assert lab.bmc(NODE) == "off"
         assert running(lab, others).keys() == before.keys()
-        said = ["cat", "/etc/pve/ha/manager_status"]
-        assert wait_until(lambda: b'"maintenance"' not in lab.exec(others[0], said)[1], SETTLES), "HA waits for it"
+        read_manager_status = ["cat", "/etc/pve/ha/manager_status"]
+        assert wait_until(lambda: b'"maintenance"' not in lab.exec(others[0], read_manager_status)[1], SETTLES), (
+            "HA waits for it"
+        )
     finally:
         lab.down()

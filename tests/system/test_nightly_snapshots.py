@@ -1,4 +1,4 @@
-"""Series of snapshots as cron takes them, while others work on the cluster and after a night that was cut off."""
+"""Tests for snapshot.apply as a cron job: during other work on the cluster, and after an interrupted run."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ SERIES = '\n[clusters.lab.snapshots.daily]\nguests = "100,101,102"\nkeep_last = 
 
 
 @pytest.mark.usefixtures("slow")
-def test_cron_is_silent_while_a_backup_runs_and_another_operator_is_at_work(
+def test_snapshot_apply_waits_silently_for_a_backup_and_blocks_a_second_operator(
     operator: Operator, inventory: Path, lab: Lab
 ) -> None:
     inventory.write_text(inventory.read_text() + SERIES)
     cron = Operator(inventory)
     assert lab.exec("pve01", ["sh", "-c", BACKUP, "sh", "250"])[0] == 0
-    ran: list[Ran] = []
-    first = threading.Thread(target=lambda: ran.append(cron.fab("snapshot.apply", "daily")))
+    results: list[Ran] = []
+    first = threading.Thread(target=lambda: results.append(cron.fab("snapshot.apply", "daily")))
     first.start()
-    while not any(one["procedure"] == "snapshot.apply" for one in operator.runs()):
+    while not any(run["procedure"] == "snapshot.apply" for run in operator.runs()):
         assert first.is_alive()
 
     second = operator.fab("snapshot.create", "105", "beside", "--yes")
@@ -38,7 +38,7 @@ def test_cron_is_silent_while_a_backup_runs_and_another_operator_is_at_work(
     first.join()
 
     assert (second.exit, "another change has locked the cluster: run" in second.err) == (3, True)
-    assert [(one.exit, one.out, one.err) for one in ran] == [(0, "", "")]
+    assert [(result.exit, result.out, result.err) for result in results] == [(0, "", "")]
     (taken,) = [name for name in names(operator, 100) if name.startswith("auto-daily-")]
     next_night = cron.fab("snapshot.apply", "daily")
     assert next_night.exit == 0, next_night.out
@@ -52,8 +52,10 @@ def test_cron_is_silent_while_a_backup_runs_and_another_operator_is_at_work(
 
 @pytest.mark.story("snapshot.apply")
 @pytest.mark.usefixtures("slow")
-def test_a_night_that_was_cut_off_does_not_cost_the_next(operator: Operator, inventory: Path, tmp_path: Path) -> None:
-    """Nobody is there to see that the run of a machine that was switched off still holds the cluster."""
+def test_snapshot_apply_closes_its_interrupted_previous_run_and_takes_the_snapshots(
+    operator: Operator, inventory: Path, tmp_path: Path
+) -> None:
+    """Under cron, no operator notices that the run of a powered-off workstation still holds the cluster lease."""
     inventory.write_text(inventory.read_text() + SERIES)
     killed = Changing(inventory, tmp_path, "snapshot.apply", "daily")
     killed.until("create/", "intent")

@@ -1,4 +1,7 @@
-"""restore-node, join-failed and replace-node on the clusters that change their steps. Each guest keeps its marker."""
+"""Tests for restore-node, join-failed and replace-node on clusters where their steps differ.
+
+Each guest must keep its marker.
+"""
 
 from __future__ import annotations
 
@@ -38,26 +41,26 @@ def settings(rehearsed: Rehearsal) -> str:
     return shell(rehearsed.lab, "pve01", f"grep nodes /etc/pve/ha/rules.cfg; pvesr list; {votes}")
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_two_nodes_keep_their_qdevice_rules_and_jobs(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_node_replacement_runbooks_keep_the_qdevice_ha_rules_and_jobs_of_two_nodes(method: str, tmp_path: Path) -> None:
     with rehearsal("restore-node", tmp_path, TWO_NODES) as rehearsed:
         before = settings(rehearsed)
-        rehearsed.run(way)
+        rehearsed.run(method)
         assert shell(rehearsed.lab, "pve02", "grep vmbr0 /etc/network/interfaces")
 
         for name, variant in (("replace-node", Variant()), ("join-failed", HALF_JOINED)):
             assert settings(rehearsed) == before
-            rehearsed.prepared_for(name, variant).run(way)
+            rehearsed.prepared_for(name, variant).run(method)
 
         assert settings(rehearsed) == before
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_ceph_gets_its_monitor_manager_and_osd_back(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_node_replacement_runbooks_recreate_the_ceph_monitor_manager_and_osd(method: str, tmp_path: Path) -> None:
     variant = Variant({"guests": 0, "ceph": 1}, (Guest(200, "pve01"),))
     with rehearsal("restore-node", tmp_path, variant) as rehearsed:
         for name in ("restore-node", "replace-node"):
-            rehearsed.prepared_for(name).run(way)
+            rehearsed.prepared_for(name).run(method)
 
             status = shell(rehearsed.lab, "pve03", "ceph mon stat; ceph osd stat; rados -p vm get sample-0 -")
             assert [text for text in ("3 mons", "3 osds: 3 up", "sample-0") if text not in status] == []

@@ -1,4 +1,4 @@
-"""node.why on a lab with HA: a clean reboot, a power cut while the node is down and afterwards, and a fence."""
+"""Tests for node.why on a lab with HA: a fence, a clean reboot, and a power cut both during and after the outage."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 def why(operator: Operator, node: str, state: str, boots: int) -> Ran:
-    """Return the report as soon as the node is in *state* and has ended that many boots."""
+    """Return the report once the node is in *state* and at least *boots* of its boots have ended."""
 
     def fits(ran: Ran) -> bool:
         known = [boot for boot in ran.document["boots"] if boot["ended"]]
@@ -31,7 +31,9 @@ def verdicts(ran: Ran) -> list[dict[str, Any]]:
     return [boot["verdict"] for boot in ran.document["boots"]]
 
 
-def test_each_boot_gets_the_verdict_that_its_evidence_supports(operator: Operator, lab: Lab, ha: Ha) -> None:
+def test_node_why_distinguishes_an_ha_fence_a_clean_reboot_and_a_power_cut(
+    operator: Operator, lab: Lab, ha: Ha
+) -> None:
     ha.until(is_well)
     fresh = operator.fab("node.why", "pve03", "--json")
     assert (fresh.exit, fresh.document["unread"], fresh.document["guests"]) == (0, [], [])

@@ -13,8 +13,10 @@ from tests.support.variants import SHARED, Guest, Variant
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_the_failover_test_with_two_nodes_a_failback_rule_and_a_stopped_ha_guest(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_ha_failover_runbook_restores_two_nodes_with_a_failback_rule_and_a_stopped_guest(
+    method: str, tmp_path: Path
+) -> None:
     guests = (
         Guest(200, "pve02", storage=SHARED, ha=True, rule="pve02:2,pve01:1"),
         Guest(201, "pve02", replica="pve01", ha=True, running=False, onboot=False),
@@ -23,29 +25,31 @@ def test_the_failover_test_with_two_nodes_a_failback_rule_and_a_stopped_ha_guest
     with rehearsal("ha-failover-test", tmp_path, variant) as rehearsed:
         before = rehearsed.picture()
 
-        rehearsed.run(way)
+        rehearsed.run(method)
 
         assert rehearsed.picture() == before
         assert "failback 0" not in shell(rehearsed.lab, "pve01", "cat /etc/pve/ha/resources.cfg")
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_site_power_and_a_power_loss_without_ha_with_startup_order_and_a_stale_lock(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_power_runbooks_restore_non_ha_guests_with_a_startup_order_and_a_stale_lock(
+    method: str, tmp_path: Path
+) -> None:
     guests = (Guest(200, "pve01", storage=SHARED), Guest(201, "pve02", replica="pve01", onboot=False))
     order = ("pve01# qm set 200 --startup order=1", "pve02# qm set 201 --startup order=2,down=300")
     variant = Variant(shape={"nodes": 2, "guests": 0, "ha": False}, guests=guests, setup=order)
     with rehearsal("site-power", tmp_path, variant) as rehearsed:
         before = rehearsed.picture()
 
-        rehearsed.run(way)
+        rehearsed.run(method)
         assert rehearsed.picture() == before
 
         lock = "pve02# sed -i '$a lock: migrate' /etc/pve/local/qemu-server/201.conf"
-        rehearsed.prepared_for("power-loss", Variant(after_fault=(lock,))).run(way)
+        rehearsed.prepared_for("power-loss", Variant(after_fault=(lock,))).run(method)
         assert rehearsed.picture() == before
 
 
-def test_a_rolling_reboot_from_paper_with_one_ceph_osd_on_each_node(tmp_path: Path) -> None:
+def test_printed_rolling_reboot_runbook_reboots_each_ceph_node_once(tmp_path: Path) -> None:
     with rehearsal("rolling-reboot", tmp_path, Variant(shape={"ceph": 1})) as rehearsed:
         before = rehearsed.picture()
 

@@ -1,4 +1,4 @@
-"""A node switched on by its BMC on real machines: back in its cluster, or kept off."""
+"""Tests for powering on a lab node through its BMC, and for the checks that keep it off."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.system.conftest import Operator
 pytestmark = pytest.mark.lab
 
 
-def test_a_node_comes_back_into_its_cluster(operator: Operator, lab: Lab) -> None:
+def test_power_on_through_the_bmc_returns_the_node_to_its_cluster(operator: Operator, lab: Lab) -> None:
     lab.kill("pve02")
     ran = operator.fab("node.power", "pve02", "on", "--confirm", "pve02", "--json")
     assert (ran.exit, ran.document["outcome"], lab.bmc("pve02")) == (0, "on", "on")
@@ -19,7 +19,7 @@ def test_a_node_comes_back_into_its_cluster(operator: Operator, lab: Lab) -> Non
     assert b"powering on pve02 through its BMC" in journal
 
 
-def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(operator: Operator, lab: Lab) -> None:
+def test_power_on_after_forced_quorum_is_refused_until_the_risk_is_accepted(operator: Operator, lab: Lab) -> None:
     for name in ("pve02", "pve03"):
         lab.kill(name)
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
@@ -30,15 +30,15 @@ def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(
     assert lab.bmc("pve02") == "off"
 
     lab.cut("pve02")
-    taken = operator.fab(
+    accepted = operator.fab(
         *("node.power", "pve02", "on", "--confirm", "pve02"),
         *("--accept", "QUO-W-0003:pve02=its cluster network is unplugged"),
     )
-    assert taken.exit == 0, taken.err
+    assert accepted.exit == 0, accepted.err
     assert lab.bmc("pve02") == "on"
 
 
-def test_a_cycle_asks_for_what_off_asks_for(operator: Operator, lab: Lab) -> None:
+def test_power_cycle_requires_the_same_confirmation_as_power_off(operator: Operator, lab: Lab) -> None:
     assert operator.fab("node.power", "pve02", "cycle", "--confirm", "pve02").exit == 3
     assert lab.status()["nodes"][1]["state"] != "off"
     ran = operator.fab("node.power", "pve02", "cycle", "--confirm", "kill pve02", "--json")

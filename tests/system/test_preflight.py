@@ -1,4 +1,4 @@
-"""``fab cluster.preflight`` on nodes that are in no cluster yet: what gets through between them, and what does not."""
+"""Tests for ``fab cluster.preflight`` on nodes that have not joined a cluster yet, with and without network faults."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tests.system.conftest import FIRST_BLOCK, ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
-REMARKS = ("PFL-I-0032", "PFL-I-0034")
-"""True of every node that was never in a cluster."""
+EXPECTED_INFO_CODES = ("PFL-I-0032", "PFL-I-0034")
+"""Informational findings that apply to every node that has never been in a cluster."""
 
 FIREWALL = """
 nft -f - <<END
@@ -42,7 +42,7 @@ PROGRAM = "pgrep -f '[p]ython3 -I -S -'"
 
 @pytest.fixture(scope="module")
 def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes, each on its own."""
+    """Three standalone nodes."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=3, block=free_block(FIRST_BLOCK), blank=True, tied=True)
@@ -50,28 +50,28 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared("preflight", start)
 
 
-def found(operator: Operator, *argv: str) -> set[tuple[str, str]]:
+def preflight_findings(operator: Operator, *argv: str) -> set[tuple[str, str]]:
     ran = operator.fab(*argv, "cluster.preflight", "--json")
-    return {one for one in ran.findings if one[0] not in REMARKS}
+    return {finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES}
 
 
-def test_nothing_speaks_against_new_nodes_and_every_pair_was_looked_at(blank: Lab) -> None:
+def test_preflight_passes_on_new_nodes_and_probes_every_pair_on_every_link(blank: Lab) -> None:
     ran = Operator(blank.hosts_toml).fab("cluster.preflight", "--json")
 
-    assert [one for one in ran.findings if one[0] not in REMARKS] == []
+    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == []
     assert ran.document["founder"] == "pve01"
     paths = [path for pair in ran.document["pairs"] for path in pair["paths"]]
     assert len(paths) == 3 * 2 * 2
     assert all(path["heard"] and path["whole"] and path["latency_ms"] < 5 for path in paths)
 
 
-def test_what_does_not_get_through_is_found_where_it_is(blank: Lab) -> None:
+def test_preflight_attributes_firewall_latency_and_host_faults_to_the_right_node_and_link(blank: Lab) -> None:
     shell, operator = Shell(blank), Operator(blank.hosts_toml)
     shell.out("pve02", FIREWALL)
     shell.out("pve03", "sed -i 's/^10.77.0.3 /127.0.1.1 /' /etc/hosts; echo 'vmbr: x' >/etc/pve/jobs.cfg")
     blank.latency("pve03", 7.5)
     try:
-        assert found(operator, "-H", "pve01,pve02,pve03") == {
+        assert preflight_findings(operator, "-H", "pve01,pve02,pve03") == {
             ("PFL-E-0026", "pve02/link1"),
             ("PFL-W-0028", "pve02/link0"),
             ("PFL-W-0029", "pve03/link0"),
@@ -85,34 +85,34 @@ def test_what_does_not_get_through_is_found_where_it_is(blank: Lab) -> None:
         shell.out("pve03", "sed -i 's/^127.0.1.1 /10.77.0.3 /' /etc/hosts; rm /etc/pve/jobs.cfg")
 
 
-def test_packets_that_are_lost_now_and_then_are_counted(blank: Lab) -> None:
+def test_preflight_reports_intermittent_packet_loss_on_a_link(blank: Lab) -> None:
     shell = Shell(blank)
     shell.out("pve02", LOSSY)
     try:
-        assert found(Operator(blank.hosts_toml)) == {("PFL-W-0041", "pve02/link1")}
+        assert preflight_findings(Operator(blank.hosts_toml)) == {("PFL-W-0041", "pve02/link1")}
     finally:
         shell.out("pve02", "nft delete table inet lossy")
 
 
-def test_what_was_started_on_the_nodes_ends_by_itself(blank: Lab) -> None:
+def test_preflight_probes_on_the_nodes_exit_after_the_workstation_process_is_killed(blank: Lab) -> None:
     shell = Shell(blank)
     shell.out("pve02", FIREWALL)
     environment = os.environ | {"PVEFLEET_HOSTS": str(blank.hosts_toml)}
     fab = Path(sys.executable).with_name("fab")
-    ours = subprocess.Popen([fab, "cluster.preflight"], cwd=ROOT, env=environment, stdout=subprocess.DEVNULL)
+    process = subprocess.Popen([fab, "cluster.preflight"], cwd=ROOT, env=environment, stdout=subprocess.DEVNULL)
     try:
         shell.until("pve01", PROGRAM)
-        ours.send_signal(signal.SIGKILL)
-        ours.wait()
+        process.send_signal(signal.SIGKILL)
+        process.wait()
         began = time.monotonic()
         shell.until("pve01", f"! {PROGRAM}")
         assert time.monotonic() - began < 20
     finally:
-        ours.kill()
+        process.kill()
         shell.out("pve02", "nft delete table inet closed")
 
 
-def test_who_begins_the_cluster_may_have_guests_by_the_acceptance_suite_too(blank: Lab) -> None:
+def test_preflight_and_acceptance_suite_allow_guests_on_the_node_that_creates_the_cluster(blank: Lab) -> None:
     shell = Shell(blank)
     shell.out("pve02", "qm create 100 --memory 16")
     try:
@@ -120,12 +120,12 @@ def test_who_begins_the_cluster_may_have_guests_by_the_acceptance_suite_too(blan
     finally:
         shell.out("pve02", "qm destroy 100")
 
-    assert [one for one in ran.findings if one[0] not in REMARKS] == []
+    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == []
     outcomes = {test["node"]: test["outcome"] for test in ran.document["suite"] if test["name"] == "node has no guests"}
     assert outcomes == {"pve02": "skipped", "pve01": "passed"}
 
 
-def test_beside_a_member_its_corosync_keeps_its_port_and_the_acceptance_suite_agrees(blank: Lab) -> None:
+def test_preflight_and_acceptance_suite_probe_a_member_whose_corosync_port_is_in_use(blank: Lab) -> None:
     shell = Shell(blank)
     shell.out("pve01", "pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1")
     shell.until("pve01", "corosync-quorumtool -s && touch /etc/pve/nodes/pve01/lab-probe")
@@ -134,7 +134,7 @@ def test_beside_a_member_its_corosync_keeps_its_port_and_the_acceptance_suite_ag
     )
 
     assert [test for test in ran.document["suite"] if test["outcome"] == "failed"] == []
-    assert [one for one in ran.findings if one[0] not in REMARKS] == [("PFL-W-0022", "pve02")]
+    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == [("PFL-W-0022", "pve02")]
     assert {row["name"]: row["standing"] for row in ran.document["nodes"]} == {"pve01": "member", "pve02": "alone"}
     assert [[path["heard"] for path in pair["paths"]] for pair in ran.document["pairs"]] == [[True, True]] * 2
     outcomes = {(test["node"], test["name"]): test["outcome"] for test in ran.document["suite"]}
@@ -144,8 +144,8 @@ def test_beside_a_member_its_corosync_keeps_its_port_and_the_acceptance_suite_ag
     assert outcomes["pve02", "corosync packets arrive on every link"] == "passed"
 
 
-def test_the_acceptance_suite_names_the_link_on_which_a_firewall_stands(blank: Lab) -> None:
-    """Goes on where the one before has ended: pve01 is a member."""
+def test_acceptance_suite_names_the_link_and_port_that_a_firewall_blocks(blank: Lab) -> None:
+    """This test depends on the previous one, which made pve01 a cluster member."""
     shell = Shell(blank)
     shell.out("pve02", FIREWALL)
     argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/acceptance", "-k", "arrive"]
@@ -166,7 +166,7 @@ def test_the_acceptance_suite_names_the_link_on_which_a_firewall_stands(blank: L
     assert "1 failed, 1 skipped" in ran.stdout
 
 
-def test_sixteen_nodes_are_checked_pair_by_pair(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_preflight_probes_every_pair_of_sixteen_nodes_on_both_links(tmp_path_factory: pytest.TempPathFactory) -> None:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("many"), nodes=16, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 

@@ -1,4 +1,4 @@
-"""node.prepare and cluster.trust on real sshd: what they change, prove, refuse and put back."""
+"""Tests for the changes, verifications, refusals and reverts of node.prepare and cluster.trust against real sshd."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
 @pytest.fixture
 def bare(operator: Operator, lab: Lab) -> Iterator[Operator]:
-    """An operator whose nodes are as Proxmox VE installs them, also afterwards."""
+    """An operator whose nodes have the default sshd configuration of Proxmox VE, which is restored after the test."""
     yield operator
     for name in ("pve01", "pve02"):
         lab.exec(name, ["systemctl", "stop", f"{REVERT_UNIT}.timer"])
@@ -33,7 +33,7 @@ def exists(lab: Lab, name: str, path: str) -> bool:
     return lab.exec(name, ["test", "-e", path])[0] == 0
 
 
-def test_a_plan_changes_nothing(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_with_plan_does_not_change_the_sshd_configuration(bare: Operator, lab: Lab) -> None:
     ran = bare.fab("-H", "pve01", "node.prepare", "--plan", "--json")
 
     assert ran.exit == 0
@@ -42,7 +42,7 @@ def test_a_plan_changes_nothing(bare: Operator, lab: Lab) -> None:
     assert not exists(lab, "pve01", DROP_IN)
 
 
-def test_without_a_terminal_and_without_yes_it_is_refused(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_is_refused_without_a_terminal_unless_yes_is_given(bare: Operator, lab: Lab) -> None:
     ran = bare.fab("-H", "pve01", "node.prepare")
 
     assert ran.exit == 3
@@ -50,7 +50,7 @@ def test_without_a_terminal_and_without_yes_it_is_refused(bare: Operator, lab: L
     assert not exists(lab, "pve01", DROP_IN)
 
 
-def test_it_is_done_once_and_proven(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_installs_the_key_disarms_its_revert_timer_and_is_idempotent(bare: Operator, lab: Lab) -> None:
     ran = bare.fab("-H", "pve01,pve02", "node.prepare", "--yes", "--json")
 
     assert ran.exit == 0
@@ -65,14 +65,14 @@ def test_it_is_done_once_and_proven(bare: Operator, lab: Lab) -> None:
     assert [row["state"] for row in again.document["nodes"]] == ["already", "already"]
 
 
-def test_other_users_are_not_opened_to_the_key(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_does_not_authorize_the_key_for_other_users(bare: Operator, lab: Lab) -> None:
     assert bare.fab("-H", "pve01", "node.prepare", "--yes").exit == 0
 
     lab.exec("pve01", ["useradd", "-m", "guest1"])
     assert not exists(lab, "pve01", KEYS.replace("%u", "guest1"))
 
 
-def test_a_broken_sshd_configuration_is_refused_before_anything_changes(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_refuses_an_invalid_sshd_configuration_before_any_change(bare: Operator, lab: Lab) -> None:
     lab.exec("pve01", ["sh", "-c", "echo 'NoSuchKeyword yes' >/etc/ssh/sshd_config.d/zz-broken-pvefleet-test.conf"])
 
     ran = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
@@ -82,7 +82,7 @@ def test_a_broken_sshd_configuration_is_refused_before_anything_changes(bare: Op
     assert not exists(lab, "pve01", DROP_IN)
 
 
-def test_where_sshd_would_not_read_the_file_first_everything_is_put_back(bare: Operator, lab: Lab) -> None:
+def test_node_prepare_is_reverted_when_another_sshd_drop_in_takes_precedence(bare: Operator, lab: Lab) -> None:
     stronger = "/etc/ssh/sshd_config.d/00-a-pvefleet-test.conf"
     lab.exec("pve01", ["sh", "-c", f"echo 'AuthorizedKeysFile .ssh/authorized_keys' >{stronger}"])
 
@@ -93,8 +93,8 @@ def test_where_sshd_would_not_read_the_file_first_everything_is_put_back(bare: O
     assert "Include" in ran.node("pve01")["note"]
 
 
-def test_a_failed_second_login_puts_the_node_back(bare: Operator, lab: Lab) -> None:
-    """A setting that waits in the configuration, and holds from the reload on, refuses every new login."""
+def test_node_prepare_is_reverted_when_the_verification_login_fails(bare: Operator, lab: Lab) -> None:
+    """A pending sshd setting takes effect with the reload and rejects every new login."""
     lab.exec("pve01", ["sh", "-c", "echo 'DenyUsers root' >/etc/ssh/sshd_config.d/51-pvefleet-test.conf"])
 
     ran = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
@@ -104,32 +104,32 @@ def test_a_failed_second_login_puts_the_node_back(bare: Operator, lab: Lab) -> N
     assert not exists(lab, "pve01", DROP_IN)
 
 
-def test_trust_pins_a_key_under_the_nodes_name_by_its_fingerprint(
+def test_trust_pins_a_host_key_only_if_the_given_fingerprint_matches(
     operator: Operator, lab: Lab, inventory: Path
 ) -> None:
     known = inventory.with_name("known_hosts")
     before = known.read_text()
     known.write_text(
-        "# a comment that stays\n" + "".join(x for x in before.splitlines(True) if not x.startswith("pve02 "))
+        "# a comment that stays\n" + "".join(line for line in before.splitlines(True) if not line.startswith("pve02 "))
     )
     shown = lab.exec("pve02", ["ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub"])[1].decode().split()[1]
-    somebody = Operator(inventory)
+    new_operator = Operator(inventory)
 
-    asked = somebody.fab("-H", "pve02", "cluster.trust", "--json")
+    asked = new_operator.fab("-H", "pve02", "cluster.trust", "--json")
     assert asked.exit == 3, "nobody is there to be asked"
     assert asked.node("pve02")["fingerprint"] == shown
 
-    wrong = somebody.fab("-H", "pve02", "cluster.trust", "--fingerprint", "SHA256:AAAA", "--json")
+    wrong = new_operator.fab("-H", "pve02", "cluster.trust", "--fingerprint", "SHA256:AAAA", "--json")
     assert (wrong.exit, wrong.node("pve02")["state"]) == (3, "mismatch")
     assert "pve02 " not in known.read_text()
 
-    added = somebody.fab("-H", "pve02", "cluster.trust", "--fingerprint", shown, "--json")
+    added = new_operator.fab("-H", "pve02", "cluster.trust", "--fingerprint", shown, "--json")
     assert (added.exit, added.node("pve02")["state"]) == (0, "added")
     assert known.read_text().startswith("# a comment that stays\n")
-    assert somebody.status().exit == 0
+    assert new_operator.status().exit == 0
 
 
-def test_trust_never_replaces_a_key_that_has_changed(operator: Operator, inventory: Path) -> None:
+def test_trust_never_replaces_a_pinned_host_key_that_has_changed(operator: Operator, inventory: Path) -> None:
     known = inventory.with_name("known_hosts")
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in known.read_text().splitlines() if line.strip()}
     known.write_text(f"pve02 {lines['pve01']}\n")
@@ -140,7 +140,7 @@ def test_trust_never_replaces_a_key_that_has_changed(operator: Operator, invento
     assert known.read_text() == f"pve02 {lines['pve01']}\n"
 
 
-def test_trust_of_a_dead_node(operator: Operator, lab: Lab, inventory: Path) -> None:
+def test_trust_reports_a_dead_node_as_unreachable(operator: Operator, lab: Lab, inventory: Path) -> None:
     lab.kill("pve02")
 
     ran = Operator(inventory).fab("-H", "pve02", "cluster.trust", "--yes", "--json")

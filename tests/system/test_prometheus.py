@@ -40,7 +40,7 @@ def assert_passes(*argv: str | Path, stdin: str = "") -> None:
 
 
 @pytest.mark.parametrize("dead", [(), ("pve01",), ("pve01", "pve02"), ("pve01", "pve02", "pve03")])
-def test_promtool_accepts_the_metrics(promtool: str, dead: tuple[str, ...]) -> None:
+def test_promtool_accepts_the_metrics_with_any_number_of_dead_nodes(promtool: str, dead: tuple[str, ...]) -> None:
     world = Cluster(3)
     world.add("vm:100", "pve01")
     world.job("100-0", "pve02")
@@ -125,7 +125,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_rules_raise_one_alert_for_each_cause(promtool: str, tmp_path: Path, name: str) -> None:
+def test_prometheus_rules_raise_one_alert_for_each_cause(promtool: str, tmp_path: Path, name: str) -> None:
     case = CASES[name]
     test = {
         "interval": "1m",
@@ -145,7 +145,9 @@ def test_the_rules_raise_one_alert_for_each_cause(promtool: str, tmp_path: Path,
     assert_passes(promtool, "test", "rules", tmp_path / "test.yml")
 
 
-def test_promtool_accepts_what_the_commands_write(promtool: str, operator: Operator, tmp_path: Path) -> None:
+def test_promtool_accepts_the_metrics_and_rules_that_the_tasks_write_on_a_lab(
+    promtool: str, operator: Operator, tmp_path: Path
+) -> None:
     metrics, rules = tmp_path / "pve.prom", tmp_path / "rules.yml"
 
     written = operator.fab("cluster.check", "--prometheus", str(metrics), "--record", str(tmp_path / "recording"))

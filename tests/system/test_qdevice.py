@@ -1,4 +1,4 @@
-"""A QDevice by ``fab`` alone, with a real QNetd server: each test goes on where the one before it has ended."""
+"""Tests for the QDevice tasks with a real QNetd server. Each test starts where the previous one ended."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(240)]
 
 
 @pytest.fixture(scope="module")
-def four(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Four nodes, and a machine beside them."""
+def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Lab:
+    """A cluster of four nodes. The tests add a QNetd host to it."""
 
     def start() -> Lab:
         folder = tmp_path_factory.mktemp("four")
@@ -30,69 +30,77 @@ def four(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 
 @pytest.fixture
-def somebody(four: Lab) -> Operator:
-    return Operator(four.hosts_toml)
+def qdevice_operator(four_nodes: Lab) -> Operator:
+    return Operator(four_nodes.hosts_toml)
 
 
-def changed(operator: Operator, folder: Path, *argv: str) -> dict[str, str]:
-    """Change something to the end; what became of each step."""
+def run_change(operator: Operator, folder: Path, *argv: str) -> dict[str, str]:
+    """Run a change, assert that it succeeds, and return the phase of each step."""
     ran = operator.fab(*argv, "--yes", "--json", PVEFLEET_STATE=str(folder))
     assert ran.exit == 0, (ran.out, ran.err)
     report: dict[str, Any] = json.loads(ran.out.splitlines()[-1])
     return {step["id"]: step["phase"] for step in report["steps"]}
 
 
-def test_a_server_that_no_node_can_log_in_to_is_refused(four: Lab, somebody: Operator) -> None:
-    address = four.qnetd()
+def test_qdevice_setup_is_refused_when_no_node_can_log_in_to_the_qnetd_server(
+    four_nodes: Lab, qdevice_operator: Operator
+) -> None:
+    address = four_nodes.qnetd()
 
-    ran = somebody.fab("cluster.qdevice-setup", address, "--plan", "--json")
+    ran = qdevice_operator.fab("cluster.qdevice-setup", address, "--plan", "--json")
 
     assert ran.exit == 3
     assert ran.findings == [("QNT-E-0005", address)]
 
 
 @pytest.mark.story("cluster.qdevice-setup")
-def test_after_a_setup_that_broke_off_one_is_killed_and_resumed(four: Lab, somebody: Operator, tmp_path: Path) -> None:
-    shell, address = Shell(four), four.qnetd()
+def test_qdevice_setup_cleans_up_a_failed_attempt_and_resumes_after_a_kill(
+    four_nodes: Lab, qdevice_operator: Operator, tmp_path: Path
+) -> None:
+    shell, address = Shell(four_nodes), four_nodes.qnetd()
     trust = ("-H", "pve02", "cluster.trust", "--qnetd", address, "--json")
     for answer, exit_code, states in (("", 3, ["declined"]), ("--yes", 0, ["added", "added"]), ("", 0, ["known"] * 2)):
-        ran = somebody.fab(*trust, *filter(None, (answer,)))
+        ran = qdevice_operator.fab(*trust, *filter(None, (answer,)))
         assert (ran.exit, [row["state"] for row in ran.document["nodes"]]) == (exit_code, states)
-    four.uninstall("pve01", "corosync-qdevice")
+    four_nodes.uninstall("pve01", "corosync-qdevice")
     assert shell.run("pve02", f"pvecm qdevice setup {address}")[0] != 0
-    assert somebody.fab("cluster.qdevice-setup", address, "--plan", "--json").findings == [
+    assert qdevice_operator.fab("cluster.qdevice-setup", address, "--plan", "--json").findings == [
         ("QNT-E-0004", "pve01"),
-        *(("QNT-W-0012", name) for name in four.names),
+        *(("QNT-W-0012", name) for name in four_nodes.names),
     ]
-    four.install("pve01", "corosync-qdevice")
+    four_nodes.install("pve01", "corosync-qdevice")
 
-    running = Changing(somebody.hosts, tmp_path / "one", "cluster.qdevice-setup", address, "--yes")
+    running = Changing(qdevice_operator.hosts, tmp_path / "one", "cluster.qdevice-setup", address, "--yes")
     run = running.until_waiting("qdevice/setup")["run"]
     running.kill()
-    steps = changed(somebody, tmp_path / "two", "run.resume", run)
+    steps = run_change(qdevice_operator, tmp_path / "two", "run.resume", run)
 
     assert steps == {"qdevice/clean": "done", "qdevice/setup": "done"}
-    seen = somebody.fab("cluster.qdevice-status", "--json")
-    assert (seen.exit, seen.findings) == (0, [])
-    assert [(row["state"], row["votes"], row["reaches"]) for row in seen.document["nodes"]] == [
+    status = qdevice_operator.fab("cluster.qdevice-status", "--json")
+    assert (status.exit, status.findings) == (0, [])
+    assert [(row["state"], row["votes"], row["reaches"]) for row in status.document["nodes"]] == [
         ("Connected", True, True)
     ] * 4
-    assert seen.document["server"]["clusters"] == ["lab"]
+    assert status.document["server"]["clusters"] == ["lab"]
 
 
-def test_it_votes_again_once_corosync_was_restarted(four: Lab, somebody: Operator, tmp_path: Path) -> None:
-    """Its daemon ends with corosync: the node is done when it is connected again."""
-    assert changed(somebody, tmp_path, "-H", "pve02", "cluster.restart-corosync") == {"restart/pve02": "done"}
-    assert somebody.fab("cluster.qdevice-status").exit == 0
+def test_qdevice_votes_again_after_corosync_is_restarted_on_a_node(
+    four_nodes: Lab, qdevice_operator: Operator, tmp_path: Path
+) -> None:
+    """corosync-qdevice stops with corosync, so the step is done only when it has reconnected."""
+    assert run_change(qdevice_operator, tmp_path, "-H", "pve02", "cluster.restart-corosync") == {
+        "restart/pve02": "done"
+    }
+    assert qdevice_operator.fab("cluster.qdevice-status").exit == 0
 
 
 @pytest.mark.story("cluster.qdevice-remove")
-def test_it_is_removed_and_the_service_that_nobody_uses_any_more_with_it(
-    four: Lab, somebody: Operator, tmp_path: Path
+def test_qdevice_remove_with_purge_host_also_uninstalls_the_unused_qnetd(
+    four_nodes: Lab, qdevice_operator: Operator, tmp_path: Path
 ) -> None:
-    shell = Shell(four)
+    shell = Shell(four_nodes)
 
-    steps = changed(somebody, tmp_path, "cluster.qdevice-remove", "--purge-host")
+    steps = run_change(qdevice_operator, tmp_path, "cluster.qdevice-remove", "--purge-host")
 
     assert steps == {"qdevice/remove": "done", "qdevice/purge": "done"}
     assert shell.out("pve01", "corosync-quorumtool -s | grep Expected").split() == ["Expected", "votes:", "4"]
@@ -100,10 +108,10 @@ def test_it_is_removed_and_the_service_that_nobody_uses_any_more_with_it(
 
 
 @pytest.mark.timeout(600)
-def test_it_makes_way_for_nodes_that_join_and_is_set_up_again(
+def test_join_with_redo_qdevice_removes_the_qdevice_and_sets_it_up_again(
     tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
 ) -> None:
-    """Two nodes and a QDevice become four and a QDevice: votes 3, 2, 3, 4, 5. Twice a join has broken off before."""
+    """Two nodes with a QDevice grow to four. The total votes are 3, 2, 3, 4 and 5. Two interrupted joins come first."""
 
     def start() -> Lab:
         folder = tmp_path_factory.mktemp("two")
@@ -119,12 +127,12 @@ def test_it_makes_way_for_nodes_that_join_and_is_set_up_again(
     code, _, err = Changing(operator.hosts, tmp_path, "cluster.wizard", "--answers", str(answers), "--yes").end()
     assert code == 0, err
     joining = ("-H", "pve03,pve04", "cluster.join")
-    breaks_off = "pvecm addnode pve03 --apiversion 1 --link0 10.77.0.3 --link1 10.78.0.3"
+    partial_join = "pvecm addnode pve03 --apiversion 1 --link0 10.77.0.3 --link1 10.78.0.3"
 
-    shell.out("pve01", breaks_off)
-    assert changed(operator, tmp_path, "cluster.remove", "pve03", "--confirm", "remove pve03")["tidy"] == "done"
+    shell.out("pve01", partial_join)
+    assert run_change(operator, tmp_path, "cluster.remove", "pve03", "--confirm", "remove pve03")["tidy"] == "done"
     assert operator.fab("cluster.qdevice-status").exit == 0, "it is for two nodes, and stays"
-    shell.out("pve01", breaks_off)
+    shell.out("pve01", partial_join)
     refused = operator.fab(*joining, "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
     code, lines, err = Changing(operator.hosts, tmp_path, *joining, "--redo-qdevice", "--yes").end()
 

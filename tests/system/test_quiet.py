@@ -1,4 +1,4 @@
-"""A healthy cluster is quiet: whatever ordinary thing has just happened there, status and check warn of nothing."""
+"""Tests that cluster.status and cluster.check give no warning on a healthy cluster after routine operations."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ expires = 2099-01-01
 
 @pytest.fixture
 def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes to which nobody has done anything else: what was done in the last hour counts."""
+    """A new three-node cluster that no other test has used, because the checks consider events of the last hour."""
 
     def start() -> Lab:
         folder = tmp_path_factory.mktemp("quiet")
@@ -41,7 +41,7 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared("quiet", start)
 
 
-def reboot(lab: Lab, _hosts: Path, _folder: Path) -> None:
+def reboot(lab: Lab, _hosts: Path, _directory: Path) -> None:
     before = {row["name"]: row["boots"] for row in lab.status()["nodes"]}["pve02"]
     lab.exec("pve02", ["reboot"])
     while {row["name"]: row["boots"] for row in lab.status()["nodes"]}["pve02"] == before:
@@ -54,7 +54,7 @@ def restart_corosync(_lab: Lab, hosts: Path, folder: Path) -> None:
     assert code == 0, err
 
 
-def switch_ha_off(lab: Lab, _hosts: Path, _folder: Path) -> None:
+def switch_ha_off(lab: Lab, _hosts: Path, _directory: Path) -> None:
     assert {code for code, _, _ in everywhere(lab, "systemctl", "disable", "--now", "pve-ha-crm", "pve-ha-lrm")} == {0}
 
 
@@ -67,26 +67,30 @@ ORDINARY: dict[str, Callable[[Lab, Path, Path], None]] = {
 
 
 def warnings(ran: Ran) -> list[tuple[str, str]]:
-    found = [one for one in ran.document["findings"] if one["severity"] != "info"]
-    return [(one["code"], one["subject"]) for one in found if one["code"] not in TRUE_OF_THE_MACHINE]
+    found = [finding for finding in ran.document["findings"] if finding["severity"] != "info"]
+    return [(finding["code"], finding["subject"]) for finding in found if finding["code"] not in TRUE_OF_THE_MACHINE]
 
 
-def calm(ran: Ran) -> int:
-    """The exit code of a healthy cluster on this machine, which may be slow."""
+def expected_exit_code(ran: Ran) -> int:
+    """Return the exit code for a healthy cluster, allowing for link warnings that a slow test host causes."""
     return 4 if any(code in TRUE_OF_THE_MACHINE for code, _ in ran.findings) else 0
 
 
 @pytest.mark.parametrize("after", ORDINARY)
-def test_nothing_is_warned_of(lab_cluster: Lab, tmp_path: Path, after: str) -> None:
+def test_status_and_check_give_no_warning_after_a_routine_operation(
+    lab_cluster: Lab, tmp_path: Path, after: str
+) -> None:
     operator = Operator(lab_cluster.hosts_toml)
     ORDINARY[after](lab_cluster, operator.hosts, tmp_path)
 
     for report in ("cluster.status", "cluster.check"):
         ran = operator.fab(report, "--json")
-        assert (report, ran.exit, warnings(ran)) == (report, calm(ran), [])
+        assert (report, ran.exit, warnings(ran)) == (report, expected_exit_code(ran), [])
 
 
-def test_nor_of_one_host_on_its_own(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> None:
+def test_status_and_check_give_no_warning_on_a_standalone_host(
+    tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
+) -> None:
     def start() -> Lab:
         folder = tmp_path_factory.mktemp("alone")
         return Lab.up(folder, nodes=2, block=free_block(FIRST_BLOCK), blank=True, tied=True)
@@ -98,11 +102,13 @@ def test_nor_of_one_host_on_its_own(tmp_path_factory: pytest.TempPathFactory, tm
 
     for report in ("cluster.status", "cluster.check"):
         ran = Operator(hosts).fab(report, "--json")
-        assert (report, ran.exit, warnings(ran)) == (report, calm(ran), [])
+        assert (report, ran.exit, warnings(ran)) == (report, expected_exit_code(ran), [])
 
 
-def test_nor_of_a_node_that_is_off_on_purpose(lab_cluster: Lab, tmp_path: Path) -> None:
-    """What its being off brings about is waived with it."""
+def test_check_gives_no_warning_for_a_powered_off_node_whose_findings_are_waived(
+    lab_cluster: Lab, tmp_path: Path
+) -> None:
+    """The waivers also cover the findings that follow from the node being off."""
     operator, waivers = Operator(lab_cluster.hosts_toml), tmp_path / "waivers.toml"
     lab_cluster.exec("pve03", ["poweroff"])
     while lab_cluster.status()["nodes"][2]["state"] != "off":
@@ -114,6 +120,6 @@ def test_nor_of_a_node_that_is_off_on_purpose(lab_cluster: Lab, tmp_path: Path) 
     ran = operator.fab("cluster.check", "--waivers", str(waivers), "--json")
 
     assert found[0] == ("NOD-E-0001", "pve03")
-    assert (ran.exit, warnings(ran)) == (calm(ran), [])
+    assert (ran.exit, warnings(ran)) == (expected_exit_code(ran), [])
     lab_cluster.start("pve03")
     lab_cluster.settle()

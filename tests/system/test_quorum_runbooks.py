@@ -55,7 +55,7 @@ def no_process(guest: Guest, node: str) -> str:
     return f"{node}# ! pgrep -f 'kvm -[i]d {guest.vmid}'"
 
 
-def recover_from_lost_quorum(rehearsed: Rehearsal, way: str, directory: Path) -> None:
+def recover_from_lost_quorum(rehearsed: Rehearsal, method: str, directory: Path) -> None:
     # The copy of /etc/pve on pve03 gets more changes than the survivor's, and would win.
     before = (
         *running(CLUSTER.guests),
@@ -83,12 +83,12 @@ def recover_from_lost_quorum(rehearsed: Rehearsal, way: str, directory: Path) ->
     }
     path = with_operator("lost-quorum", directory, actions)
 
-    replace(rehearsed, name=path, variant=Variant(before_fault=before, after_fault=after)).run(way)
+    replace(rehearsed, name=path, variant=Variant(before_fault=before, after_fault=after)).run(method)
 
     shell(rehearsed.lab, "pve03", "ls /root/old-pve.*/config.db")
 
 
-def recover_from_split_brain(rehearsed: Rehearsal, way: str) -> None:
+def recover_from_split_brain(rehearsed: Rehearsal, method: str) -> None:
     split = (
         "pve01# systemctl start pve-ha-crm pve-ha-lrm",
         *take_over_on_pve01(),
@@ -97,23 +97,23 @@ def recover_from_split_brain(rehearsed: Rehearsal, way: str) -> None:
     )
     variant = Variant(settings=("node=pve01",), before_fault=tuple(running(CLUSTER.guests)), after_fault=split)
 
-    replace(rehearsed, name="split-brain", variant=variant).run(way)
+    replace(rehearsed, name="split-brain", variant=variant).run(method)
 
     gone = [no_process(guest, "pve01") for guest in TAKEN_OVER]
     rehearsed.ours.run_lines([*gone, *running(CLUSTER.guests), "pve01# test ! -e /etc/pve/alone"])
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("method", WAYS)
 def test_returning_nodes_do_not_take_back_the_recovered_guests(
-    way: str, tmp_path_factory: pytest.TempPathFactory
+    method: str, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     with rehearsal("lost-quorum", tmp_path_factory.mktemp("lab"), CLUSTER) as rehearsed:
         assert len(rehearsed.markers) == len(CLUSTER.guests)
-        recover_from_lost_quorum(rehearsed, way, tmp_path_factory.mktemp("runbook"))
+        recover_from_lost_quorum(rehearsed, method, tmp_path_factory.mktemp("runbook"))
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_no_second_instance_survives_a_split_brain(way: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("method", WAYS)
+def test_no_second_instance_survives_a_split_brain(method: str, tmp_path: Path) -> None:
     with rehearsal("split-brain", tmp_path, CLUSTER) as rehearsed:
         assert len(rehearsed.markers) == len(CLUSTER.guests)
-        recover_from_split_brain(rehearsed, way)
+        recover_from_split_brain(rehearsed, method)

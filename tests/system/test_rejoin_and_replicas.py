@@ -109,7 +109,9 @@ def test_a_replica_that_would_fill_its_pool_needs_an_acceptance(start_lab: Calla
     assert re.search(r"rpool on pve03 from 6\d% to (9[6-9]|100)%", accepted.document["impact"][0])
 
 
-def test_the_reports_agree_after_an_ha_recovery(start_lab: Callable[..., Lab]) -> None:
+def test_status_and_ha_status_give_consistent_replication_advice_after_an_ha_recovery(
+    start_lab: Callable[..., Lab],
+) -> None:
     lab = start_lab()
     operator = Operator(lab.hosts_toml)
     scenes.shell(

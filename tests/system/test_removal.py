@@ -1,4 +1,4 @@
-"""Nodes leave a lab, come back and join again; the last one of three takes both others out, killed on its way."""
+"""Tests for removing, resetting and rejoining nodes, including a killed removal of two of three nodes."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from tests.support.corosync_lab import sh
 from tests.support.labs import shared
 from tests.system.conftest import Operator
 
-CLOSED = (
+BLOCK_COROSYNC = (
     "nft 'add table inet closed; add chain inet closed in { type filter hook input priority 0; }; "
     "add rule inet closed in udp dport 5405-5412 drop'"
 )
-"""Corosync's packets do not come in any more; SSH and the API do."""
+"""Drops incoming corosync packets. SSH and the API still work."""
 
 pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes, with a single guest on the first."""
+    """A cluster of three nodes with a single guest on pve01."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), guests=1, block=free_block(101), ha=False, tied=True)
@@ -39,14 +39,14 @@ def operator(lab: Lab) -> Operator:
     return Operator(lab.hosts_toml)
 
 
-def listed(lab: Lab) -> list[str]:
-    """The nodelist, as the first node has it."""
+def configured_nodes(lab: Lab) -> list[str]:
+    """Return the node names in corosync.conf on pve01."""
     conf = lab.exec("pve01", ["cat", "/etc/corosync/corosync.conf"])[1].decode()
     return [line.split()[1] for line in conf.splitlines() if line.strip().startswith("name:")]
 
 
-def alone(lab: Lab) -> bool:
-    """Wait until the first node has noticed that it is the only member left."""
+def wait_until_only_member(lab: Lab) -> bool:
+    """Wait until pve01 reports that it is the only member. Return False after a timeout."""
     end = time.monotonic() + 30
     while b"Total votes:      1" not in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]:
         if time.monotonic() > end:
@@ -56,9 +56,11 @@ def alone(lab: Lab) -> bool:
 
 
 @pytest.mark.story("cluster.remove", "cluster.reset")
-def test_a_node_that_was_removed_and_boots_again_is_reset(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_removed_node_that_boots_again_is_reported_and_can_be_reset_to_standalone(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     operator.change(tmp_path, "cluster.remove", "pve03", "--confirm", "remove pve03")
-    assert listed(lab) == ["pve01", "pve02"]
+    assert configured_nodes(lab) == ["pve01", "pve02"]
     assert lab.bmc("pve03") == "off"
 
     lab.start("pve03")
@@ -68,50 +70,50 @@ def test_a_node_that_was_removed_and_boots_again_is_reset(operator: Operator, la
     assert sh(lab, "pve03", "grep -o 'root@pve0.$' /etc/pve/priv/authorized_keys")[1].split() == ["root@pve03"]
 
 
-def test_a_join_that_hangs_as_nothing_gets_through_is_reset_and_joins_again(
+def test_node_whose_join_hangs_behind_a_firewall_can_be_reset_and_joined_again(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    """Goes on where the one before has ended. Corosync's packets are lost as soon as the join has begun."""
+    """This test depends on the previous one, which reset pve03. corosync traffic is dropped once the join starts."""
     shell, join = Shell(lab), ("-H", "pve03", "cluster.join", "--yes")
     joining = Changing(operator.hosts, tmp_path, *join)
     run = joining.until("join/pve03", "intent")["run"]
-    shell.out("pve03", CLOSED)
+    shell.out("pve03", BLOCK_COROSYNC)
     shell.until("pve03", "grep -q pve03 /etc/corosync/corosync.conf")
     joining.kill()
     operator.change(tmp_path, "run.clean", "--run", run)
-    assert listed(lab) == ["pve01", "pve02", "pve03"]
+    assert configured_nodes(lab) == ["pve01", "pve02", "pve03"]
 
     again = operator.fab(*join, PVEFLEET_STATE=str(tmp_path))
     assert (again.exit, "PFL-E-0026" in again.err) == (3, True), again.err
 
     operator.change(tmp_path, "-H", "pve03", "cluster.reset", "--confirm", "reset pve03")
-    assert listed(lab) == ["pve01", "pve02"]
+    assert configured_nodes(lab) == ["pve01", "pve02"]
     shell.out("pve03", "nft delete table inet closed")
     operator.change(tmp_path, "-H", "pve03", "cluster.join")
 
-    assert listed(lab) == ["pve01", "pve02", "pve03"]
+    assert configured_nodes(lab) == ["pve01", "pve02", "pve03"]
     assert operator.until().exit == 0
 
 
-def test_the_last_of_three_takes_both_others_out_in_a_run_that_is_killed_on_its_way(
+def test_killed_removal_of_two_dead_nodes_resumes_and_leaves_a_one_node_cluster(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    """One is dead, the other frozen: that one still answers, until its power is cut."""
+    """pve03 is dead. pve02 is frozen, so it shows signs of life until its power is cut."""
     lab.kill("pve03")
     lab.freeze("pve02")
-    assert alone(lab)
+    assert wait_until_only_member(lab)
     command = ("cluster.remove", "pve02,pve03", "--dead", "--confirm", "remove pve02, pve03")
     alive = operator.fab(*command, "--json", PVEFLEET_STATE=str(tmp_path / "one"))
     assert (alive.exit, "EVD-E-0001:pve02" in alive.err) == (3, True), alive.err
     lab.bmc("pve02", "off")
 
     running = Changing(operator.hosts, tmp_path / "one", *command)
-    begun = running.until("delnode/pve03", "intent")
+    event = running.until("delnode/pve03", "intent")
     running.kill()
-    code, report, err = resume(operator.hosts, tmp_path / "two", begun["run"])
+    code, report, err = resume(operator.hosts, tmp_path / "two", event["run"])
 
     assert code == 0, (err, report)
-    assert listed(lab) == ["pve01"]
+    assert configured_nodes(lab) == ["pve01"]
     assert lab.exec("pve01", ["ls", "/etc/pve/nodes"])[1] == b"pve01\n"
     assert lab.exec("pve01", ["ls", "/etc/pve/priv/lock"])[1] == b""
     assert b"Expected votes:   1" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]

@@ -1,4 +1,6 @@
-"""Replication on a lab: jobs, states and logs as files on real nodes, read without quorum, daemons or the source."""
+"""Tests that the replication reports read jobs, states and logs from the nodes, even without quorum, daemons or the
+source.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 CFG = "/etc/pve/replication.cfg"
 STATE = "/var/lib/pve-manager/pve-replication-state.json"
 LOGS = "/var/log/pve/replicate"
-WITHIN = 10.0
+MAX_STATUS_SECONDS = 10.0
 AGE = 120
 ERROR = "command '/usr/bin/ssh -e none root@10.77.0.3 -- pvesr prepare-local-job' failed: exit code 255"
 REASON = "ssh: connect to host 10.77.0.3 port 22: No route to host"
@@ -29,43 +31,45 @@ REASON = "ssh: connect to host 10.77.0.3 port 22: No route to host"
 
 @dataclass(frozen=True)
 class Jobs:
-    """One job per node: each node's first guest goes to the next node; the second node's fails."""
+    """One replication job per node, from its first guest to the next node. The job on the second node is failing."""
 
     owners: dict[str, str]
     schedule: str
 
     def of(self, node: str) -> str:
-        """The job that runs on *node*."""
+        """Return the ID of the job that runs on *node*."""
         return next(job for job, owner in self.owners.items() if owner == node)
 
 
-def far_off(now: int) -> str:
-    """Once a day, half a day from now: the nodes' scheduler is real, and is not to run these jobs."""
+def distant_schedule(now: int) -> str:
+    """Return a daily schedule that is next due in about 12 hours, so that the nodes' scheduler does not run the jobs."""
     return f"{(time.gmtime(now).tm_hour + 12) % 24:02}:00"
 
 
-def put(lab: Lab, node: str, path: str, content: str) -> None:
-    """Write a file on a node: what is there already may be somebody else's, and is put back afterwards."""
+def write_file(lab: Lab, node: str, path: str, content: str) -> None:
+    """Write a file on a node. The caller must restore any previous content that other tests need."""
     folder = path.rpartition("/")[0]
-    code, _, said = lab.exec(node, ["sh", "-c", f"mkdir -p {folder} && cat >{path}"], stdin=content.encode())
-    assert code == 0, said
+    code, _, error = lab.exec(node, ["sh", "-c", f"mkdir -p {folder} && cat >{path}"], stdin=content.encode())
+    assert code == 0, error
 
 
-def kept(lab: Lab, node: str, path: str) -> str | None:
+def read_file(lab: Lab, node: str, path: str) -> str | None:
     code, out, _ = lab.exec(node, ["cat", path])
     return out.decode() if code == 0 else None
 
 
 @pytest.fixture
 def jobs(operator: Operator, lab: Lab) -> Iterator[Jobs]:
-    """Jobs in replication.cfg, a state on each node, and a log on the second."""
+    """Write jobs to replication.cfg, a state file on each node, and a job log on the second node."""
     guests = json.loads(lab.exec("pve01", ["cat", "/etc/pve/.vmlist"])[1])["ids"]
     first = {guest["node"]: int(vmid) for vmid, guest in sorted(guests.items(), reverse=True)}
     names = sorted(first)
     targets = dict(zip(names, [*names[1:], names[0]], strict=True))
-    before = {(node, STATE): kept(lab, node, STATE) for node in names} | {("pve01", CFG): kept(lab, "pve01", CFG)}
+    before = {(node, STATE): read_file(lab, node, STATE) for node in names} | {
+        ("pve01", CFG): read_file(lab, "pve01", CFG)
+    }
     now = int(time.time())
-    schedule = far_off(now)
+    schedule = distant_schedule(now)
     cfg = ""
     for node in names:
         vmid, target = first[node], targets[node]
@@ -82,36 +86,38 @@ def jobs(operator: Operator, lab: Lab) -> Iterator[Jobs]:
             "last_node": node,
             "storeid_list": ["local-zfs"],
         }
-        put(lab, node, STATE, json.dumps({str(vmid): {f"local/{target}": entry | failed}}))
+        write_file(lab, node, STATE, json.dumps({str(vmid): {f"local/{target}": entry | failed}}))
     failing = f"{first[names[1]]}-0"
     lines = (
         "start replication job",
         f"(remote_prepare_local_job) {REASON}",
         f"end replication job with error: {ERROR}",
     )
-    put(lab, names[1], f"{LOGS}/{failing}", "".join(f"2026-11-21 05:06:00 {failing}: {line}\n" for line in lines))
-    put(lab, "pve01", CFG, cfg)
+    write_file(
+        lab, names[1], f"{LOGS}/{failing}", "".join(f"2026-11-21 05:06:00 {failing}: {line}\n" for line in lines)
+    )
+    write_file(lab, "pve01", CFG, cfg)
     yield Jobs({f"{first[node]}-0": node for node in names}, schedule)
     mend(lab)
     for (node, path), content in before.items():
         if content is None:
             lab.exec(node, ["rm", "-f", path])
         else:
-            put(lab, node, path, content)
+            write_file(lab, node, path, content)
 
 
 def rows(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {row["job"]: row for row in document["jobs"]}
 
 
-def until(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> Ran:
-    """Ask until *holds* is true of the rows: a fault takes its time to be noticed. Return the last answer."""
+def wait_for_jobs(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> Ran:
+    """Poll replication.status until *holds* accepts the job rows, and return the last result even after a timeout."""
     return last_of(
         lambda: operator.fab("replication.status", "--json"), lambda ran: holds(rows(ran.document)), SETTLE_SECONDS
     )
 
 
-def test_every_job_of_the_cluster_is_shown_with_the_age_that_its_own_node_knows(operator: Operator, jobs: Jobs) -> None:
+def test_replication_status_shows_every_job_with_the_lag_from_its_source_node(operator: Operator, jobs: Jobs) -> None:
     ran = operator.fab("replication.status", "--json")
 
     found = rows(ran.document)
@@ -123,13 +129,15 @@ def test_every_job_of_the_cluster_is_shown_with_the_age_that_its_own_node_knows(
     assert found[jobs.of("pve02")]["reason"] == REASON
     assert ("REP-E-0001", jobs.of("pve02")) in ran.findings
     assert ran.exit == 5
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_a_dead_source_is_not_seen_and_a_dead_target_is_waited_for(operator: Operator, lab: Lab, jobs: Jobs) -> None:
+def test_replication_status_shows_a_dead_source_as_unknown_and_a_dead_target_as_awaited(
+    operator: Operator, lab: Lab, jobs: Jobs
+) -> None:
     lab.kill("pve03")
 
-    ran = until(operator, lambda found: found[jobs.of("pve02")]["target_online"] is False)
+    ran = wait_for_jobs(operator, lambda found: found[jobs.of("pve02")]["target_online"] is False)
 
     found = rows(ran.document)
     dead = found[jobs.of("pve03")]
@@ -138,49 +146,53 @@ def test_a_dead_source_is_not_seen_and_a_dead_target_is_waited_for(operator: Ope
     assert (waiting["state"], waiting["next"], waiting["target_online"]) == ("failing", "when-target-returns", False)
     assert found[jobs.of("pve01")]["state"] == "ok"
     assert ran.exit == 5
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_without_quorum_every_age_is_still_known(operator: Operator, lab: Lab, jobs: Jobs) -> None:
+def test_replication_status_reports_the_lag_of_every_job_without_quorum(
+    operator: Operator, lab: Lab, jobs: Jobs
+) -> None:
     lab.partition(["pve01"], ["pve02"], ["pve03"])
 
-    ran = until(operator, lambda found: {row["next"] for row in found.values()} == {"when-quorate"})
+    ran = wait_for_jobs(operator, lambda found: {row["next"] for row in found.values()} == {"when-quorate"})
 
     assert {row["next"] for row in ran.document["jobs"]} == {"when-quorate"}
     assert all(row["lag_seconds"] >= AGE for row in ran.document["jobs"])
     assert ran.exit == 5
-    assert ran.seconds < WITHIN
+    assert ran.seconds < MAX_STATUS_SECONDS
 
 
-def test_with_pmxcfs_stopped_on_the_source_its_state_is_still_read(operator: Operator, lab: Lab, jobs: Jobs) -> None:
+def test_replication_status_lists_a_job_whose_source_node_has_pmxcfs_stopped(
+    operator: Operator, lab: Lab, jobs: Jobs
+) -> None:
     lab.exec("pve01", ["systemctl", "stop", "pve-cluster"])
 
     ran = operator.fab("replication.status", "--json")
 
     row = rows(ran.document)[jobs.of("pve01")]
-    # Without node.prepare a login needs pmxcfs: then the node was not read, which is said.
+    # Without node.prepare, a login needs pmxcfs. If the login fails, the report marks the job as not seen.
     assert row["state"] in ("ok", "not-seen")
-    # Its age is then that of the snapshots on the target, if the lab has made a first copy by now.
+    # The lag then comes from the snapshots on the target, if the first replication has already run.
     by_target = "age taken from the snapshots on pve02" in row["note"]
     assert (row["state"], by_target) != ("ok", True)
     assert (row["lag_seconds"] is not None) == (row["state"] == "ok" or by_target)
 
 
-def test_the_log_comes_from_the_node_that_runs_the_job(operator: Operator, jobs: Jobs) -> None:
+def test_replication_log_is_read_from_the_node_that_runs_the_job(operator: Operator, jobs: Jobs) -> None:
     job = jobs.of("pve02")
 
-    one = operator.fab("replication.log", "--job", job, "--json")
-    every = operator.fab("replication.log")
-    none = operator.fab("replication.log", "--job", "999-9")
+    single_job = operator.fab("replication.log", "--job", job, "--json")
+    all_jobs = operator.fab("replication.log")
+    unknown_job = operator.fab("replication.log", "--job", "999-9")
 
-    log = one.document["logs"][0]
+    log = single_job.document["logs"][0]
     assert (log["node"], log["end"], log["whole"], len(log["lines"])) == ("pve02", "error", True, 3)
-    assert f"{job} on pve02: failed" in every.out
-    assert none.exit == 2
-    assert re.search(r"replication job '[\d-]+' does not exist", none.err)
+    assert f"{job} on pve02: failed" in all_jobs.out
+    assert unknown_job.exit == 2
+    assert re.search(r"replication job '[\d-]+' does not exist", unknown_job.err)
 
 
-def test_the_list_says_what_schedules_mean(operator: Operator, jobs: Jobs) -> None:
+def test_replication_list_explains_each_schedule_in_plain_text(operator: Operator, jobs: Jobs) -> None:
     ran = operator.fab("replication.list", "--json")
 
     assert {job["job"] for job in ran.document["jobs"]} == set(jobs.owners)
@@ -189,7 +201,7 @@ def test_the_list_says_what_schedules_mean(operator: Operator, jobs: Jobs) -> No
 
 
 @pytest.mark.usefixtures("jobs")
-def test_a_recording_gives_the_same_report_again(operator: Operator, tmp_path: Path) -> None:
+def test_replication_status_replay_gives_the_recorded_jobs_and_exit_code(operator: Operator, tmp_path: Path) -> None:
     recorded = operator.fab("replication.status", "--json", "--record", str(tmp_path / "look"))
 
     replayed = operator.fab("replication.status", "--json", "--replay", str(tmp_path / "look"))
@@ -198,7 +210,7 @@ def test_a_recording_gives_the_same_report_again(operator: Operator, tmp_path: P
     assert replayed.exit == recorded.exit
 
 
-def test_the_jobs_that_really_run_are_well(operator: Operator) -> None:
+def test_replication_status_reports_the_jobs_that_the_lab_scheduler_runs_as_ok(operator: Operator) -> None:
     ran = operator.fab("replication.status", "--json")
 
     assert rows(ran.document)
@@ -207,7 +219,7 @@ def test_the_jobs_that_really_run_are_well(operator: Operator) -> None:
     assert ran.exit == 0
 
 
-def test_a_job_that_really_fails_is_shown_with_what_ssh_said_and_recovers(operator: Operator, lab: Lab) -> None:
+def test_replication_status_shows_the_ssh_error_of_a_failed_job_until_it_succeeds(operator: Operator, lab: Lab) -> None:
     row = operator.fab("replication.status", "--json").document["jobs"][0]
     run = ["pvesr", "run", "--id", row["job"]]
     lab.exec(row["target"], ["systemctl", "stop", "ssh"])
@@ -220,6 +232,6 @@ def test_a_job_that_really_fails_is_shown_with_what_ssh_said_and_recovers(operat
     assert failed["state"] == "failing"
     assert failed["reason"].endswith("port 22: Connection refused")
     assert ran.exit in (4, 5)
-    code, _, said = lab.exec(row["source"], run)
-    assert code == 0, said
+    code, _, error = lab.exec(row["source"], run)
+    assert code == 0, error
     assert rows(operator.fab("replication.status", "--json").document)[row["job"]]["state"] == "ok"

@@ -1,4 +1,4 @@
-"""Replication jobs by their commands on a lab: what is copied is really there, and nobody's last writes are eaten."""
+"""Tests that the replication tasks really replicate data and never overwrite unreplicated data without consent."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 DISK = "rpool/data/vm-103-disk-0"
 DEVICE = f"/dev/zvol/{DISK}"
-"""Of a virtual machine on pve01 that no job copies."""
+"""The disk of VM 103 on pve01, which has no replication job in a new lab."""
 FILE = """\
 [[copies]]
 guests = "103"
@@ -41,7 +41,7 @@ def read(lab: Lab, node: str, count: int) -> str:
 
 
 def log(lab: Lab) -> str:
-    """What the last run of 103-0 has said."""
+    """Return the log of the last run of job 103-0."""
     return lab.exec("pve01", ["cat", "/var/log/pve/replicate/103-0"])[1].decode()
 
 
@@ -55,15 +55,17 @@ def log(lab: Lab) -> str:
     "replication.apply",
     "replication.delete",
 )
-def test_from_its_first_copy_to_its_end(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_replication_job_can_be_created_run_updated_disabled_enabled_and_deleted(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     def fab(*argv: str, exit_: int = 0) -> Ran:
         ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
         assert ran.exit == exit_, (argv, ran.out, ran.err)
         return ran
 
     write(lab, "pve01", "orders of today")
-    made = fab("replication.create", "103", "pve02", "--schedule", "hourly", "--comment", "by a test", "--yes")
-    assert "pvesr create-local-job 103-0 pve02 --schedule hourly --comment 'by a test'" in made.err
+    created = fab("replication.create", "103", "pve02", "--schedule", "hourly", "--comment", "by a test", "--yes")
+    assert "pvesr create-local-job 103-0 pve02 --schedule hourly --comment 'by a test'" in created.err
     fab("replication.run", "103-0", "--yes")
     assert read(lab, "pve02", 15) == "orders of today"
 
@@ -74,7 +76,7 @@ def test_from_its_first_copy_to_its_end(operator: Operator, lab: Lab, tmp_path: 
     assert "schedule hourly" in row
     assert "rate" not in row
 
-    # Somebody writes to the copy while the job is off: as a node does that had the guest before.
+    # Write to the replica while the job is disabled, as the guest's previous node would have done.
     fab("replication.disable", "103-0", "--yes")
     write(lab, "pve02", "ORDERS")
     refused = fab("replication.enable", "103-0", "--yes", exit_=3)

@@ -1,4 +1,4 @@
-"""The advice for a hung task and for stopped HA services works on a lab, and so do rescues beside a stopped pmxcfs."""
+"""Tests for the advice on a hung task and on stopped HA services, and for guest tasks while pmxcfs is down on a peer."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def findings(operator: Operator, *argv: str) -> list[dict[str, Any]]:
     return list(operator.fab(*argv, "--json").document["findings"])
 
 
-def test_a_vm_behind_a_hung_reboot_stops_after_the_advised_command(operator: Operator, lab: Lab) -> None:
+def test_vm_locked_by_a_hung_reboot_task_stops_after_the_advised_command(operator: Operator, lab: Lab) -> None:
     durations = "/etc/pvelab/durations.json"
     shell(lab, "pve02", f"""qm start 104 && echo '{{"qmshutdown": 900}}' >{durations}""")
     shell(lab, "pve02", "systemd-run --collect qm reboot 104 --timeout 600")

@@ -1,6 +1,6 @@
-"""Restarting corosync where HA holds watchdogs: what the gate keeps from happening, and HA disarmed for the time.
+"""Tests for corosync restarts while HA watchdogs are armed: the gate that prevents fencing, and --disarm-ha.
 
-The node's corosync does not start again, for a reason that no check sees before: the worst that a restart can bring.
+In the worst case, corosync fails to start again for a reason that no pre-check can detect.
 """
 
 from __future__ import annotations
@@ -23,39 +23,43 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 WATCHDOG_SECONDS = 30.0
 """The lab's watchdog resets a node 20 s after its last renewal."""
-FOLDER = "/etc/systemd/system/corosync.service.d"
+DROP_IN_DIRECTORY = "/etc/systemd/system/corosync.service.d"
 
 
 @pytest.fixture
-def struck(ha: Ha) -> str:
-    """A node with a guest under HA that is not the manager's."""
+def ha_node(ha: Ha) -> str:
+    """A node that runs an HA resource and is not the CRM master."""
     document = ha.until(is_well).document
     manager = document["manager"]["node"]
     return next(row["node"] for row in document["services"] if row["node"] != manager)
 
 
 @pytest.fixture
-def broken(lab: Lab, struck: str) -> Iterator[None]:
-    """Corosync on that node runs, and would not start again."""
-    sh(lab, struck, f"mkdir -p {FOLDER} && printf '[Service]\nExecStartPre=/bin/false\n' >{FOLDER}/broken.conf")
-    sh(lab, struck, "systemctl daemon-reload")
+def unstartable_corosync(lab: Lab, ha_node: str) -> Iterator[None]:
+    """Leave corosync running on that HA node, but make its next start fail."""
+    sh(
+        lab,
+        ha_node,
+        f"mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\nExecStartPre=/bin/false\n' >{DROP_IN_DIRECTORY}/broken.conf",
+    )
+    sh(lab, ha_node, "systemctl daemon-reload")
     yield
-    mend(lab, struck)
+    repair_corosync(lab, ha_node)
 
 
 def sh(lab: Lab, node: str, text: str) -> None:
     lab.exec(node, ["sh", "-c", text], timeout=30)
 
 
-def mend(lab: Lab, node: str) -> None:
+def repair_corosync(lab: Lab, node: str) -> None:
     sh(
         lab,
         node,
-        f"rm -rf {FOLDER}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync",
+        f"rm -rf {DROP_IN_DIRECTORY}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync",
     )
 
 
-def dies(ha: Ha, node: str, before: int) -> bool:
+def wait_for_watchdog_reset(ha: Ha, node: str, before: int) -> bool:
     end = time.monotonic() + WATCHDOG_SECONDS
     while ha.boots()[node] == before:
         if time.monotonic() > end:
@@ -64,51 +68,53 @@ def dies(ha: Ha, node: str, before: int) -> bool:
     return True
 
 
-def test_the_gate_keeps_a_node_from_being_reset(
-    operator: Operator, lab: Lab, ha: Ha, struck: str, broken: None, tmp_path: Path
+def test_corosync_restart_under_ha_is_refused_and_accepting_the_risk_can_fence_the_node(
+    operator: Operator, lab: Lab, ha: Ha, ha_node: str, unstartable_corosync: None, tmp_path: Path
 ) -> None:
-    before = ha.boots()[struck]
+    before = ha.boots()[ha_node]
     state = {"PVEFLEET_STATE": str(tmp_path)}
 
-    refused = operator.fab("-H", struck, "cluster.restart-corosync", "--yes", "--json", **state)
+    refused = operator.fab("-H", ha_node, "cluster.restart-corosync", "--yes", "--json", **state)
 
     assert refused.exit == 3, refused.err
-    assert f"RST-W-0001:{struck}" in refused.err
+    assert f"RST-W-0001:{ha_node}" in refused.err
 
-    # The gate taken away, by name: the watchdog resets the node.
-    accept = f"--accept=RST-W-0001:{struck}=a test"
-    running = Changing(operator.hosts, tmp_path, "-H", struck, "cluster.restart-corosync", "--yes", accept)
-    died = dies(ha, struck, before)
+    # With the finding accepted, the restart fails and the watchdog resets the node.
+    accept = f"--accept=RST-W-0001:{ha_node}=a test"
+    running = Changing(operator.hosts, tmp_path, "-H", ha_node, "cluster.restart-corosync", "--yes", accept)
+    died = wait_for_watchdog_reset(ha, ha_node, before)
     code, _, err = running.end()
     assert died, err
     assert code == 21
 
 
-def test_with_ha_disarmed_it_lives_and_ha_is_armed_again_once_the_run_has_gone_on(
-    operator: Operator, lab: Lab, ha: Ha, struck: str, broken: None, tmp_path: Path
+def test_failed_corosync_restart_with_disarm_ha_fences_no_node_and_resume_rearms_ha(
+    operator: Operator, lab: Lab, ha: Ha, ha_node: str, unstartable_corosync: None, tmp_path: Path
 ) -> None:
     boots = ha.boots()
 
     running = Changing(
-        operator.hosts, tmp_path / "one", "-H", struck, "cluster.restart-corosync", "--yes", "--disarm-ha"
+        operator.hosts, tmp_path / "one", "-H", ha_node, "cluster.restart-corosync", "--yes", "--disarm-ha"
     )
     code, lines, err = running.end()
 
     assert code == 21, err
-    assert not dies(ha, struck, boots[struck])
-    mend(lab, struck)
+    assert not wait_for_watchdog_reset(ha, ha_node, boots[ha_node])
+    repair_corosync(lab, ha_node)
     code, report, err = resume(operator.hosts, tmp_path / "two", lines[-1]["id"])
     assert code == 0, err
-    assert [(one["id"], one["phase"]) for one in report["steps"]] == [
+    assert [(step["id"], step["phase"]) for step in report["steps"]] == [
         ("ha/disarm", "done"),
-        (f"restart/{struck}", "done"),
+        (f"restart/{ha_node}", "done"),
         ("ha/arm", "done"),
     ]
     ha.until(is_well)
     assert ha.boots() == boots
 
 
-def test_all_of_them_with_ha_disarmed(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_rolling_restart_with_disarm_ha_keeps_quorum_and_fences_no_node(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     boots, before = ha.boots(), starts(lab)
 
     with bystander(lab) as lost:
@@ -122,7 +128,7 @@ def test_all_of_them_with_ha_disarmed(operator: Operator, lab: Lab, ha: Ha, tmp_
 
 
 @pytest.mark.parametrize("step", ["ha/disarm", "ha/arm"])
-def test_killed_while_ha_is_disarmed_or_armed_it_is_armed_in_the_end(
+def test_corosync_restart_killed_while_disarming_or_arming_ha_rearms_it_on_resume(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path, step: str
 ) -> None:
     boots, before = ha.boots(), starts(lab)

@@ -26,7 +26,7 @@ def back_up(lab: Lab, vmid: int, options: str) -> None:
     assert code == 0, error
 
 
-def test_passed_and_failed_tests_leave_nothing_and_appear_in_the_drill(operator: Operator, lab: Lab) -> None:
+def test_passed_and_failed_restore_tests_leave_no_guest_and_appear_in_the_drill(operator: Operator, lab: Lab) -> None:
     back_up(lab, 150, "--onboot 1 --protection 1")
     back_up(lab, 151, "--agent 1")
     back_up(lab, 152, "")
@@ -47,7 +47,7 @@ def test_passed_and_failed_tests_leave_nothing_and_appear_in_the_drill(operator:
     assert {("GRT-W-0001", "151"), ("GRT-W-0001", "152")} <= set(drill.findings)
 
 
-def test_the_timer_removes_the_guest_after_a_power_loss_and_the_run_resumes(
+def test_restore_test_guest_is_removed_by_a_timer_after_a_power_loss_and_the_run_resumes(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     back_up(lab, 153, "--onboot 1 --agent 1")

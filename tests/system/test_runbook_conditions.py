@@ -31,7 +31,10 @@ class Observer:
 
     def expect(self, is_met: bool, name: str, *arguments: object) -> None:
         conditions = getattr(Conditions(str), name)(*arguments).conditions
-        statuses = [self.lab.exec(it.test.node, ["sh", "-c", it.test.line], timeout=60)[0] for it in conditions]
+        statuses = [
+            self.lab.exec(condition.test.node, ["sh", "-c", condition.test.line], timeout=60)[0]
+            for condition in conditions
+        ]
         _, checks = _checks("Before:", conditions, str)
 
         assert max(statuses) in ((0,) if is_met else _NOT_MET), (name, arguments)
@@ -39,7 +42,7 @@ class Observer:
         self.seen.add((name, is_met))
 
 
-def test_each_condition_passes_and_fails(lab: Lab) -> None:
+def test_each_runbook_condition_passes_and_fails_as_shell_test_and_as_printed_check(lab: Lab) -> None:
     first, second, third = nodes = [NodeValue(name, name) for name in lab.names]
     for node in nodes:
         node.others = [other for other in nodes if other is not node]

@@ -1,4 +1,4 @@
-"""Three runbooks as an operator meets them. test_every_runbook.py has all, also on paper."""
+"""Tests that run three runbooks as an operator does. test_every_runbook.py covers the others and the printed pages."""
 
 from __future__ import annotations
 
@@ -20,15 +20,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.mark.story("runbook.run")
-def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_lost_node_runbook_matches_the_drill_and_a_second_operator_can_resume_it(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     power_off(lab, "pve03")
     listed = operator.fab("runbook.list", "--json").document["runbooks"][0]
     assert listed["command"] == "fab runbook.run lost-node --set node=pve03"
     drill = operator.fab("runbook.drill", "--lost", "pve03", "--json")
     assert (drill.exit, ("DRL-E-0001", "102") in drill.findings) == (5, True)
-    (foretold,) = (one for one in drill.document["guests"] if one["way"] == "failover")
+    (predicted,) = (guest for guest in drill.document["guests"] if guest["way"] == "failover")
 
-    # The first one has a terminal, and is killed while the run waits for the repair.
+    # The first operator has a terminal. That process is killed while the run waits for the node to be repaired.
     first = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path / "one")}
     argv = [Path(sys.executable).with_name("fab"), *shlex.split(listed["command"])[1:], "--set", "start=all", "--yes"]
     with (
@@ -44,13 +46,13 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
         finally:
             running.kill()
 
-    runs = {one["procedure"]: one["id"] for one in operator.runs(PVEFLEET_STATE=str(tmp_path / "two"))}
+    runs = {run["procedure"]: run["id"] for run in operator.runs(PVEFLEET_STATE=str(tmp_path / "two"))}
     header = json.loads((tmp_path / "one/runs" / runs["guest.failover"] / "header").read_text())
     (moved,) = json.loads(header["premise"])["going"]
     assert [moved[key] for key in ("vmid", "target", "moment")] == [
-        foretold[key] for key in ("vmid", "target", "moment")
+        predicted[key] for key in ("vmid", "target", "moment")
     ]
-    assert "running" in shell(lab, foretold["target"], "pct status 105")
+    assert "running" in shell(lab, predicted["target"], "pct status 105")
 
     second = {"PVEFLEET_STATE": str(tmp_path / "two")}
     paused = operator.fab("run.resume", runs["runbook.run"], "--yes", **second)
@@ -66,12 +68,14 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
     assert report["steps"][5]["why"].startswith("marked as done by ")
     assert "running" in shell(lab, "pve03", "pct status 105")
     timeline = operator.fab("run.report", report["id"], "--json", **second).document
-    assert [one["members"] for one in timeline["quorum"][0]["spells"]] == [2, 3]
+    assert [period["members"] for period in timeline["quorum"][0]["spells"]] == [2, 3]
     shell(lab, "pve03", "pct start 102")
     assert well(operator, lab)
 
 
-def test_the_last_line_continues_lost_node_without_a_terminal(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_lost_node_runbook_continues_without_a_terminal_through_its_next_commands(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     power_off(lab, "pve03")
     command, commands = "fab runbook.run lost-node --set node=pve03 --set start=all --yes", []
 
@@ -86,26 +90,26 @@ def test_the_last_line_continues_lost_node_without_a_terminal(operator: Operator
     assert "105" in shell(lab, "pve01", "ls /etc/pve/nodes/pve0[12]/lxc")
 
 
-def mended_by(operator: Operator, name: str) -> list[str]:
-    """Follow the runbook that is offered first, and return what has become of each step."""
+def run_offered_runbook(operator: Operator, name: str) -> list[str]:
+    """Assert that runbook *name* is offered first, run it, and return the phase of each step."""
     listed = operator.fab("runbook.list", "--json").document["runbooks"][0]
     assert listed["name"] == name
     ran = operator.fab(*shlex.split(listed["command"])[1:], "--yes", "--json", seconds=CHANGE_SECONDS)
     assert ran.exit == 0, ran.err
-    return [one["phase"] for one in json.loads(ran.out.splitlines()[-1])["steps"]]
+    return [step["phase"] for step in json.loads(ran.out.splitlines()[-1])["steps"]]
 
 
 @pytest.mark.story
-def test_a_web_interface_that_does_not_answer(operator: Operator, lab: Lab) -> None:
+def test_web_interface_down_runbook_is_offered_and_starts_a_stopped_pveproxy(operator: Operator, lab: Lab) -> None:
     shell(lab, "pve02", "systemctl stop pveproxy")
 
-    assert mended_by(operator, "web-interface-down") == ["done", "skipped", "skipped", "done", "done"]
+    assert run_offered_runbook(operator, "web-interface-down") == ["done", "skipped", "skipped", "done", "done"]
     shell(lab, "pve02", "systemctl is-active pveproxy")
 
 
 @pytest.mark.story
-def test_a_guest_that_is_locked(operator: Operator, lab: Lab) -> None:
+def test_guest_locked_runbook_is_offered_and_removes_a_stale_backup_lock(operator: Operator, lab: Lab) -> None:
     shell(lab, "pve02", "sed -i '1i lock: backup' /etc/pve/local/qemu-server/104.conf")
 
-    assert mended_by(operator, "guest-locked") == ["done", "skipped", "skipped", "done", "skipped"]
+    assert run_offered_runbook(operator, "guest-locked") == ["done", "skipped", "skipped", "done", "skipped"]
     assert "lock" not in shell(lab, "pve02", "qm config 104")

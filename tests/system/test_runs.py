@@ -1,4 +1,4 @@
-"""Changes on real corosync: undisturbed, killed and resumed elsewhere, overtaken, refused; watched by a bystander."""
+"""Tests for runs on real corosync: uninterrupted, killed and resumed, taken over, paused and refused."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from tests.system.conftest import Operator, well
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def test_a_rolling_restart(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_corosync_restart_restarts_each_node_once_and_keeps_quorum(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
 
     with bystander(lab) as lost:
@@ -42,7 +44,7 @@ def test_a_rolling_restart(operator: Operator, lab: Lab, tmp_path: Path) -> None
         ("restart/pve03", "done"),
     ],
 )
-def test_killed_and_resumed_on_another_machine(
+def test_killed_rolling_restart_resumes_on_another_workstation_without_repeating_a_node(
     operator: Operator, lab: Lab, tmp_path: Path, step: str, phase: str
 ) -> None:
     before = starts(lab)
@@ -51,20 +53,22 @@ def test_killed_and_resumed_on_another_machine(
         killed = Changing(operator.hosts, tmp_path / "one", "cluster.restart-corosync", "--yes")
         killed.until_waiting(step) if phase == "waiting" else killed.until(step, phase)
         killed.kill()
-        # As a machine finds it that has never heard of it.
+        # Find the run from a workstation that has no local record of it.
         run = operator.runs(PVEFLEET_STATE=str(tmp_path / "two"))[0]
         assert run["state"] in ("running", "done")
         if run["state"] == "running":
             code, report, err = resume(operator.hosts, tmp_path / "two", run["id"])
             assert code == 0, err
-            assert {one["phase"] for one in report["steps"]} <= {"done", "already"}
+            assert {entry["phase"] for entry in report["steps"]} <= {"done", "already"}
 
     assert once_each(lab, before)
     assert lost == []
     assert well(operator, lab)
 
 
-def test_killed_inside_a_step_on_the_node_itself(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_resumes_after_its_step_script_is_killed_on_the_node(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     """The script on the node dies between journalling its intent and the end of its command."""
     before = starts(lab)
     killed = Changing(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
@@ -79,7 +83,7 @@ def test_killed_inside_a_step_on_the_node_itself(operator: Operator, lab: Lab, t
     code, report, err = resume(operator.hosts, tmp_path / "two", event["run"])
 
     assert code == 0, err
-    assert {one["phase"] for one in report["steps"]} <= {"done", "already"}
+    assert {entry["phase"] for entry in report["steps"]} <= {"done", "already"}
     after = restarted(lab, before)
     assert after["pve01"] == 0
     assert after["pve02"] in (1, 2), "killed before its command: it is run again"
@@ -87,7 +91,9 @@ def test_killed_inside_a_step_on_the_node_itself(operator: Operator, lab: Lab, t
     assert well(operator, lab)
 
 
-def test_an_overtaken_process_can_do_nothing(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_process_whose_run_was_taken_over_makes_no_further_changes(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
     first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
     event = first.until("restart/pve01", "done")
@@ -103,7 +109,9 @@ def test_an_overtaken_process_can_do_nothing(operator: Operator, lab: Lab, tmp_p
     assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
-def test_a_second_operator_is_refused(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_second_operator_is_refused_with_the_id_of_the_run_that_holds_the_lease(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
     first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
     event = first.until("restart/pve01", "done")
@@ -119,8 +127,10 @@ def test_a_second_operator_is_refused(operator: Operator, lab: Lab, tmp_path: Pa
     assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
-def test_a_second_operator_is_refused_while_a_node_restarts(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """What is in the way then is the lease, or the node that is away: which one is a matter of tenths of a second."""
+def test_second_operator_is_refused_while_corosync_restarts_on_a_node(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """Depending on tenths of a second, the blocker is either the lease or the restarting node."""
     before = starts(lab)
     first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01", "cluster.restart-corosync", "--yes")
     first.until("restart/pve01", "intent")
@@ -144,7 +154,7 @@ def test_a_run_that_is_asked_to_pause_stops_before_its_next_step(operator: Opera
 
     assert asked.exit == 0, asked.err
     assert (code, lines[-1]["state"]) == (20, "paused"), err
-    assert {one["id"]: one["phase"] for one in shown.document["steps"]} == {
+    assert {entry["id"]: entry["phase"] for entry in shown.document["steps"]} == {
         "restart/pve01": "done",
         "restart/pve02": "paused",
     }
@@ -154,7 +164,9 @@ def test_a_run_that_is_asked_to_pause_stops_before_its_next_step(operator: Opera
     assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
-def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_stops_when_the_restarting_node_dies_and_resumes_later(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
     running = Changing(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
     running.until_waiting("restart/pve02")
@@ -165,7 +177,7 @@ def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, la
     assert code == 21
     report = lines[-1]
     assert report["state"] == "stuck"
-    assert {one["id"]: one["phase"] for one in report["steps"]} == {
+    assert {entry["id"]: entry["phase"] for entry in report["steps"]} == {
         "restart/pve02": "stuck",
         "restart/pve03": "waiting",
     }
@@ -177,8 +189,10 @@ def test_a_node_that_dies_in_its_restart_stops_everything(operator: Operator, la
     assert code == 0, err
 
 
-def test_nobody_is_restarted_while_a_guest_is_being_migrated(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    """At its end it writes to /etc/pve, which would take nothing then."""
+def test_corosync_restart_is_refused_while_a_guest_is_being_migrated(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    """A migration ends with a write to /etc/pve, which is read-only during the restart."""
     slow = "/etc/pvelab/durations.json"
     lab.exec("pve02", ["sh", "-c", f"""echo '{{"qmigrate": 20}}' >{slow}; qm migrate 104 pve03 >/dev/null 2>&1 &"""])
     try:
@@ -189,8 +203,8 @@ def test_nobody_is_restarted_while_a_guest_is_being_migrated(operator: Operator,
     assert (ran.exit, ran.document["refusals"]) == (3, ["RST-W-0004:pve02"])
 
 
-def test_a_node_that_is_still_to_join_is_in_nobodys_way(inventory: Path, tmp_path: Path) -> None:
-    """hosts.toml lists it beside the others; it is switched off."""
+def test_unjoined_node_in_hosts_toml_does_not_block_corosync_changes(inventory: Path, tmp_path: Path) -> None:
+    """hosts.toml lists the node with the members, but it is powered off."""
     with inventory.open("a") as file:
         file.write('[clusters.lab.nodes.pve09]\naddress = "127.77.9.9:2222"\nlinks = ["10.77.0.9", "10.78.0.9"]\n')
 
@@ -199,7 +213,7 @@ def test_a_node_that_is_still_to_join_is_in_nobodys_way(inventory: Path, tmp_pat
         assert ran.exit == 0, ran.out
 
 
-def test_without_quorum_nothing_is_touched(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_corosync_restart_is_refused_while_a_member_is_down(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     lab.kill("pve02")
     operator.until(("NOD-E-0001", "pve02"), others=True)
     before = starts(lab, "pve01")

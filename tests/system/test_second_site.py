@@ -1,4 +1,4 @@
-"""A standby takes over the guests of a lost site, and gives them back."""
+"""Tests in which a standby site takes over the guests of a lost site and later returns them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A whole site goes off and comes back: every guest runs again where it was, and HA is armed."""
+"""Tests that after cluster.shutdown and cluster.start, every guest runs on its original node and HA is armed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["ha", "lab_cluster"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 
-def is_dark(lab: Lab) -> bool:
+def are_all_nodes_off(lab: Lab) -> bool:
     return {row["state"] for row in lab.status()["nodes"]} == {"off"}
 
 
@@ -29,13 +29,13 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
 
     operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
 
-    assert wait_until(lambda: is_dark(lab), 30)
+    assert wait_until(lambda: are_all_nodes_off(lab), 30)
     assert ha.boots() == boots, "no watchdog has reset a node on the way"
 
     for name in lab.names:
         lab.start(name)
     lab.settle()
-    # From another machine: the nodes know what ran.
+    # Start from another workstation. The nodes store which guests were running.
     operator.change(tmp_path / "two", "cluster.start")
 
     ha.until(is_well)
@@ -53,7 +53,7 @@ def test_the_nodes_finish_an_emergency_shutdown_without_the_caller(
     assert next(caller.events())["event"] == "begun"
     caller.kill()
 
-    assert wait_until(lambda: is_dark(lab), 120)
+    assert wait_until(lambda: are_all_nodes_off(lab), 120)
     assert ha.boots() == boots, "no watchdog has reset a node on the way"
     for name in lab.names:
         lab.start(name)
@@ -64,11 +64,13 @@ def test_the_nodes_finish_an_emergency_shutdown_without_the_caller(
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
-def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    """Begun while all is dark, killed as soon as guests are started, and gone on with by another machine."""
+def test_cluster_start_waits_for_powered_off_nodes_and_resumes_after_a_kill(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    """The task starts while all nodes are off and is killed when it starts guests. Another workstation resumes it."""
     before = running(lab)
     operator.change(tmp_path / "one", "cluster.shutdown", "--confirm", "lab")
-    assert wait_until(lambda: is_dark(lab), 30)
+    assert wait_until(lambda: are_all_nodes_off(lab), 30)
 
     start = Changing(operator.hosts, tmp_path / "two", "cluster.start", "--yes")
     for name in lab.names:
@@ -97,7 +99,7 @@ def test_before_9_2_a_dead_and_a_drained_node_do_not_block_the_shutdown(
 
     operator.change(tmp_path / "one", *shutdown, "--confirm", "lab")
 
-    assert wait_until(lambda: is_dark(lab), 30)
+    assert wait_until(lambda: are_all_nodes_off(lab), 30)
     assert ha.boots() == boots, "no watchdog has reset a node on the way"
     for name in lab.names:
         lab.start(name)

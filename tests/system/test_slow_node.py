@@ -1,4 +1,4 @@
-"""A slow node is waited for and never called hung; a hung pmxcfs on an idle node still is."""
+"""Tests that cluster.status waits for a slow node and does not report it as hung."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_only_the_slow_node_reports_a_load_until_the_lab_is_restored(lab: Lab) -
         lab.slow("pve02", -1.0)
 
 
-def test_a_slow_node_that_answers_within_the_cap_gets_no_finding(operator: Operator, lab: Lab) -> None:
+def test_slow_node_that_answers_within_slow_node_seconds_gets_no_finding(operator: Operator, lab: Lab) -> None:
     lab.slow("pve02", 5.0)
 
     ran = operator.status()
@@ -49,7 +49,7 @@ def test_a_slow_node_that_answers_within_the_cap_gets_no_finding(operator: Opera
 
 
 @pytest.mark.usefixtures("short_cap")
-def test_a_node_that_is_slower_than_the_cap_gets_one_finding_about_its_load(operator: Operator, lab: Lab) -> None:
+def test_node_that_exceeds_slow_node_seconds_gets_one_finding_about_its_load(operator: Operator, lab: Lab) -> None:
     lab.slow("pve02", 100.0)
 
     ran = operator.status()

@@ -1,4 +1,4 @@
-"""Snapshots on a real cluster, as people and cron take them: nothing half made, no lock left, no run in the way."""
+"""Tests that the snapshot tasks leave no incomplete snapshot, guest lock or open run on a lab cluster."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 def report(ran: Ran) -> dict[str, Any]:
-    """The last line of a change with ``--json``."""
+    """Return the run report, which is the last line that a change prints with ``--json``."""
     last: dict[str, Any] = json.loads(ran.out.splitlines()[-1])
     return last
 
 
 @pytest.mark.story("snapshot.create", "snapshot.prune", "snapshot.delete", "snapshot.rollback")
-def test_taken_pruned_and_gone_back_to(operator: Operator, lab: Lab) -> None:
+def test_snapshots_can_be_created_planned_for_pruning_deleted_and_rolled_back(operator: Operator, lab: Lab) -> None:
     for name in ("one", "two"):
         ran = operator.fab("snapshot.create", "@all", name, "--yes", "--json")
         assert (ran.exit, {step["phase"] for step in report(ran)["steps"]}) == (0, {"done"}), ran.err
@@ -38,39 +38,46 @@ def test_taken_pruned_and_gone_back_to(operator: Operator, lab: Lab) -> None:
     shown = operator.fab("snapshot.prune", "@all", "--match", "[ot][nw][eo]", "--keep-last", "1")
     assert (shown.exit, shown.out.count("delsnapshot")) == (0, 6)
     assert operator.fab("snapshot.delete", "101-105", "one", "--yes").exit == 0
-    # What stood on it stays.
+    # Deleting a snapshot keeps its child.
     assert lab.exec("pve02", ["qm", "listsnapshot", "104"])[1].startswith(b"`-> two ")
 
-    # 100 has both still: the newer one is in the way, and the machine runs.
+    # VM 100 is running and still has both snapshots. The newer one blocks the rollback.
     refused = operator.fab("snapshot.rollback", "100", "one", "--confirm", "100 one")
     assert (refused.exit, "blocked by SNT-W-0016" in refused.err) == (3, True)
     assert "newer snapshots of VM 100" in refused.err
-    back = operator.fab(
+    rollback = operator.fab(
         "snapshot.rollback", "100", "one", "--start", "--confirm", "100 one", "--accept", "SNT-W-0016=a test"
     )
-    assert back.exit == 0, back.err
+    assert rollback.exit == 0, rollback.err
     assert "two" not in names(operator, 100)
     assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
 
 @pytest.mark.usefixtures("slow")
-def test_killed_in_the_middle_everything_that_was_begun_is_whole(operator: Operator, tmp_path: Path) -> None:
+def test_killed_snapshot_create_resumes_without_incomplete_snapshots_or_locks(
+    operator: Operator, tmp_path: Path
+) -> None:
     killed = Changing(operator.hosts, tmp_path / "one", "snapshot.create", "@all", "cut", "--yes")
     killed.until("create/103", "intent")
     killed.kill()
 
-    (run,) = [one for one in operator.runs() if one["state"] == "running"]
-    code, ended, err = resume(operator.hosts, tmp_path / "two", run["id"])
+    (run,) = [row for row in operator.runs() if row["state"] == "running"]
+    code, final_report, err = resume(operator.hosts, tmp_path / "two", run["id"])
 
     assert code == 0, err
-    assert {step["phase"] for step in ended["steps"]} <= {"done", "already"}
+    assert {step["phase"] for step in final_report["steps"]} <= {"done", "already"}
     found = guests(operator.fab("snapshot.list", "--json"))
-    assert all(any(one["name"] == "cut" and not one["snapstate"] for one in row["snapshots"]) for row in found.values())
+    assert all(
+        any(snapshot["name"] == "cut" and not snapshot["snapstate"] for snapshot in row["snapshots"])
+        for row in found.values()
+    )
     assert all(not row["lock"] for row in found.values())
 
 
 @pytest.mark.story("snapshot.unlock", "guest.unlock")
-def test_what_a_killed_task_leaves_is_named_unlocked_and_deleted(operator: Operator, lab: Lab) -> None:
+def test_lock_and_partial_snapshot_of_a_killed_task_are_reported_and_can_be_removed(
+    operator: Operator, lab: Lab
+) -> None:
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmsnapshot\": 60}' >/etc/pvelab/durations.json"])
     assert lab.exec("pve01", ["sh", "-c", f"qm snapshot 100 half >/dev/null 2>&1 &\n{KILL}"])[0] == 0
 
@@ -93,10 +100,10 @@ def test_what_a_killed_task_leaves_is_named_unlocked_and_deleted(operator: Opera
     assert operator.fab("snapshot.orphans").exit == 0
 
 
-def test_a_short_loss_of_quorum_costs_no_guest_its_snapshot(
+def test_snapshot_create_completes_for_every_guest_after_a_short_loss_of_quorum(
     operator: Operator, inventory: Path, lab: Lab, tmp_path: Path
 ) -> None:
-    # One of each node's two guests is being taken when quorum goes; the other waits on its node for its turn.
+    # Each node has two guests. When quorum is lost, one snapshot is in progress and the other is queued on the node.
     inventory.write_text(inventory.read_text().replace("\npolicy.", "\npolicy.tasks_per_node = 1\npolicy.", 1))
     for name in lab.names:
         lab.exec(name, ["sh", "-c", 'echo \'{"qmsnapshot": 8, "vzsnapshot": 8}\' >/etc/pvelab/durations.json'])
@@ -107,9 +114,9 @@ def test_a_short_loss_of_quorum_costs_no_guest_its_snapshot(
         assert lab.exec(name, ["sh", "-c", prepared])[0] == 0
 
     lab.partition(*([name] for name in lab.names))
-    shut = "until grep -q 'Permission denied' /var/lib/pvefleet/tasks/*/log; do sleep 0.1; done"
+    write_failed = "until grep -q 'Permission denied' /var/lib/pvefleet/tasks/*/log; do sleep 0.1; done"
     for name in lab.names:
-        assert lab.exec(name, ["sh", "-c", shut])[0] == 0
+        assert lab.exec(name, ["sh", "-c", write_failed])[0] == 0
         lab.exec(name, ["rm", "/etc/pvelab/durations.json"])
     lab.join()
 
@@ -117,13 +124,18 @@ def test_a_short_loss_of_quorum_costs_no_guest_its_snapshot(
     assert code == 0, (lines[-1], err)
     assert {step["phase"] for step in lines[-1]["steps"]} == {"done"}
     found = guests(operator.fab("snapshot.list", "--json"))
-    taken = [one["snapstate"] for row in found.values() for one in row["snapshots"] if one["name"] == "through"]
+    taken = [
+        snapshot["snapstate"]
+        for row in found.values()
+        for snapshot in row["snapshots"]
+        if snapshot["name"] == "through"
+    ]
     assert taken == [""] * 6
     assert not any(row["lock"] for row in found.values())
     assert operator.fab("snapshot.orphans").exit == 0
 
 
-def test_a_deletion_finishes_after_a_short_loss_of_quorum(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_snapshot_deletion_finishes_after_a_short_loss_of_quorum(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     assert operator.fab("snapshot.create", "100", "expired", "--yes").exit == 0
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmdelsnapshot\": 8}' >/etc/pvelab/durations.json"])
     run = Changing(operator.hosts, tmp_path / "one", "snapshot.delete", "100", "expired", "--yes")
@@ -143,44 +155,48 @@ def test_a_deletion_finishes_after_a_short_loss_of_quorum(operator: Operator, la
     assert operator.fab("snapshot.orphans").exit == 0
 
 
-def test_with_its_memory_in_the_snapshot_a_machine_runs_on(operator: Operator, lab: Lab) -> None:
+def test_rollback_to_a_snapshot_with_ram_leaves_the_vm_running(operator: Operator, lab: Lab) -> None:
     options = ("--ram", "--only-running", "--description", "while it ran")
     assert operator.fab("snapshot.create", "100-102", "live", *options, "--yes").exit == 0
     found = guests(operator.fab("snapshot.list", "--guests", "100-102", "--json"))
-    taken = {vmid: [one for one in row["snapshots"] if one["name"] == "live"] for vmid, row in found.items()}
+    taken = {
+        vmid: [snapshot for snapshot in row["snapshots"] if snapshot["name"] == "live"] for vmid, row in found.items()
+    }
     assert taken.pop(101) == []
-    assert [(one["ram"], one["description"]) for (one,) in taken.values()] == [
+    assert [(snapshot["ram"], snapshot["description"]) for (snapshot,) in taken.values()] == [
         (True, "while it ran"),
         (False, "while it ran"),
     ]
     assert lab.exec("pve01", ["qm", "stop", "100"])[0] == 0
 
-    back = operator.fab("snapshot.rollback", "100", "live", "--confirm", "100 live")
+    rollback = operator.fab("snapshot.rollback", "100", "live", "--confirm", "100 live")
 
-    assert back.exit == 0, back.err
+    assert rollback.exit == 0, rollback.err
     assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
 
-def test_nothing_is_stopped_for_a_rollback_that_cannot_be(operator: Operator, lab: Lab) -> None:
+def test_refused_rollback_does_not_stop_the_running_vm(operator: Operator, lab: Lab) -> None:
     def refused(code: str) -> None:
-        back = operator.fab("snapshot.rollback", "100", "pre-upgrade", "--confirm", "100 pre-upgrade")
-        assert back.exit == 3, back.err
-        assert re.search(rf"blocked by .*{code}", back.err), back.err
+        rollback = operator.fab("snapshot.rollback", "100", "pre-upgrade", "--confirm", "100 pre-upgrade")
+        assert rollback.exit == 3, rollback.err
+        assert re.search(rf"blocked by .*{code}", rollback.err), rollback.err
         assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
-    strange = "rpool/data/vm-100-disk-0@left-behind"
-    assert lab.exec("pve01", ["zfs", "snapshot", strange])[0] == 0
+    unmanaged = "rpool/data/vm-100-disk-0@left-behind"
+    assert lab.exec("pve01", ["zfs", "snapshot", unmanaged])[0] == 0
     refused("SNT-E-0017")
-    assert strange in operator.fab("snapshot.orphans").out
-    assert lab.exec("pve01", ["zfs", "destroy", strange])[0] == 0
+    assert unmanaged in operator.fab("snapshot.orphans").out
+    assert lab.exec("pve01", ["zfs", "destroy", unmanaged])[0] == 0
 
     lab.partition(["pve01"], ["pve02", "pve03"])
-    shut = 'until [ "$(stat -c %A /etc/pve/local)" = lr-xr-xr-x ]; do sleep 0.1; done'
-    assert lab.exec("pve01", ["sh", "-c", shut])[0] == 0
+    read_only = 'until [ "$(stat -c %A /etc/pve/local)" = lr-xr-xr-x ]; do sleep 0.1; done'
+    assert lab.exec("pve01", ["sh", "-c", read_only])[0] == 0
     refused("SNT-E-0022")
 
 
-def test_the_printed_commands_remove_a_bookmark_and_a_hold(operator: Operator, lab: Lab) -> None:
+def test_suggested_commands_remove_the_zfs_bookmark_and_hold_that_block_snapshot_tasks(
+    operator: Operator, lab: Lab
+) -> None:
     disk = "rpool/data/vm-100-disk-0"
     setup = f"""set -e
 qm snapshot 100 pinned; zfs hold offsite {disk}@pinned
@@ -195,7 +211,7 @@ zfs snapshot {disk}@later; zfs bookmark {disk}@later {disk}#later; zfs destroy {
         assert operator.fab(task, "100", "pinned", "--plan", "--json").document["refusals"] == []
 
 
-def test_a_run_of_replication_is_waited_for(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_snapshot_create_waits_for_a_running_replication_job(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     assert lab.exec("pve02", ["sh", "-c", SEND, "sh", "8", "pvesr", "run", "--id", "101-0"])[0] == 0
 
     create = Changing(operator.hosts, tmp_path, "snapshot.create", "101", "after-it", "--yes")
@@ -205,7 +221,9 @@ def test_a_run_of_replication_is_waited_for(operator: Operator, lab: Lab, tmp_pa
     assert "after-it" in names(operator, 101)
 
 
-def test_a_deletion_that_fails_again_and_again_leaves_no_lock(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_snapshot_deletion_that_fails_on_every_retry_leaves_the_guest_unlocked(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     assert lab.exec("pve01", ["qm", "snapshot", "100", "sent"])[0] == 0
     send = ("zfs", "send", "rpool/data/vm-100-disk-0@sent")
     assert lab.exec("pve01", ["sh", "-c", SEND, "sh", "250", *send])[0] == 0
@@ -224,14 +242,14 @@ def test_a_deletion_that_fails_again_and_again_leaves_no_lock(operator: Operator
     assert "sent" not in names(operator, 100)
 
 
-def test_a_disk_that_takes_no_snapshots_and_a_template_are_named(operator: Operator, lab: Lab) -> None:
+def test_snapshot_create_reports_templates_and_disks_without_snapshot_support(operator: Operator, lab: Lab) -> None:
     make = "qm create 191 --name plain --scsi0 local:1 && qm create 192 --name golden --template 1"
     assert lab.exec("pve01", ["sh", "-c", make])[0] == 0
     try:
         ran = operator.fab("snapshot.create", "101,191,192", "asked", "--yes", "--json")
-        whys = {step["id"]: step["why"] for step in report(ran)["steps"] if step["phase"] != "done"}
+        reasons = {step["id"]: step["why"] for step in report(ran)["steps"] if step["phase"] != "done"}
         why = "scsi0 (local:191/vm-191-disk-0.raw) does not support snapshots with this storage and format"
-        assert (ran.exit, whys) == (20, {"create/191": why})
+        assert (ran.exit, reasons) == (20, {"create/191": why})
         plan = operator.fab("snapshot.create", "101,192", "other", "--plan", "--json")
         assert ("SNT-I-0001", "lab") in plan.findings
     finally:
@@ -240,55 +258,57 @@ def test_a_disk_that_takes_no_snapshots_and_a_template_are_named(operator: Opera
 
 @pytest.fixture
 def two_disks(lab: Lab) -> Iterator[int]:
-    """A machine of pve01 with a snapshot that one of its two disks has lost."""
+    """A VM on pve01 with a snapshot that is missing on one of its two disks."""
     make = (
         "qm create 190 --name halves --scsi0 local-zfs:1 --scsi1 local-zfs:1 && qm snapshot 190 torn"
         " && zfs destroy rpool/data/vm-190-disk-1@torn"
     )
-    code, _, said = lab.exec("pve01", ["sh", "-c", make])
-    assert code == 0, said
+    code, _, error = lab.exec("pve01", ["sh", "-c", make])
+    assert code == 0, error
     yield 190
     lab.exec("pve01", ["sh", "-c", "qm unlock 190; qm destroy 190"])
 
 
-def test_a_snapshot_that_a_disk_lacks_is_not_gone_back_to_and_deleted_by_force_alone(
+def test_snapshot_missing_on_one_disk_blocks_rollback_and_needs_acceptance_to_delete(
     operator: Operator, lab: Lab, two_disks: int
 ) -> None:
     vmid = str(two_disks)
-    back = operator.fab("snapshot.rollback", vmid, "torn", "--confirm", f"{vmid} torn", "--json")
-    assert (back.exit, "snapshot torn is missing on rpool/data/vm-190-disk-1 (pve01)" in back.err) == (3, True)
+    rollback = operator.fab("snapshot.rollback", vmid, "torn", "--confirm", f"{vmid} torn", "--json")
+    assert (rollback.exit, "snapshot torn is missing on rpool/data/vm-190-disk-1 (pve01)" in rollback.err) == (3, True)
     found = operator.fab("snapshot.orphans")
     assert (found.exit, "torn" in found.out) == (4, True)
     refused = operator.fab("snapshot.delete", vmid, "torn", "--yes", "--json")
     assert (refused.exit, "SNT-W-0007:190/torn" in refused.err) == (3, True)
     assert "lock" not in lab.exec("pve01", ["qm", "config", vmid])[1].decode()
 
-    gone = operator.fab("snapshot.delete", vmid, "torn", "--yes", "--accept", "SNT-W-0007=a disk was replaced")
+    deleted = operator.fab("snapshot.delete", vmid, "torn", "--yes", "--accept", "SNT-W-0007=a disk was replaced")
 
-    assert gone.exit == 0, gone.err
+    assert deleted.exit == 0, deleted.err
     assert names(operator, two_disks) == []
     assert lab.exec("pve01", ["sh", "-c", "zfs list -H -t snapshot -o name | grep vm-190"])[1] == b""
 
 
-@pytest.mark.parametrize("seen", [True, False], ids=["seen", "unseen"])
-def test_a_deletion_that_a_replication_job_stands_in_the_way_of_has_the_job_run_first(
-    operator: Operator, lab: Lab, seen: bool
+@pytest.mark.parametrize("is_zfs_readable", [True, False], ids=["seen", "unseen"])
+def test_deleting_a_snapshot_that_replication_needs_runs_the_replication_job_first(
+    operator: Operator, lab: Lab, is_zfs_readable: bool
 ) -> None:
-    """By a step of the plan; where the node's pools were not read, by the deletion, once Proxmox VE asks for it."""
+    """The plan has a step that runs the job. If the node's pools could not be read, the deletion runs the job when
+    Proxmox VE demands it.
+    """
 
     def native(text: str) -> tuple[int, str]:
-        code, _, said = lab.exec("pve02", ["sh", "-c", text])
-        return code, said.decode()
+        code, _, error = lab.exec("pve02", ["sh", "-c", text])
+        return code, error.decode()
 
-    # Nobody else runs the job meanwhile.
+    # The yearly schedule keeps the scheduler from running the job during the test.
     assert native("pvesr update 101-0 --schedule yearly && qm snapshot 101 kept && pvesr run --id 101-0")[0] == 0
     try:
         assert native("qm rollback 101 kept")[0] == 0
-        code, said = native("qm delsnapshot 101 kept")
-        assert (code, said) == (255, "snapshot 'kept' needed by replication job '101-0' - run replication first\n")
+        code, error = native("qm delsnapshot 101 kept")
+        assert (code, error) == (255, "snapshot 'kept' needed by replication job '101-0' - run replication first\n")
 
         command = ["snapshot.delete", "101", "kept", "--yes", "--json"]
-        if not seen:
+        if not is_zfs_readable:
             assert native("mv /usr/sbin/zfs /usr/sbin/zfs.away")[0] == 0
             refused = operator.fab(*command)
             assert (refused.exit, "--accept SNT-W-0038=" in refused.err) == (3, True)
@@ -297,7 +317,7 @@ def test_a_deletion_that_a_replication_job_stands_in_the_way_of_has_the_job_run_
 
         assert deleted.exit == 0, deleted.err
         phases = [(step["id"], step["phase"]) for step in report(deleted)["steps"]]
-        assert phases == [("run/101-0", "done")] * seen + [("delete/101/kept", "done")]
+        assert phases == [("run/101-0", "done")] * is_zfs_readable + [("delete/101/kept", "done")]
         assert names(operator, 101) == []
     finally:
         native("[ ! -e /usr/sbin/zfs.away ] || mv /usr/sbin/zfs.away /usr/sbin/zfs")
@@ -316,43 +336,45 @@ UNCHAINED = "qm unlock 193; qm stop 193; qm destroy 193; sed -i '/^dir: chain/,/
 
 
 @pytest.fixture
-def sealed(lab: Lab) -> Iterator[str]:
-    """A machine that runs, with its TPM and disk on chains of volumes and a shared folder of its node."""
-    code, _, said = lab.exec("pve01", ["sh", "-c", CHAINED])
-    assert code == 0, said
+def tpm_vm(lab: Lab) -> Iterator[str]:
+    """A running VM with its TPM state and disk on volume chains, and a virtiofs share from its node."""
+    code, _, error = lab.exec("pve01", ["sh", "-c", CHAINED])
+    assert code == 0, error
     yield "193"
     lab.exec("pve01", ["sh", "-c", UNCHAINED])
 
 
-def test_the_newest_link_of_a_tpms_chain_goes_with_the_machine_off_alone(
-    operator: Operator, lab: Lab, sealed: str
+def test_newest_volume_chain_snapshot_of_a_tpm_can_be_deleted_only_while_the_vm_is_off(
+    operator: Operator, lab: Lab, tpm_vm: str
 ) -> None:
-    def whys(ran: Ran) -> list[str]:
+    def step_reasons(ran: Ran) -> list[str]:
         return [step["why"] for step in report(ran)["steps"]]
 
-    live = operator.fab("snapshot.create", sealed, "live", "--ram", "--yes", "--json")
+    live = operator.fab("snapshot.create", tpm_vm, "live", "--ram", "--yes", "--json")
     why = "VM 193 on pve01 with RAM: RAM cannot be saved because of the device amd-sev"
     assert (live.exit, why in live.err) == (3, True), live.err
     for name in ("one", "two"):
-        assert operator.fab("snapshot.create", sealed, name, "--yes").exit == 0
+        assert operator.fab("snapshot.create", tpm_vm, name, "--yes").exit == 0
 
-    running = operator.fab("snapshot.delete", sealed, "two", "--yes", "--json")
+    running = operator.fab("snapshot.delete", tpm_vm, "two", "--yes", "--json")
 
     assert running.exit == 3
-    assert "cannot be removed while the VM is running" in whys(running)[0]
-    listed = operator.fab("snapshot.list", "--guests", sealed, "--json")
+    assert "cannot be removed while the VM is running" in step_reasons(running)[0]
+    listed = operator.fab("snapshot.list", "--guests", tpm_vm, "--json")
     (row,) = listed.document["guests"]
-    assert (row["lock"], [(one["name"], one["snapstate"]) for one in row["snapshots"]]) == (
+    assert (row["lock"], [(snapshot["name"], snapshot["snapstate"]) for snapshot in row["snapshots"]]) == (
         "",
         [("one", ""), ("two", "")],
     )
-    back = operator.fab("snapshot.rollback", sealed, "one", "--confirm", f"{sealed} one", "--json")
-    assert (back.exit, f"SNT-W-0016:{sealed}" in back.err) == (3, True)
+    rollback = operator.fab("snapshot.rollback", tpm_vm, "one", "--confirm", f"{tpm_vm} one", "--json")
+    assert (rollback.exit, f"SNT-W-0016:{tpm_vm}" in rollback.err) == (3, True)
 
-    assert lab.exec("pve01", ["qm", "stop", sealed])[0] == 0
-    assert operator.fab("snapshot.delete", sealed, "two", "--yes").exit == 0
-    assert operator.fab("snapshot.orphans", "--guests", sealed).exit == 0
+    assert lab.exec("pve01", ["qm", "stop", tpm_vm])[0] == 0
+    assert operator.fab("snapshot.delete", tpm_vm, "two", "--yes").exit == 0
+    assert operator.fab("snapshot.orphans", "--guests", tpm_vm).exit == 0
     left = "/srv/chain/images/193/snap-lost-vm-193-disk-0.qcow2"
     assert lab.exec("pve01", ["touch", left])[0] == 0
-    lost = operator.fab("snapshot.orphans", "--guests", sealed, "--json")
-    assert [(one["dataset"], one["snapshot"]) for one in lost.document["orphans"]] == [("chain:vm-193-disk-0", "lost")]
+    lost = operator.fab("snapshot.orphans", "--guests", tpm_vm, "--json")
+    assert [(orphan["dataset"], orphan["snapshot"]) for orphan in lost.document["orphans"]] == [
+        ("chain:vm-193-disk-0", "lost")
+    ]

@@ -1,4 +1,4 @@
-"""Snapshots where disks, names and memory are not as one thinks: by storage, and where short scripts go wrong."""
+"""Tests for snapshot behaviour that depends on the storage type, and for cases that simple shell scripts get wrong."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["tidy"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-OTHERS = """\
+ADD_STORAGES = """\
 cat >>/etc/pve/storage.cfg <<'END'
 lvmthin: thin
 \tvgname pve
@@ -36,46 +36,51 @@ btrfs: btr
 END
 qm create 194 --name spread --scsi0 thin:1 --scsi1 ceph:1 --scsi2 btr:1
 """
-WITHOUT_OTHERS = """\
+REMOVE_STORAGES = """\
 qm unlock 194; qm destroy 194
 sed -i '/^lvmthin: thin/,/^$/d; /^rbd: ceph/,/^$/d; /^btrfs: btr/,/^$/d' /etc/pve/storage.cfg
 """
 
 
 @pytest.fixture
-def spread(lab: Lab) -> Iterator[str]:
-    """A machine with a disk on LVM-thin, one on Ceph and one on btrfs."""
-    code, _, said = lab.exec("pve01", ["sh", "-c", OTHERS])
-    assert code == 0, said
+def multi_storage_vm(lab: Lab) -> Iterator[str]:
+    """A VM with one disk each on LVM-thin, Ceph RBD and btrfs."""
+    code, _, error = lab.exec("pve01", ["sh", "-c", ADD_STORAGES])
+    assert code == 0, error
     yield "194"
-    lab.exec("pve01", ["sh", "-c", WITHOUT_OTHERS])
+    lab.exec("pve01", ["sh", "-c", REMOVE_STORAGES])
 
 
-def test_lvm_thin_ceph_and_btrfs_go_back_to_any_snapshot_and_keep_the_newer_ones(
-    operator: Operator, lab: Lab, spread: str
+def test_lvm_thin_ceph_and_btrfs_roll_back_to_any_snapshot_and_keep_the_newer_ones(
+    operator: Operator, lab: Lab, multi_storage_vm: str
 ) -> None:
     disks = "for disk in thin:vm-194-disk-0 ceph:vm-194-disk-0 btr:194/vm-194-disk-0.raw; do"
     for name in ("one", "two"):
         assert lab.exec("pve01", ["sh", "-c", f'{disks} echo {name} >"$(pvesm path $disk)"; done'])[0] == 0
-        assert operator.fab("snapshot.create", spread, name, "--yes").exit == 0
+        assert operator.fab("snapshot.create", multi_storage_vm, name, "--yes").exit == 0
 
     for name in ("one", "two"):
-        back = operator.fab("snapshot.rollback", spread, name, "--confirm", f"{spread} {name}")
-        assert back.exit == 0, back.err
+        rollback = operator.fab("snapshot.rollback", multi_storage_vm, name, "--confirm", f"{multi_storage_vm} {name}")
+        assert rollback.exit == 0, rollback.err
         assert (
             lab.exec("pve01", ["sh", "-c", f'{disks} cat "$(pvesm path $disk)"; done'])[1].split()
             == [name.encode()] * 3
         )
-    assert operator.fab("snapshot.orphans", "--guests", spread).exit == 0
+    assert operator.fab("snapshot.orphans", "--guests", multi_storage_vm).exit == 0
 
-    # Deleting one leaves the other; without it on a disk nobody goes back: LVM-thin would remove the disk first.
-    assert operator.fab("snapshot.delete", spread, "one", "--yes").exit == 0
+    # Deleting one snapshot keeps the other. A rollback is refused if a disk lacks the snapshot, because LVM-thin would
+    # remove the disk first.
+    assert operator.fab("snapshot.delete", multi_storage_vm, "one", "--yes").exit == 0
     assert lab.exec("pve01", ["sh", "-c", 'rm "$(dirname "$(pvesm path thin:x)")"/snap_*_two'])[0] == 0
-    refused = operator.fab("snapshot.rollback", spread, "two", "--confirm", f"{spread} two", "--json")
-    assert (refused.exit, f"SNT-E-0018:{spread}" in refused.err) == (3, True), refused.err
+    refused = operator.fab(
+        "snapshot.rollback", multi_storage_vm, "two", "--confirm", f"{multi_storage_vm} two", "--json"
+    )
+    assert (refused.exit, f"SNT-E-0018:{multi_storage_vm}" in refused.err) == (3, True), refused.err
 
 
-def test_a_deletion_by_force_leaves_a_snapshot_on_a_busy_disk_that_is_found(operator: Operator, lab: Lab) -> None:
+def test_snapshot_orphans_finds_the_zfs_snapshot_that_a_forced_deletion_left_on_a_busy_disk(
+    operator: Operator, lab: Lab
+) -> None:
     sent = "rpool/data/vm-100-disk-0@sent"
     assert lab.exec("pve01", ["qm", "snapshot", "100", "sent"])[0] == 0
     assert lab.exec("pve01", ["sh", "-c", SEND, "sh", "250", "zfs", "send", sent])[0] == 0
@@ -90,7 +95,7 @@ def test_a_deletion_by_force_leaves_a_snapshot_on_a_busy_disk_that_is_found(oper
     assert operator.fab("snapshot.orphans").exit == 0
 
 
-def test_who_runs_is_told_by_what_runs_and_not_by_a_name(operator: Operator, lab: Lab) -> None:
+def test_running_selector_ignores_a_stopped_vm_whose_name_contains_running(operator: Operator, lab: Lab) -> None:
     assert lab.exec("pve01", ["qm", "create", "195", "--name", "running-proxy", "--scsi0", "local-zfs:1"])[0] == 0
     try:
         by_word = lab.exec("pve01", ["sh", "-c", "qm list | awk '/running/ {print $1}'"])[1].split()
@@ -104,21 +109,19 @@ def test_who_runs_is_told_by_what_runs_and_not_by_a_name(operator: Operator, lab
         lab.exec("pve01", ["qm", "destroy", "195"])
 
 
-def test_a_machine_on_a_qcow2_file_stands_still_while_a_snapshot_goes_and_one_on_zfs_does_not(
-    operator: Operator, lab: Lab
-) -> None:
-    made = "qm create 196 --name filed --scsi0 local:1,format=qcow2 && qm start 196 && qm snapshot 196 old"
-    assert lab.exec("pve01", ["sh", "-c", f"{made} && qm snapshot 100 old"])[0] == 0
+def test_snapshot_delete_plan_notes_a_possible_pause_for_qcow2_but_not_for_zfs(operator: Operator, lab: Lab) -> None:
+    setup = "qm create 196 --name filed --scsi0 local:1,format=qcow2 && qm start 196 && qm snapshot 196 old"
+    assert lab.exec("pve01", ["sh", "-c", f"{setup} && qm snapshot 100 old"])[0] == 0
     try:
         plan = operator.fab("snapshot.delete", "100,196", "old", "--plan", "--json")
 
-        said = {one["code"]: one["message"] for one in plan.document["findings"]}
-        assert said["SNT-I-0024"] == "these VMs may pause while their qcow2 snapshots are deleted: 196"
+        messages = {finding["code"]: finding["message"] for finding in plan.document["findings"]}
+        assert messages["SNT-I-0024"] == "these VMs may pause while their qcow2 snapshots are deleted: 196"
     finally:
         lab.exec("pve01", ["sh", "-c", "qm stop 196; qm destroy 196"])
 
 
-def test_memory_that_would_stop_replication_is_saved_only_once_that_is_accepted(operator: Operator, lab: Lab) -> None:
+def test_ram_snapshot_that_would_break_replication_is_refused_unless_accepted(operator: Operator, lab: Lab) -> None:
     assert lab.exec("pve02", ["sh", "-c", "qm set 101 --vmstatestorage local && qm start 101"])[0] == 0
     try:
         live = operator.fab("snapshot.create", "101", "live", "--ram", "--yes", "--json")

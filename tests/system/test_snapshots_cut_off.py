@@ -1,4 +1,4 @@
-"""Snapshots deleted and gone back to while the tool is killed, or a backup runs: nothing half done stays."""
+"""Tests that snapshot tasks leave nothing half done when pvefleet is killed or a backup is running."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
     ],
     ids=["delete", "prune", "rollback"],
 )
-def test_killed_in_the_middle_it_is_taken_to_its_end(
+def test_killed_snapshot_delete_prune_or_rollback_completes_on_resume(
     operator: Operator, tmp_path: Path, argv: tuple[str, ...], step: str, left: list[str]
 ) -> None:
     for name in ("one", "two"):
@@ -41,17 +41,17 @@ def test_killed_in_the_middle_it_is_taken_to_its_end(
     killed.until(step, "intent")
     killed.kill()
 
-    (run,) = [one for one in operator.runs() if one["state"] == "running"]
-    code, ended, err = resume(operator.hosts, tmp_path / "two", run["id"])
+    (run,) = [row for row in operator.runs() if row["state"] == "running"]
+    code, report, err = resume(operator.hosts, tmp_path / "two", run["id"])
 
-    assert code == 0, (ended, err)
+    assert code == 0, (report, err)
     rows = guests(operator.fab("snapshot.list", "--guests", "100-102", "--json"))
-    mine = [one for one in rows[100]["snapshots"] if one["name"] in ("one", "two")]
-    assert [(one["name"], one["snapstate"]) for one in mine] == [(name, "") for name in left]
+    remaining = [snapshot for snapshot in rows[100]["snapshots"] if snapshot["name"] in ("one", "two")]
+    assert [(snapshot["name"], snapshot["snapstate"]) for snapshot in remaining] == [(name, "") for name in left]
     assert not any(row["lock"] for row in rows.values())
 
 
-def test_the_lock_of_a_run_that_was_killed_with_its_task_is_taken_off_once_that_is_cleaned(
+def test_snapshot_unlock_is_refused_until_the_killed_run_that_owns_the_lock_is_cleaned(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmsnapshot\": 60}' >/etc/pvelab/durations.json"])
@@ -60,7 +60,7 @@ def test_the_lock_of_a_run_that_was_killed_with_its_task_is_taken_off_once_that_
     killed.kill()
     assert lab.exec("pve01", ["sh", "-c", KILL])[0] == 0
 
-    # The run is open still: it might be resumed, and its guests are its own.
+    # The run is still open and could be resumed, so it still owns its guests.
     refused = operator.fab("snapshot.unlock", "100", "--yes")
     assert (refused.exit, "run.clean" in refused.err) == (3, True), refused.err
     assert operator.fab("run.clean", "--yes").exit == 0
@@ -71,7 +71,7 @@ def test_the_lock_of_a_run_that_was_killed_with_its_task_is_taken_off_once_that_
     assert ("SNP-W-0001", "100/half") in listed.findings
 
 
-def test_a_backup_is_waited_for_before_a_snapshot_goes(operator: Operator, lab: Lab) -> None:
+def test_snapshot_delete_waits_for_a_running_backup(operator: Operator, lab: Lab) -> None:
     assert operator.fab("snapshot.create", "100-102", "during", "--yes").exit == 0
     assert lab.exec("pve01", ["sh", "-c", BACKUP, "sh", "4"])[0] == 0
 
@@ -80,7 +80,7 @@ def test_a_backup_is_waited_for_before_a_snapshot_goes(operator: Operator, lab: 
     assert "during" not in names(operator, 100)
 
 
-def test_the_configuration_in_a_snapshot_is_shown(operator: Operator, lab: Lab) -> None:
+def test_snapshot_config_shows_the_difference_from_the_current_configuration(operator: Operator, lab: Lab) -> None:
     assert lab.exec("pve01", ["sh", "-c", "qm snapshot 100 smaller && qm set 100 --memory 4096"])[0] == 0
 
     shown = operator.fab("snapshot.config", "100", "smaller", "--diff", "--json")

@@ -54,7 +54,9 @@ def follow(operator: Operator, lab: Lab, ran: Ran, state: Path, *, limit: int | 
             shell(lab, step["node"], step["command"])
 
 
-def test_a_different_authkey_is_replaced(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_status_advice_repairs_a_partition_caused_by_a_different_authkey(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     shell(lab, "pve02", NEW_KEY)
 
     ran = diagnosis(operator, "cause: pve02 has a different corosync authkey")
@@ -66,7 +68,7 @@ def test_a_different_authkey_is_replaced(operator: Operator, lab: Lab, tmp_path:
 
 
 @pytest.mark.parametrize("own_lab", [3], indirect=True)
-def test_an_outdated_configuration_is_replaced(own_lab: Lab, tmp_path: Path) -> None:
+def test_status_advice_repairs_a_node_with_an_outdated_corosync_conf(own_lab: Lab, tmp_path: Path) -> None:
     lab, operator = own_lab, Operator(own_lab.hosts_toml)
     assert well(operator, lab)
     shell(lab, "pve02", "systemctl stop corosync")
@@ -79,7 +81,7 @@ def test_an_outdated_configuration_is_replaced(own_lab: Lab, tmp_path: Path) -> 
     assert well(operator, lab)
 
 
-def test_a_network_partition_leads_to_the_switch(operator: Operator, lab: Lab) -> None:
+def test_status_advice_for_a_network_partition_points_to_the_cable_or_switch(operator: Operator, lab: Lab) -> None:
     lab.partition(["pve01", "pve02"], ["pve03"])
 
     ran = diagnosis(operator, "from pve01 on link 0 (10.77.0.1)")
@@ -90,7 +92,7 @@ def test_a_network_partition_leads_to_the_switch(operator: Operator, lab: Lab) -
 
 
 @pytest.mark.parametrize("own_lab", [2], indirect=True)
-def test_two_nodes_are_repaired_without_forced_quorum(own_lab: Lab, tmp_path: Path) -> None:
+def test_status_advice_repairs_a_split_two_node_cluster_without_forcing_quorum(own_lab: Lab, tmp_path: Path) -> None:
     lab, operator = own_lab, Operator(own_lab.hosts_toml)
     assert well(operator, lab)
     for link in (0, 1):
@@ -107,7 +109,7 @@ def test_two_nodes_are_repaired_without_forced_quorum(own_lab: Lab, tmp_path: Pa
     assert well(operator, lab)
 
 
-def test_a_slow_quorum_tool_is_a_warning(operator: Operator, lab: Lab) -> None:
+def test_status_reports_a_slow_corosync_quorumtool_as_a_warning(operator: Operator, lab: Lab) -> None:
     tool = "/usr/sbin/corosync-quorumtool"
     wrapper = shlex.quote(f'#!/bin/sh\nsleep 9\nexec {tool}.real "$@"')
     shell(lab, "pve02", f"mv {tool} {tool}.real && printf '%s\\n' {wrapper} >{tool} && chmod +x {tool}")

@@ -1,4 +1,4 @@
-"""On a lab, a change waits until pmxcfs has expired a lock that nobody holds any more."""
+"""Tests that a change waits until pmxcfs has expired a stale lock."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from tests.system.conftest import Operator
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
-def test_ha_change_waits_for_a_stale_lock_and_names_it(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_ha_change_waits_for_a_stale_pmxcfs_lock_and_reports_its_path(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     lock = "/etc/pve/priv/lock/domain-ha"
     assert lab.exec("pve01", ["sh", "-c", f"until mkdir {lock}; do sleep 0.2; done"])[0] == 0
 

@@ -48,7 +48,7 @@ def running(lab: Lab) -> list[str]:
     return [line.split()[0] for line in listing.splitlines() if " running " in line]
 
 
-def test_a_standalone_host_is_updated(host: Lab) -> None:
+def test_node_update_upgrades_a_standalone_host_and_keeps_its_guests_running(host: Lab) -> None:
     scenes.shell(host, HOST, "mkdir -p /var/lib/pvelab/apt && cat >/var/lib/pvelab/apt/mirror", stdin=UPGRADE)
 
     fab(host, "node.update", HOST, "--yes")

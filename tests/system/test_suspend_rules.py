@@ -26,7 +26,9 @@ def places(lab: Lab) -> dict[int, str]:
     return {vmid: node for vmid, node in running(lab).items() if vmid in HOME}
 
 
-def test_a_drain_suspends_the_rule_until_the_undrain(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_drain_with_suspend_rules_suspends_an_anti_affinity_rule_until_the_undrain(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     replace_later()
     for vmid, node in HOME.items():
         code, output = sh(lab, node, f"qm create {vmid} --name vm{vmid} && ha-manager add vm:{vmid} --state started")

@@ -32,7 +32,9 @@ config=/etc/pve/local/lxc/105.conf
 """
 
 
-def test_a_container_leaves_only_for_a_node_with_its_hookscript_and_mount(operator: Operator, lab: Lab, ha: Ha) -> None:
+def test_drain_plans_a_container_only_for_a_node_with_its_hookscript_and_bind_mount(
+    operator: Operator, lab: Lab, ha: Ha
+) -> None:
     def shell(node: str, script: str) -> None:
         result = lab.exec(node, ["sh", "-c", script])
         assert result[0] == 0, result

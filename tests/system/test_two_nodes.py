@@ -1,4 +1,4 @@
-"""Two nodes without a QDevice: neither has quorum alone, so that each restart of corosync costs it for a while."""
+"""Tests for two nodes without a QDevice, where every corosync restart causes a temporary loss of quorum."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ACCEPT = "--accept=RST-W-0002=a test"
 
 @pytest.fixture
 def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Two nodes, none of them under HA."""
+    """A cluster of two nodes without HA resources."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("two"), nodes=2, block=free_block(FIRST_BLOCK), ha=False, tied=True)
@@ -28,7 +28,9 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared("two", start)
 
 
-def test_a_rolling_restart_asks_for_that_risk_by_name(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_of_two_nodes_requires_accepting_the_loss_of_quorum(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
 
     refused = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path))
@@ -42,7 +44,9 @@ def test_a_rolling_restart_asks_for_that_risk_by_name(operator: Operator, lab: L
     assert well(operator, lab)
 
 
-def test_killed_while_nobody_has_quorum_it_is_resumed(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+def test_rolling_restart_of_two_nodes_resumes_after_a_kill_during_the_loss_of_quorum(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
     before = starts(lab)
     killed = Changing(operator.hosts, tmp_path / "one", "cluster.restart-corosync", "--yes", ACCEPT)
     run = killed.until("restart/pve01", "intent")["run"]

@@ -1,4 +1,4 @@
-"""Nodes are upgraded before their reboot: with files kept, sources that fail, and a dpkg that was killed."""
+"""Tests for node.reboot --update: kept configuration files, a missing initrd, an unsafe upgrade and a killed dpkg."""
 
 from __future__ import annotations
 
@@ -17,24 +17,26 @@ __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
-FOLDER = "/var/lib/pvelab/apt"
+APT_DIRECTORY = "/var/lib/pvelab/apt"
 MINOR = "Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])"
 KERNEL = "Inst proxmox-kernel-99.0.1-1-pve-signed (99.0.1-1 Proxmox Debian Repository:stable [amd64])"
 REMOVES = "Remv proxmox-ve [9.1.0]"
 
 
 def offer(lab: Lab, node: str, *steps: str, **files: str) -> None:
-    """Have the node's mirror offer an upgrade of these steps."""
+    """Make the node's package mirror offer an upgrade that consists of *steps*."""
     for name, text in {"mirror": "\n".join(steps), **files}.items():
-        script = f'mkdir -p {FOLDER} && printf "%s\\n" "$2" >{FOLDER}/$1'
+        script = f'mkdir -p {APT_DIRECTORY} && printf "%s\\n" "$2" >{APT_DIRECTORY}/$1'
         assert lab.exec(node, ["sh", "-c", script, "offer", name, text])[0] == 0
 
 
-def said(lab: Lab, node: str, command: str) -> str:
+def command_output(lab: Lab, node: str, command: str) -> str:
     return lab.exec(node, ["sh", "-c", command])[1].decode().strip()
 
 
-def test_a_node_is_upgraded_and_rebooted(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_reboot_with_update_installs_the_packages_and_returns_the_guests(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     before, boots = running(lab), ha.boots()
     offer(lab, NODE, MINOR, KERNEL, conffiles="/etc/vzdump.conf")
 
@@ -43,10 +45,10 @@ def test_a_node_is_upgraded_and_rebooted(operator: Operator, lab: Lab, ha: Ha, t
     assert code == 0, (lines[-1:], err)
     assert any("/etc/vzdump.conf" in note for note in lines[-1]["notes"])
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
-    assert said(lab, NODE, "apt-get -s dist-upgrade | grep upgraded,").startswith("0 upgraded")
+    assert command_output(lab, NODE, "apt-get -s dist-upgrade | grep upgraded,").startswith("0 upgraded")
     ha.until(is_well)
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
-    # All nodes share the kernel of this machine: the new one waits for ever.
+    # All lab nodes share the test host's kernel, so the reboot into the new kernel stays pending.
     status = operator.fab("cluster.status", "--json")
     assert ("RBT-I-0001", NODE) in status.findings
 
@@ -64,11 +66,13 @@ def test_a_missing_initrd_stops_the_reboot_until_it_is_accepted(
     assert ("BOT-E-0001", NODE) in operator.fab("node.check-boot", NODE, "--json").findings
     code, lines, err = Changing(operator.hosts, tmp_path, "run.resume", "--yes", "--accept", "BOT-E-0001=test").end()
     assert (code, ha.boots()[NODE]) == (0, boots[NODE] + 1), (lines[-1:], err)
-    said(lab, NODE, f"rm {FOLDER}/no-initrd /boot/vmlinuz-99.0.2-1-pve")
+    command_output(lab, NODE, f"rm {APT_DIRECTORY}/no-initrd /boot/vmlinuz-99.0.2-1-pve")
     ha.until(is_well)
 
 
-def test_an_upgrade_that_removes_proxmox_moves_nobody(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_upgrade_that_would_remove_proxmox_ve_stops_before_any_guest_is_moved(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
     before, boots = running(lab), ha.boots()
     offer(lab, NODE, REMOVES, MINOR)
 
@@ -76,7 +80,7 @@ def test_an_upgrade_that_removes_proxmox_moves_nobody(operator: Operator, lab: L
 
     assert code == 21, lines[-1:]
     assert "would remove proxmox-ve" in lines[-1]["steps"][0]["why"]
-    # The lists are there now: the next plan knows.
+    # The package lists are now up to date, so the next plan detects the removal.
     assert operator.fab("node.reboot", NODE, "--update", "--plan").exit == 3
     assert (running(lab), ha.boots()) == (before, boots)
 
@@ -85,7 +89,7 @@ def test_an_upgrade_that_removes_proxmox_moves_nobody(operator: Operator, lab: L
     assert operator.fab("node.reboot", NODE, "--update", "--plan").exit == 0
 
 
-def test_a_dpkg_that_was_killed_is_mended_and_the_run_goes_on(
+def test_update_resumes_after_a_killed_dpkg_once_the_installation_is_completed(
     operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
 ) -> None:
     before, boots = running(lab), ha.boots()
@@ -96,14 +100,14 @@ def test_a_dpkg_that_was_killed_is_mended_and_the_run_goes_on(
     code, lines, _ = Changing(operator.hosts, tmp_path / "one", "node.reboot", NODE, "--update", "--yes").end()
     assert code == 21, lines[-1:]
 
-    # Now its gate refuses, and nothing is tried.
+    # The step's gate now refuses, so the upgrade is not retried.
     code, lines, _ = Changing(operator.hosts, tmp_path / "two", "run.resume", "--yes").end()
-    (step,) = [one for one in lines[-1]["steps"] if one["phase"] == "refused"]
-    mends = (
+    (step,) = [entry for entry in lines[-1]["steps"] if entry["phase"] == "refused"]
+    expected_reason = (
         f"packages are only partially installed on {NODE}: dpkg; complete the installation on {NODE}: dpkg "
         "--configure -a"
     )
-    assert (code, step["id"], step["why"]) == (20, f"upgrade/{NODE}", mends)
+    assert (code, step["id"], step["why"]) == (20, f"upgrade/{NODE}", expected_reason)
 
     assert lab.exec(NODE, ["dpkg", "--configure", "-a"])[0] == 0
     code, lines, err = Changing(operator.hosts, tmp_path / "three", "run.resume", "--yes").end()

@@ -1,4 +1,4 @@
-"""cluster.wizard at a French terminal: three nodes on their own become a cluster by five answers."""
+"""Tests that build a cluster from standalone nodes with cluster.wizard, from an answers file and in a French dialogue."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(240)]
 
 @pytest.fixture(scope="module")
 def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Four nodes, none of them in a cluster."""
+    """Four standalone nodes."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=4, block=free_block(FIRST_BLOCK), blank=True, tied=True)
@@ -35,49 +35,53 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 def converse(
     operator: Operator, folder: Path, answers: dict[str, str], *argv: str, seconds: float = 180
 ) -> tuple[int, str]:
-    """Run ``fab`` on a terminal and type an answer when its question is there; exit status and all that was shown."""
-    ours, theirs = pty.openpty()
+    """Run ``fab`` on a terminal and type each answer when its question appears. Return the exit code and the output."""
+    controller, terminal = pty.openpty()
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(folder), "TERM": "dumb"}
     tool = Path(sys.executable).with_name("fab")
-    running = subprocess.Popen([tool, *argv], cwd=ROOT, env=environment, stdin=theirs, stdout=theirs, stderr=theirs)
-    os.close(theirs)
+    running = subprocess.Popen(
+        [tool, *argv], cwd=ROOT, env=environment, stdin=terminal, stdout=terminal, stderr=terminal
+    )
+    os.close(terminal)
     shown, open_questions, end = "", dict(answers), time.monotonic() + seconds
     try:
         while time.monotonic() < end:
-            if not select.select([ours], [], [], 1)[0]:
+            if not select.select([controller], [], [], 1)[0]:
                 continue
             try:
-                shown += os.read(ours, 65536).decode(errors="replace")
+                shown += os.read(controller, 65536).decode(errors="replace")
             except OSError:
                 break
-            for question in [one for one in open_questions if one in shown]:
-                os.write(ours, f"{open_questions.pop(question)}\n".encode())
+            for question in [prompt for prompt in open_questions if prompt in shown]:
+                os.write(controller, f"{open_questions.pop(question)}\n".encode())
     finally:
-        os.close(ours)
+        os.close(controller)
         running.kill() if time.monotonic() >= end else None
     return running.wait(timeout=10), shown
 
 
-def completed(operator: Operator, state: Path, *argv: str) -> None:
-    """Make a change to its end."""
+def run_change(operator: Operator, state: Path, *argv: str) -> None:
+    """Run a change, and assert that it succeeds."""
     code, lines, err = Changing(operator.hosts, state, *argv).end()
     assert code == 0, (err, lines[-1:])
 
 
-def test_a_plan_from_a_file_changes_nothing(blank: Lab, tmp_path: Path) -> None:
+def test_cluster_wizard_plan_from_an_answers_file_lists_commands_and_changes_nothing(
+    blank: Lab, tmp_path: Path
+) -> None:
     answers = tmp_path / "answers.toml"
     answers.write_text('nodes = ["pve01", "pve02"]\nfirst = "pve01"\n')
 
     ran = Operator(blank.hosts_toml).fab("cluster.wizard", "--answers", str(answers), "--plan", "--json")
 
     assert ran.exit == 0, ran.err
-    commands = [one["stage"]["command"] for one in ran.document["stages"]]
+    commands = [entry["stage"]["command"] for entry in ran.document["stages"]]
     assert commands == ["fab -H pve01 cluster.create lab", "fab -H pve02 cluster.join"]
     assert all(point["well"] for point in ran.document["checklist"])
     assert blank.exec("pve01", ["test", "-e", "/etc/pve/corosync.conf"])[0] != 0
 
 
-def test_a_qdevice_on_one_of_the_nodes_is_refused_before_anything_is_changed(blank: Lab, tmp_path: Path) -> None:
+def test_cluster_wizard_refuses_a_qdevice_on_a_node_before_any_change(blank: Lab, tmp_path: Path) -> None:
     answers = tmp_path / "answers.toml"
     answers.write_text('nodes = ["pve01", "pve02"]\nfirst = "pve01"\nqdevice = "10.77.0.3"\n')
 
@@ -88,7 +92,7 @@ def test_a_qdevice_on_one_of_the_nodes_is_refused_before_anything_is_changed(bla
     assert blank.exec("pve01", ["test", "-e", "/etc/pve/corosync.conf"])[0] != 0
 
 
-def test_three_nodes_become_a_cluster(blank: Lab, tmp_path: Path) -> None:
+def test_cluster_wizard_creates_a_three_node_cluster_in_a_french_dialogue(blank: Lab, tmp_path: Path) -> None:
     operator = Operator(blank.hosts_toml)
     answers = {"Quels nœuds": "pve01,pve02,pve03", "Sur quel nœud faut-il créer": ""}
     answers |= {"Combien de liens": "", "Saisissez vos corrections": "", "Exécuter ces commandes ?": "oui"}
@@ -106,8 +110,10 @@ def test_three_nodes_become_a_cluster(blank: Lab, tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(900)
-def test_a_fourth_node_and_a_qdevice_and_back_to_one_node(blank: Lab, tmp_path: Path) -> None:
-    """Goes on where the one before has ended; by ``fab`` alone."""
+def test_cluster_wizard_adds_a_node_and_a_qdevice_and_the_cluster_shrinks_to_one_node(
+    blank: Lab, tmp_path: Path
+) -> None:
+    """This test depends on the previous one, which created the three-node cluster. It uses only ``fab``."""
     operator, shell = Operator(blank.hosts_toml), Shell(blank)
     address = blank.qnetd()
     trusted = operator.fab("-H", "pve01", "cluster.trust", "--qnetd", address, "--yes")
@@ -115,11 +121,11 @@ def test_a_fourth_node_and_a_qdevice_and_back_to_one_node(blank: Lab, tmp_path: 
     answers = tmp_path / "answers.toml"
     answers.write_text(f'nodes = ["pve01", "pve02", "pve03", "pve04"]\nqdevice = "{address}"\n')
 
-    completed(operator, tmp_path, "cluster.wizard", "--answers", str(answers), "--yes")
+    run_change(operator, tmp_path, "cluster.wizard", "--answers", str(answers), "--yes")
 
     assert operator.status().document["quorum"]["total"] == 5
-    completed(operator, tmp_path, "cluster.qdevice-remove", "--yes")
+    run_change(operator, tmp_path, "cluster.qdevice-remove", "--yes")
     for name in ("pve04", "pve03", "pve02"):
-        completed(operator, tmp_path, "cluster.remove", name, "--confirm", f"remove {name}")
+        run_change(operator, tmp_path, "cluster.remove", name, "--confirm", f"remove {name}")
     assert shell.out("pve01", "ls /etc/pve/nodes") == "pve01\n"
     assert "Total votes:      1" in shell.out("pve01", "corosync-quorumtool -s")
