@@ -77,7 +77,7 @@ class Operator:
     def run(self, *argv: str, stdin: str | None = None, cwd: Path = ROOT, **variables: str) -> Ran:
         """Run ``fab`` or ``inv`` from the Python environment that runs the tests."""
         tool = Path(sys.executable).with_name(argv[0])
-        began = time.monotonic()
+        started_at = time.monotonic()
         process = subprocess.run(
             [tool, *argv[1:]],
             cwd=cwd,
@@ -89,7 +89,7 @@ class Operator:
             check=False,
         )
         assert "Traceback" not in process.stderr, process.stderr
-        return Ran(process.returncode, process.stdout, process.stderr, time.monotonic() - began)
+        return Ran(process.returncode, process.stdout, process.stderr, time.monotonic() - started_at)
 
     def fab(self, *argv: str, seconds: float = COMMAND_SECONDS, **variables: str) -> Ran:
         """Run ``fab``."""
@@ -101,9 +101,9 @@ class Operator:
 
     def change(self, state_directory: Path, *argv: str) -> dict[str, Any]:
         """Run a change with the given workstation state directory, assert that it succeeds, and return its report."""
-        ran = self.fab(*argv, "--yes", "--json", seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(state_directory))
-        last = ran.out.splitlines()[-1:]
-        assert ran.exit == 0, f"{last}\n{ran.err}"
+        result = self.fab(*argv, "--yes", "--json", seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(state_directory))
+        last = result.out.splitlines()[-1:]
+        assert result.exit == 0, f"{last}\n{result.err}"
         return dict(json.loads(*last))
 
     def status(self) -> Ran:
@@ -112,9 +112,9 @@ class Operator:
 
     def runs(self, **variables: str) -> list[dict[str, Any]]:
         """Return the known runs from ``fab run.list --json``, newest first."""
-        ran = self.fab("run.list", "--json", **variables)
-        assert ran.exit == 0, ran.err
-        return list(json.loads(ran.out))
+        result = self.fab("run.list", "--json", **variables)
+        assert result.exit == 0, result.err
+        return list(json.loads(result.out))
 
     def until(
         self,
@@ -134,9 +134,9 @@ class Operator:
             states: the state that the status must also report for each named node.
         """
 
-        def is_settled(ran: Ran) -> bool:
-            found = set(findings) <= set(ran.findings) if others else ran.findings == list(findings)
-            return found and all(ran.node(name)["state"] == state for name, state in states.items())
+        def is_settled(result: Ran) -> bool:
+            found = set(findings) <= set(result.findings) if others else result.findings == list(findings)
+            return found and all(result.node(name)["state"] == state for name, state in states.items())
 
         return last_of(self.status, is_settled, seconds)
 
@@ -148,20 +148,20 @@ def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
     jobs at once, as an operator would after repairing the node.
     """
 
-    def is_unhealthy(ran: Ran) -> bool:
-        problems = {(code, subject) for code, subject in ran.findings if "-I-" not in code}
+    def is_unhealthy(result: Ran) -> bool:
+        problems = {(code, subject) for code, subject in result.findings if "-I-" not in code}
         mixed = lab.spec.pve == MIXED and {code for code, _ in problems} == {"VER-W-0001"}
-        return ran.exit != 0 and not mixed and problems != {("RUN-W-0001", but_for_run)}
+        return result.exit != 0 and not mixed and problems != {("RUN-W-0001", but_for_run)}
 
     deadline = time.monotonic() + SETTLE_SECONDS
-    while is_unhealthy(ran := operator.status()) and time.monotonic() < deadline:
-        for code, job in ran.findings:
+    while is_unhealthy(result := operator.status()) and time.monotonic() < deadline:
+        for code, job in result.findings:
             if code in ("REP-E-0001", "REP-W-0002"):
                 for node in lab.names:
                     lab.exec(node, ["pvesr", "run", "--id", job])
-    if is_unhealthy(ran):
+    if is_unhealthy(result):
         # pytest shows this output if the calling test fails.
-        print(ran.out, ran.err)
+        print(result.out, result.err)
         return False
     seen_whole(lab)
     return True
@@ -235,7 +235,7 @@ def list_guest_configs(lab: Lab) -> str:
 
 
 def mend(lab: Lab) -> None:
-    """Undo injected faults, start the units that a test stopped, and remove the leases of the runs that it left open."""
+    """Undo injected faults, start the units that a test stopped, and remove the leases of open runs."""
     for node in lab.status()["nodes"]:
         if node["state"] == "running":
             lab.exec(node["name"], ["systemctl", "start", "pve-cluster", "corosync", "ssh"])
@@ -268,11 +268,11 @@ def tidy(lab: Lab) -> None:
 @pytest.fixture
 def inventory(lab_cluster: Lab, tmp_path: Path) -> Path:
     """A copy of the lab's hosts.toml, with its SSH key and known_hosts, that a test may modify."""
-    folder = tmp_path / "inventory"
-    folder.mkdir()
+    directory = tmp_path / "inventory"
+    directory.mkdir()
     secrets = (lab_cluster.identity, lab_cluster.state.bmc_password)
     for source in (lab_cluster.hosts_toml, lab_cluster.known_hosts, *secrets):
-        shutil.copy2(source, folder / source.name)
+        shutil.copy2(source, directory / source.name)
     pub = lab_cluster.identity.with_name(lab_cluster.identity.name + ".pub")
-    shutil.copy2(pub, folder / pub.name)
-    return folder / lab_cluster.hosts_toml.name
+    shutil.copy2(pub, directory / pub.name)
+    return directory / lab_cluster.hosts_toml.name

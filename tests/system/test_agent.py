@@ -34,13 +34,13 @@ def list_agent_files(lab: Lab) -> list[bytes]:
 def installed(operator: Operator, lab: Lab) -> Iterator[None]:
     """Install the agent on all nodes. After the test, uninstall it and assert that nothing is left behind."""
     before = list_agent_files(lab)
-    ran = operator.fab("node.install", "--yes")
-    assert ran.exit == 0, ran.out + ran.err
+    result = operator.fab("node.install", "--yes")
+    assert result.exit == 0, result.out + result.err
     yield
     if not is_sick(lab):
         lab.restore()
-        ran = typed(lab, "pve01", "pvefleet", "node.uninstall", "--yes")
-        assert (ran.exit, list_agent_files(lab)) == (0, before), ran.out + ran.err
+        result = typed(lab, "pve01", "pvefleet", "node.uninstall", "--yes")
+        assert (result.exit, list_agent_files(lab)) == (0, before), result.out + result.err
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_alert_secrets_stay_in_one_root_only_file(
     assert (tested.exit, results) == (4, {("heartbeat", *refused), ("webhook", *refused), ("command", "delivered", "")})
     assert {("AGT-W-0004", "heartbeat"), ("AGT-W-0004", "webhook")} <= set(checked.findings)
     assert backup.exit == 0, backup.err
-    assert [ran for ran in outputs if CANARY in ran.out + ran.err] == []
+    assert [result for result in outputs if CANARY in result.out + result.err] == []
     files = [file for file in (*tmp_path.rglob("*"), *settings.with_name("operator").rglob("*")) if file.is_file()]
     assert [file for file in files if CANARY.encode() in _unpacked(file)] == []
     (box := tmp_path / "blackbox.zip").write_bytes(lab.exec("pve01", ["cat", f"{FOLDER}/blackbox.zip"])[1])
@@ -196,9 +196,9 @@ def test_failed_agent_installation_leaves_no_files_on_the_node(
     before = list_agent_files(lab)
     assert sh(lab, "pve02", fault)[0] == 0
 
-    ran = operator.fab("node.install", "pve02", "--yes", "--json")
+    result = operator.fab("node.install", "pve02", "--yes", "--json")
 
     after = list_agent_files(lab)
     assert sh(lab, "pve02", repair)[0] == 0
-    assert (ran.exit, after) == (3, before)
-    assert message in ran.node("pve02")["note"]
+    assert (result.exit, after) == (3, before)
+    assert message in result.node("pve02")["note"]

@@ -51,13 +51,13 @@ def test_death_of_the_node_that_runs_the_checks_sends_one_alert_and_one_resoluti
 
 
 def test_rolling_reboot_sends_heartbeats_but_no_alerts(receiver: Receiver, operator: Operator, lab: Lab) -> None:
-    began = time.time()
+    started_at = time.time()
 
-    ran = operator.fab("node.reboot", *lab.names, "--stop-rest", "--yes", seconds=450)
+    result = operator.fab("node.reboot", *lab.names, "--stop-rest", "--yes", seconds=450)
 
-    assert ran.exit == 0, ran.out + ran.err
-    checks = sum(heartbeat["at"] > began for heartbeat in receiver.heartbeats())
-    print(f"{checks} checks in {time.time() - began:.0f} s")
+    assert result.exit == 0, result.out + result.err
+    checks = sum(heartbeat["at"] > started_at for heartbeat in receiver.heartbeats())
+    print(f"{checks} checks in {time.time() - started_at:.0f} s")
     assert checks >= len(lab.names)
     assert (check_now(lab, "pve01"), messages(receiver)) == ("", [])
 

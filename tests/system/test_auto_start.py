@@ -65,13 +65,13 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
     assert before[105] == "pve03", "a non-HA guest without onboot is on the node that dies"
     assert "pve03" not in (before[101], before[104])
     lab.kill("pve03")
-    boots, began = ha.boots(), time.monotonic()
+    boots, started_at = ha.boots(), time.monotonic()
 
     assert lab.exec("pve01", ["sh", "-c", _KILLED_CALLER, "ups", nut_command("lab")])[0] == 0
 
-    print(f"caller killed after {time.monotonic() - began:.1f} s")
+    print(f"caller killed after {time.monotonic() - started_at:.1f} s")
     assert wait_until(lambda: {row["state"] for row in lab.status()["nodes"]} == {"off"}, 300)
-    print(f"all nodes off after {time.monotonic() - began:.0f} s")
+    print(f"all nodes off after {time.monotonic() - started_at:.0f} s")
     assert ha.boots() == boots, "no watchdog has reset a node"
 
     lab.start("pve01")
@@ -84,7 +84,7 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
     assert "aborted a backup" in sh(lab, "pve01", "cat /var/lib/pvefleet/runs/*/emergency/*.json")[1]
 
     lab.start("pve03")
-    began = time.monotonic()
+    started_at = time.monotonic()
 
     def starts() -> list[str]:
         return [run["state"] for run in operator.runs() if run["procedure"] == "cluster.start"]
@@ -94,7 +94,7 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
         return " done " in sh(lab, "pve01", "cat /var/lib/pvefleet/last-shutdown")[1]
 
     assert wait_until(has_ended, 240), [sh(lab, name, "journalctl -u pvefleet-auto-start") for name in lab.names]
-    print(f"started after {time.monotonic() - began:.0f} s")
+    print(f"started after {time.monotonic() - started_at:.0f} s")
     assert running(lab).keys() == before.keys()
     assert last_of(starts, lambda states: states == ["done"], 30) == ["done"]
     ha.until(is_well)

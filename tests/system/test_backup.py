@@ -15,10 +15,10 @@ pytestmark = pytest.mark.lab
 def test_cluster_backup_downloads_an_archive_with_corosync_conf_from_every_node(
     operator: Operator, tmp_path: Path
 ) -> None:
-    ran = operator.fab("cluster.backup", "--to", str(tmp_path / "backups"), "--json")
+    result = operator.fab("cluster.backup", "--to", str(tmp_path / "backups"), "--json")
 
-    assert ran.exit == 0, ran.err
-    assert [row["node"] for row in ran.document["nodes"]] == ["pve01", "pve02", "pve03"]
-    for row in ran.document["nodes"]:
+    assert result.exit == 0, result.err
+    assert [row["node"] for row in result.document["nodes"]] == ["pve01", "pve02", "pve03"]
+    for row in result.document["nodes"]:
         with tarfile.open(row["fetched"]) as archive:
-            assert f"{ran.document['name']}/etc/pve/corosync.conf" in archive.getnames()
+            assert f"{result.document['name']}/etc/pve/corosync.conf" in archive.getnames()

@@ -29,26 +29,26 @@ Console = Callable[..., Ran]
 
 @pytest.fixture
 def console(operator: Operator, lab: Lab) -> Console:
-    """Return a function that runs the bundle on pve03 and checks the exit code. The node has no other pvefleet files."""
+    """Return a function that runs the bundle on pve03 and checks the exit code. No agent is installed there."""
     assert lab.exec(NODE, ["sh", "-c", f"cat >{FILE}"], stdin=build_bundle())[0] == 0
 
     def run(*arguments: str, code: int | None = 0, stdin: bytes = b"") -> Ran:
-        ran = typed(lab, NODE, "python3", "-I", "-S", FILE, *arguments, stdin=stdin)
-        assert code in (None, ran.exit), f"{arguments}: {ran.exit}\n{ran.out}{ran.err}"
-        return ran
+        result = typed(lab, NODE, "python3", "-I", "-S", FILE, *arguments, stdin=stdin)
+        assert code in (None, result.exit), f"{arguments}: {result.exit}\n{result.out}{result.err}"
+        return result
 
     return run
 
 
-def states(ran: Ran) -> list[str]:
-    return [row["state"] for row in ran.document["nodes"]]
+def states(result: Ran) -> list[str]:
+    return [row["state"] for row in result.document["nodes"]]
 
 
 def wait_for_quorum_loss(console: Console) -> Ran:
     def status() -> Ran:
         return console("-t", "2", "cluster.status", "--json", code=None)
 
-    return last_of(status, lambda ran: ran.document["quorum"]["quorate"] is False, 60)
+    return last_of(status, lambda result: result.document["quorum"]["quorate"] is False, 60)
 
 
 def test_bundle_status_reads_all_reachable_nodes_or_only_the_local_node_with_alone(console: Console, lab: Lab) -> None:
@@ -112,7 +112,7 @@ def test_bundle_on_the_last_node_needs_off_statements_to_force_quorum_and_fail_o
     wait_for_quorum_loss(console)
     off = ("--off", "pve01=no cord", "--off", "pve02=no cord")
 
-    # Unresponsive peers prove nothing, because the local node may be the one that is disconnected.
+    # Unresponsive peers prove nothing, because the local node itself may be disconnected.
     console("-t", "2", "cluster.expected", "1", "--plan", code=3)
     for change in (("cluster.expected", "1"), ("guest.failover", "pve02", "--guests", "101", "--start", "all")):
         text = console("-t", "2", *change, *off, "--plan", "--json").document["confirmation"]
@@ -176,7 +176,7 @@ def test_bundle_with_a_hosts_toml_creates_a_cluster_and_joins_a_second_node(
     lab.exec("pve01", ["sh", "-c", "mkdir /etc/pvefleet && cat >/etc/pvefleet/hosts.toml"], stdin=listed.encode())
 
     for arguments in (("cluster.trust",), ("cluster.create", "new", "pve01"), ("cluster.join", "pve02")):
-        ran = typed(lab, "pve01", "python3", FILE, *arguments, "--yes")
-        assert ran.exit == 0, ran.out + ran.err
+        result = typed(lab, "pve01", "python3", FILE, *arguments, "--yes")
+        assert result.exit == 0, result.out + result.err
 
     assert states(typed(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["online"] * 2

@@ -35,23 +35,23 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 def check(lab: Lab, *expected: tuple[str, str]) -> Ran:
     """Wait until cluster.check reports exactly the *expected* codes and subjects for Ceph."""
     operator = Operator(lab.hosts_toml)
-    ran = last_of(
+    result = last_of(
         lambda: operator.fab("cluster.check", "--only", "CEP", "--json", seconds=_SECONDS),
-        lambda ran: ran.findings == list(expected),
+        lambda result: result.findings == list(expected),
         _SECONDS,
     )
-    assert ran.findings == list(expected), ran.out
-    return ran
+    assert result.findings == list(expected), result.out
+    return result
 
 
-def first_finding(ran: Ran) -> dict[str, Any]:
-    return dict(ran.document["findings"][0])
+def first_finding(result: Ran) -> dict[str, Any]:
+    return dict(result.document["findings"][0])
 
 
 def plan_reboot(lab: Lab, node: str) -> tuple[int, list[tuple[str, str]]]:
     """Return the exit code of the plan, and its findings about Ceph."""
-    ran = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", seconds=_SECONDS)
-    return ran.exit, [(code, subject) for code, subject in ran.findings if code.startswith(("CEP", "DRN-W-0004"))]
+    result = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", seconds=_SECONDS)
+    return result.exit, [(code, subject) for code, subject in result.findings if code.startswith(("CEP", "DRN-W-0004"))]
 
 
 def stop(lab: Lab, daemon: str, *nodes: str) -> None:
@@ -81,10 +81,10 @@ def test_lost_monitor_quorum_is_critical_and_blocks_a_reboot(lab: Lab) -> None:
 def test_missing_ceph_manager_is_reported_and_the_suggested_command_starts_one(lab: Lab) -> None:
     stop(lab, "mgr", *lab.names)
 
-    ran = check(lab, ("CEP-W-0008", "lab"))
+    result = check(lab, ("CEP-W-0008", "lab"))
 
-    assert ran.exit == 4
-    (command,) = first_finding(ran)["commands"]
+    assert result.exit == 4
+    (command,) = first_finding(result)["commands"]
     scenes.shell(lab, "pve01", command)
     check(lab)
 
@@ -100,10 +100,10 @@ def test_an_unanswered_osd_query_does_not_hide_the_refusal_of_the_monitors(lab: 
 def test_inactive_placement_groups_are_critical_and_name_the_down_osds(lab: Lab) -> None:
     stop(lab, "osd", "pve02", "pve03")
 
-    ran = check(lab, ("CEP-E-0009", "lab"), ("CEP-W-0003", "1"), ("CEP-W-0003", "2"))
+    result = check(lab, ("CEP-E-0009", "lab"), ("CEP-W-0003", "1"), ("CEP-W-0003", "2"))
 
-    assert ran.exit == 5
-    assert {"down on pve02: osd.1", "down on pve03: osd.2"} <= set(first_finding(ran)["evidence"])
+    assert result.exit == 5
+    assert {"down on pve02: osd.1", "down on pve03: osd.2"} <= set(first_finding(result)["evidence"])
 
 
 def test_a_damaged_placement_group_is_critical_and_blocks_a_reboot_at_plan_time(lab: Lab) -> None:
@@ -119,9 +119,9 @@ def test_a_damaged_placement_group_is_critical_and_blocks_a_reboot_at_plan_time(
 def test_ceph_health_error_without_a_specific_finding_is_reported_as_critical(lab: Lab) -> None:
     scenes.shell(lab, "pve01", "ceph osd set-nearfull-ratio 0.96")
 
-    ran = check(lab, ("CEP-E-0011", "lab"))
+    result = check(lab, ("CEP-E-0011", "lab"))
 
-    assert (ran.exit, first_finding(ran)["message"]) == (5, "Ceph reports HEALTH_ERR: OSD_OUT_OF_ORDER_FULL")
+    assert (result.exit, first_finding(result)["message"]) == (5, "Ceph reports HEALTH_ERR: OSD_OUT_OF_ORDER_FULL")
     scenes.shell(lab, "pve01", "ceph osd set-nearfull-ratio 0.85")
 
 

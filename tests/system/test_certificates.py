@@ -25,9 +25,9 @@ def certified(lab: Lab, operator: Operator) -> Operator:
 
 def fingerprints(operator: Operator) -> dict[str, str]:
     """Return the fingerprint of the certificate that pveproxy serves on each node."""
-    ran = operator.fab("cluster.certs", "--json")
-    assert (ran.exit, ran.findings) == (0, [])
-    return {row["node"]: row["fingerprint"] for row in ran.document["api"]}
+    result = operator.fab("cluster.certs", "--json")
+    assert (result.exit, result.findings) == (0, [])
+    return {row["node"]: row["fingerprint"] for row in result.document["api"]}
 
 
 @pytest.mark.story("cluster.renew-certs")

@@ -16,11 +16,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
 
 def test_unknown_node_name_is_rejected_with_a_suggestion_before_any_connection(operator: Operator) -> None:
-    ran = operator.fab("-H", "pve1", "cluster.status")
+    result = operator.fab("-H", "pve1", "cluster.status")
 
-    assert (ran.exit, ran.out) == (2, "")
-    assert "pve1" in ran.err
-    assert "pve01" in ran.err
+    assert (result.exit, result.out) == (2, "")
+    assert "pve1" in result.err
+    assert "pve01" in result.err
 
 
 @pytest.mark.parametrize("hosts", ["nosuch", "@nosuch", ",", "", "pve01,nosuch"])
@@ -34,21 +34,21 @@ def test_host_selection_accepts_names_groups_whitespace_and_duplicates(operator:
 
 def test_invalid_hosts_toml_error_names_the_file_or_the_unknown_key(inventory: Path) -> None:
     inventory.write_text("[clusters.lab\n")
-    ran = Operator(inventory).fab("cluster.status")
-    assert ran.exit == 2
-    assert str(inventory) in ran.err
+    result = Operator(inventory).fab("cluster.status")
+    assert result.exit == 2
+    assert str(inventory) in result.err
 
     inventory.write_text('[clusters.lab]\nuser = "root"\n[clusters.lab.nodes.pve01]\nadress = "192.0.2.1"\n')
-    ran = Operator(inventory).fab("cluster.status")
-    assert ran.exit == 2
-    assert "adress" in ran.err
+    result = Operator(inventory).fab("cluster.status")
+    assert result.exit == 2
+    assert "adress" in result.err
 
 
 def test_missing_hosts_toml_error_names_the_expected_path(tmp_path: Path) -> None:
-    ran = Operator(tmp_path / "nothing.toml").fab("cluster.status")
+    result = Operator(tmp_path / "nothing.toml").fab("cluster.status")
 
-    assert ran.exit == 2
-    assert str(tmp_path / "nothing.toml") in ran.err
+    assert result.exit == 2
+    assert str(tmp_path / "nothing.toml") in result.err
 
 
 def test_status_reports_a_missing_or_invalid_ssh_private_key(operator: Operator, inventory: Path) -> None:
@@ -63,10 +63,10 @@ def test_status_reports_a_missing_or_invalid_ssh_private_key(operator: Operator,
 
 
 def test_fab_runs_from_another_directory_with_the_search_root_option(operator: Operator, tmp_path: Path) -> None:
-    ran = operator.run("fab", "-r", str(ROOT), "cluster.status", "--json", cwd=tmp_path)
+    result = operator.run("fab", "-r", str(ROOT), "cluster.status", "--json", cwd=tmp_path)
 
-    assert ran.exit == 0
-    assert ran.document["cluster"] == "lab"
+    assert result.exit == 0
+    assert result.document["cluster"] == "lab"
 
 
 def test_fab_refuses_to_run_tasks_without_the_pvefleet_executor(operator: Operator, tmp_path: Path) -> None:
@@ -74,22 +74,22 @@ def test_fab_refuses_to_run_tasks_without_the_pvefleet_executor(operator: Operat
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
 
     for argv in (("cluster.status",), ("-H", "127.0.0.1", "cluster.status")):
-        ran = operator.run("fab", *argv, cwd=tmp_path)
-        assert ran.exit == 2
-        assert "executor" in ran.err
+        result = operator.run("fab", *argv, cwd=tmp_path)
+        assert result.exit == 2
+        assert "executor" in result.err
 
 
 def test_inv_on_a_workstation_is_refused_with_the_equivalent_fab_command(operator: Operator) -> None:
-    ran = operator.run("inv", "cluster.status")
+    result = operator.run("inv", "cluster.status")
 
-    assert ran.exit == 2
-    assert "fab cluster.status" in ran.err
+    assert result.exit == 2
+    assert "fab cluster.status" in result.err
 
 
 def test_status_succeeds_with_unrelated_data_on_standard_input(operator: Operator) -> None:
-    ran = operator.run("fab", "cluster.status", "--json", stdin="a\nb\n" * 1000)
+    result = operator.run("fab", "cluster.status", "--json", stdin="a\nb\n" * 1000)
 
-    assert ran.exit == 0
+    assert result.exit == 0
 
 
 def test_status_output_has_no_colour_codes_in_a_pipe(operator: Operator) -> None:
@@ -97,10 +97,10 @@ def test_status_output_has_no_colour_codes_in_a_pipe(operator: Operator) -> None
 
 
 def test_status_output_fits_a_terminal_with_40_columns(operator: Operator) -> None:
-    ran = operator.fab("cluster.status", COLUMNS="40")
+    result = operator.fab("cluster.status", COLUMNS="40")
 
-    assert ran.exit == 0
-    assert max(map(len, fitting(ran.out))) <= 40
+    assert result.exit == 0
+    assert max(map(len, fitting(result.out))) <= 40
 
 
 def run_status_on_terminal(operator: Operator, columns: int, **variables: str) -> str:
@@ -152,10 +152,10 @@ def test_two_report_tasks_in_one_command_both_run_and_the_worst_exit_code_wins(o
     lab.cut("pve02", link=1)
     operator.until(("LNK-W-0001", "pve02/link1"))
 
-    ran = operator.fab("cluster.links", "cluster.nodes")
+    result = operator.fab("cluster.links", "cluster.nodes")
 
-    assert ran.exit == 4
-    assert "NODE" in ran.out, "the second task ran although the first ended with a warning"
+    assert result.exit == 4
+    assert "NODE" in result.out, "the second task ran although the first ended with a warning"
 
 
 def test_cluster_nodes_and_cluster_links_print_json_reports(operator: Operator) -> None:
@@ -167,8 +167,8 @@ def test_cluster_nodes_and_cluster_links_print_json_reports(operator: Operator) 
 
 
 def test_cluster_exec_reports_the_output_and_exit_code_of_each_node(operator: Operator) -> None:
-    ran = operator.fab("-H", "pve03,pve01", "cluster.exec", "--", "uname", "-n")
-    assert (ran.exit, ran.out) == (0, "pve03  pve03\npve01  pve01\n")
+    result = operator.fab("-H", "pve03,pve01", "cluster.exec", "--", "uname", "-n")
+    assert (result.exit, result.out) == (0, "pve03  pve03\npve01  pve01\n")
 
     failed = operator.fab("-H", "pve01", "cluster.exec", "--command", "echo out; echo err >&2; exit 7", "--json")
     assert failed.exit == 20
@@ -180,10 +180,10 @@ def test_cluster_exec_reports_the_output_and_exit_code_of_each_node(operator: Op
 
 
 def test_cluster_exec_exits_with_unknown_outcome_when_the_command_times_out(operator: Operator) -> None:
-    ran = operator.fab("-H", "pve01", "cluster.exec", "--command", "sleep 30", "--timeout", "1", "--json")
+    result = operator.fab("-H", "pve01", "cluster.exec", "--command", "sleep 30", "--timeout", "1", "--json")
 
-    assert ran.exit == 22
-    assert ran.seconds < 30
+    assert result.exit == 22
+    assert result.seconds < 30
 
 
 @pytest.mark.parametrize(

@@ -112,8 +112,8 @@ def test_planned_token_change_takes_effect_and_its_revert_restores_the_old_value
         plan.after.hold,
         plan.after.token_retransmit,
     )
-    ran = operator.fab("cluster.corosync", "--json")
-    assert (ran.exit, ran.findings) == (0, [("TOT-I-0009", "lab")]), "knet's timers follow with the next reload"
+    result = operator.fab("cluster.corosync", "--json")
+    assert (result.exit, result.findings) == (0, [("TOT-I-0009", "lab")]), "knet's timers follow with the next reload"
 
     corosync.apply(plan.edit.revert)
 
@@ -178,9 +178,9 @@ def test_totem_setting_that_needs_a_corosync_restart_is_reported_as_drift(
 
     corosync.apply(plan.edit.text)
 
-    ran = operator.fab("cluster.corosync", "--json")
-    assert (ran.exit, ran.findings) == (4, [("DRF-W-0002", "lab")])
-    assert [(row["key"], row["waits"]) for row in ran.document["drift"]] == [("totem.ip_version", "restart")]
+    result = operator.fab("cluster.corosync", "--json")
+    assert (result.exit, result.findings) == (4, [("DRF-W-0002", "lab")])
+    assert [(row["key"], row["waits"]) for row in result.document["drift"]] == [("totem.ip_version", "restart")]
 
 
 def apply_edits(corosync: Corosync, edits: tuple[ConfEdit, ...], after: tuple[set[int], ...]) -> None:
@@ -250,9 +250,9 @@ def test_corosync_rejects_an_in_place_address_change_and_the_drift_is_reported(
         return corosync.cmap().int("config.reload_status") not in (None, 1)
 
     assert wait_until(refused, 10)
-    ran = operator.fab("cluster.corosync", "--json")
-    assert {("DRF-W-0005", "lab"), ("DRF-W-0004", "lab")} <= set(ran.findings)
-    assert ran.exit == 4
+    result = operator.fab("cluster.corosync", "--json")
+    assert {("DRF-W-0005", "lab"), ("DRF-W-0004", "lab")} <= set(result.findings)
+    assert result.exit == 4
     assert corosync.versions() == {before.config_version}
 
 
@@ -260,17 +260,17 @@ def test_corosync_report_includes_every_node_when_the_cluster_has_no_quorum(oper
     lab.partition(["pve01"], ["pve02"], ["pve03"])
     operator.until(("QUO-E-0001", "lab"), ("QUO-E-0002", "lab"), others=True)
 
-    ran = operator.fab("cluster.corosync", "--json")
+    result = operator.fab("cluster.corosync", "--json")
 
-    assert ran.exit == 5
-    assert [row["running_version"] for row in ran.document["copies"]] == [ran.document["config_version"]] * 3
-    assert all(row["same"] for row in ran.document["copies"])
-    assert ran.document["drift"] == []
+    assert result.exit == 5
+    assert [row["running_version"] for row in result.document["copies"]] == [result.document["config_version"]] * 3
+    assert all(row["same"] for row in result.document["copies"])
+    assert result.document["drift"] == []
 
 
 def test_corosync_report_of_a_healthy_cluster_has_no_findings_and_is_not_truncated(operator: Operator) -> None:
-    ran = operator.fab("cluster.corosync", "--json")
-    assert (ran.exit, ran.findings) == (0, [])
+    result = operator.fab("cluster.corosync", "--json")
+    assert (result.exit, result.findings) == (0, [])
     shown = operator.fab("cluster.corosync", COLUMNS="80")
     assert "…" not in shown.out
     assert shown.out.endswith("No problems found.\n")

@@ -46,8 +46,8 @@ ROLLBACK_TIMEOUT = 120.0
 def fab(operator: Operator, *argv: str, state_directory: Path | None = None) -> tuple[int, str]:
     """Run a change with the longer timeout for changes, and return its exit code and output."""
     variables = {"PVEFLEET_STATE": str(state_directory)} if state_directory else {}
-    ran = operator.fab(*argv, seconds=CHANGE_SECONDS, **variables)
-    return ran.exit, ran.out + ran.err
+    result = operator.fab(*argv, seconds=CHANGE_SECONDS, **variables)
+    return result.exit, result.out + result.err
 
 
 @pytest.mark.story("cluster.set-totem")

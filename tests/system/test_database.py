@@ -91,9 +91,9 @@ def test_repair_db_on_the_last_node_uses_a_repaired_copy_or_a_backup_file(
         damage(lab, fault)
         plan = prepared.fab(*repair[:2], *options, "--plan", "--json")
         accepts = [argument for code, _ in plan.findings for argument in ("--accept", f"{code}=test")]
-        ran = prepared.fab(*repair, *options, *accepts, seconds=CHANGE_SECONDS)
+        result = prepared.fab(*repair, *options, *accepts, seconds=CHANGE_SECONDS)
 
         assert set(accepts) <= set(risks if options else ())
-        assert ran.exit == 0, ran.out + ran.err
+        assert result.exit == 0, result.out + result.err
         assert shell(lab, NODE, GUESTS) == before
         assert prepared.fab("node.check-db", NODE).exit == 0

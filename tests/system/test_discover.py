@@ -1,4 +1,4 @@
-"""Tests for cluster.discover against real sshd, for an operator who has only an SSH login, with and without quorum."""
+"""Tests for cluster.discover against real sshd, starting from only an SSH login, with and without quorum."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def test_discover_lists_dead_members_when_the_cluster_has_no_quorum(newcomer: Ne
 
 
 def test_discover_without_a_terminal_refuses_an_untrusted_host_key(newcomer: Newcomer) -> None:
-    ran = newcomer.fab("cluster.discover", "pve01", PATH=f"{newcomer.hosts.parents[1]}/bin:{os.environ['PATH']}")
+    result = newcomer.fab("cluster.discover", "pve01", PATH=f"{newcomer.hosts.parents[1]}/bin:{os.environ['PATH']}")
 
-    assert ran.exit == 3
-    assert "is not trusted" in ran.err
+    assert result.exit == 3
+    assert "is not trusted" in result.err
     assert not newcomer.hosts.parent.exists()

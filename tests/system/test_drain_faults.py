@@ -131,7 +131,7 @@ def test_killed_drain_or_reboot_resumes_to_the_same_result_as_an_uninterrupted_r
     drained = running(lab)
     assert drained.keys() == guests
     assert NODE not in drained.values()
-    assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
+    assert ha.until(lambda result: result.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
     operator.change(tmp_path / "three", "node.undrain", NODE)
     assert_restored()
 
@@ -179,7 +179,7 @@ def test_reboot_does_not_migrate_guests_to_a_node_that_enters_maintenance_meanwh
     rebooting.until("maintenance/", "intent")
     with standing_still(rebooting):
         assert sh(lab, TWO_VM_NODE, maintenance.format("enable"))[0] == 0
-        ha.until(lambda ran: ran.exit in (0, 4) and ran.node(other)["maintenance"] in ("draining", "drained"))
+        ha.until(lambda result: result.exit in (0, 4) and result.node(other)["maintenance"] in ("draining", "drained"))
     rebooting.until_waiting("move/105", why=f"the CRM reports the state of {other} as maintenance")
 
     # HA may already be migrating the HA container, which stops it briefly.
@@ -210,7 +210,7 @@ def test_drain_leaves_a_guest_where_ha_moved_it_after_the_plan_was_made(
     assert code == 0, (lines[-1:], err)
     assert running(lab) == before | {102: SPARE, 105: TWO_VM_NODE}
     operator.change(tmp_path / "two", "node.undrain", NODE)
-    ha.until(lambda ran: is_well(ran) and ha.at_home())
+    ha.until(lambda result: is_well(result) and ha.at_home())
     assert (running(lab), ha.boots()) == (before | {102: SPARE}, boots)
 
 

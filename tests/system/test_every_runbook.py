@@ -109,16 +109,16 @@ def test_rehearsal_on_a_lab_copy_leaves_the_cluster_unchanged_and_feeds_the_dril
         assert operator.until().exit == 0
         before = [(row["vmid"], row["node"], row["state"]) for row in operator.status().document["guests"]]
 
-        ran = operator.fab("runbook.rehearse", "lost-node", "--set", "node=south", "--json", seconds=900)
+        result = operator.fab("runbook.rehearse", "lost-node", "--set", "node=south", "--json", seconds=900)
 
-        assert ran.exit == 0, ran.out + ran.err
-        assert (ran.document["cluster"], ran.document["settings"]) == ("office", ["node=south", "start=all"])
-        assert "start guest 105 on north" in ran.err
+        assert result.exit == 0, result.out + result.err
+        assert (result.document["cluster"], result.document["settings"]) == ("office", ["node=south", "start=all"])
+        assert "start guest 105 on north" in result.err
         assert [(row["vmid"], row["node"], row["state"]) for row in operator.status().document["guests"]] == before
         assert operator.runs() == []
         drilled = operator.fab("runbook.drill", "--lost", "south", "--json").document["guests"]
         (guest,) = (row for row in drilled if row["measured"])
         assert (guest["vmid"], bool(guest["proven_at"])) == (105, True)
-        assert 0 < guest["recovery_seconds"] <= ran.document["seconds"] + 30
+        assert 0 < guest["recovery_seconds"] <= result.document["seconds"] + 30
     finally:
         lab.down()

@@ -105,11 +105,11 @@ def test_expected_is_refused_while_a_missing_node_shows_signs_of_life(
 
     command = ("cluster.expected", "1", "--off=pve02=a test says so", "--off=pve03=a test says so")
     plan = operator.fab(*command, "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
-    ran = operator.fab(*command, "--confirm=pve02 is off, pve03 is off", PVEFLEET_STATE=str(tmp_path))
+    result = operator.fab(*command, "--confirm=pve02 is off, pve03 is off", PVEFLEET_STATE=str(tmp_path))
 
     # A node that is only partitioned can still be read, and reports its own membership.
     code, subject = ("EXP-E-0002", "lab") if fault == "partitioned" else ("EVD-E-0001", "pve02")
     assert (code, subject) in plan.findings
-    assert ran.exit == 3, ran.err
-    assert f"blocked by {code}" in ran.err
+    assert result.exit == 3, result.err
+    assert f"blocked by {code}" in result.err
     assert b"Expected votes:   3" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]

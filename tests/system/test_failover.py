@@ -189,9 +189,11 @@ def test_running_replicated_vm_migrates_to_a_node_that_has_no_replica(
     place = disk(replicated)
     run_script(lab, "pve02", f"echo kept >{place}")
 
-    ran = operator.fab("guest.migrate", f"--guests={replicated}", "--to=pve01", "--yes", PVEFLEET_STATE=str(tmp_path))
+    result = operator.fab(
+        "guest.migrate", f"--guests={replicated}", "--to=pve01", "--yes", PVEFLEET_STATE=str(tmp_path)
+    )
 
-    assert ran.exit == 0, ran.err
+    assert result.exit == 0, result.err
     assert run_script(lab, "pve01", f"qm status {replicated} && head -c 4 {place}") == "status: running\nkept"
 
 
@@ -215,7 +217,7 @@ def test_failover_is_refused_for_a_node_that_appears_dead_but_is_still_running(
     if fault in ("cut off from everybody", "frozen"):
         wait_for_script(lab, "pve01", "corosync-quorumtool -s | grep -q 'Total votes: *2'")
 
-    ran = operator.fab(
+    result = operator.fab(
         "guest.failover",
         "--lost=pve02",
         "--off=pve02=a test says so",
@@ -224,6 +226,6 @@ def test_failover_is_refused_for_a_node_that_appears_dead_but_is_still_running(
         PVEFLEET_STATE=str(tmp_path),
     )
 
-    assert ran.exit == 3, ran.out
-    assert set(ran.document["refusals"]) & {"FOV-E-0001:pve02", "EVD-E-0001:pve02"}, ran.document["refusals"]
+    assert result.exit == 3, result.out
+    assert set(result.document["refusals"]) & {"FOV-E-0001:pve02", "EVD-E-0001:pve02"}, result.document["refusals"]
     assert run_script(lab, "pve01", "ls /etc/pve/nodes/pve02/qemu-server") == "101.conf\n104.conf\n"

@@ -95,11 +95,13 @@ CHANGES = {
 }
 
 
-def run_with_fault(lab: Lab, operator: Operator, folder: Path, change: str, fault: str) -> tuple[int, dict[str, Any]]:
+def run_with_fault(
+    lab: Lab, operator: Operator, directory: Path, change: str, fault: str
+) -> tuple[int, dict[str, Any]]:
     """Inject a fault during the change, repair it after the process exits, and return the exit code and report."""
     case, (inject, heal) = CHANGES[change], FAULTS[fault]
     case.before(lab)
-    running = Changing(operator.hosts, folder, *case.argv)
+    running = Changing(operator.hosts, directory, *case.argv)
     case.reached(running)
     with standing_still(running):
         inject(lab, case.node)

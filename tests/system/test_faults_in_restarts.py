@@ -164,14 +164,14 @@ def test_rolling_restart_stops_when_corosync_fails_to_start_on_a_node(
     before = starts(lab, NEXT)
     running = restart(operator, tmp_path / "one", "pve01,pve02,pve03")
     running.until_waiting("restart/pve01", why=STABILITY_WAIT)
-    folder = "/etc/systemd/system/corosync.service.d"
+    directory = "/etc/systemd/system/corosync.service.d"
     with standing_still(running):
-        sh(lab, f"mkdir -p {folder} && printf '[Service]\nExecStartPre=/bin/false\n' >{folder}/broken.conf")
+        sh(lab, f"mkdir -p {directory} && printf '[Service]\nExecStartPre=/bin/false\n' >{directory}/broken.conf")
         sh(lab, "systemctl daemon-reload")
     try:
         outcome = wait_for_outcome(lab, running, before)
     finally:
-        sh(lab, f"rm -r {folder}; systemctl daemon-reload")
+        sh(lab, f"rm -r {directory}; systemctl daemon-reload")
 
     assert outcome.code == 21, outcome.report
     assert outcome.phases == {"pve01": "done", FAULTY: "stuck", NEXT: "waiting"}
@@ -247,9 +247,9 @@ def test_corosync_restart_and_set_totem_are_refused_without_quorum(
     assert wait_until_no_node_is_quorate(operator)
 
     for number, change in enumerate((["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=1500"])):
-        ran = operator.fab(*change, "--yes", PVEFLEET_STATE=str(tmp_path / str(number)))
-        assert ran.exit == 3, ran.err
-        assert "quorum" in ran.err or "member" in ran.err
+        result = operator.fab(*change, "--yes", PVEFLEET_STATE=str(tmp_path / str(number)))
+        assert result.exit == 3, result.err
+        assert "quorum" in result.err or "member" in result.err
 
     assert restarted(lab, before) == dict.fromkeys(before, 0)
 

@@ -25,8 +25,8 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A cluster of five nodes without guests or HA resources."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("five")
-        lab = Lab.up(folder, nodes=5, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
+        directory = tmp_path_factory.mktemp("five")
+        lab = Lab.up(directory, nodes=5, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
         made_with(lab)
         return lab
 

@@ -35,12 +35,12 @@ def deleted_guests(lab: Lab) -> Iterator[None]:
 def test_guest_backups_lists_deleted_guests_and_warns_when_a_pbs_secret_is_missing(
     operator: Operator, lab: Lab
 ) -> None:
-    ran = operator.fab("guest.backups", "shop,files", "--json")
+    result = operator.fab("guest.backups", "shop,files", "--json")
 
-    assert ran.exit == 0, ran.out + ran.err
+    assert result.exit == 0, result.out + result.err
     assert [
         (guest["vmid"], guest["deleted"], backup["nodes"], backup["key_state"])
-        for guest in ran.document["guests"]
+        for guest in result.document["guests"]
         for backup in guest["backups"]
     ] == [(900, True, list(lab.names), "present"), (901, True, ["pve02"], "not-needed")]
 

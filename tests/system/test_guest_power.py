@@ -21,8 +21,8 @@ def test_guest_power_tasks_reboot_shut_down_start_resume_and_stop_a_vm(operator:
         return lab.exec("pve01", list(argv))[1].decode().strip()
 
     def succeeds(*argv: str) -> None:
-        ran = operator.fab(*argv)
-        assert ran.exit == 0, ran.out + ran.err
+        result = operator.fab(*argv)
+        assert result.exit == 0, result.out + result.err
 
     pid_file = "/run/qemu-server/100.pid"
     pid = on_node("cat", pid_file)
@@ -50,10 +50,10 @@ def test_guest_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab)
     wait_for_script(lab, "pve01", "systemd-run --collect qm shutdown 100 --timeout 900")
     wait_for_script(lab, "pve01", "grep ':qmshutdown:100:.* 0$' /var/log/pve/tasks/active")
 
-    ran = operator.fab("guest.stop", "100", "--confirm", "cut power to 100")
+    result = operator.fab("guest.stop", "100", "--confirm", "cut power to 100")
 
     wait_for_script(lab, "pve01", f"rm {durations}")
-    assert ran.exit == 0, ran.out + ran.err
+    assert result.exit == 0, result.out + result.err
     assert lab.exec("pve01", ["pgrep", "-f", "shutdown 100"])[0] == 1
     assert lab.exec("pve01", ["qm", "start", "100"])[0] == 0
 
@@ -93,9 +93,9 @@ def test_an_ha_guest_that_was_held_for_another_cluster_returns_to_ha(lab: Lab, i
         inventory.write_text(inventory.read_text() + standby)
 
         def exit_code(*argv: str) -> int:
-            ran = Operator(inventory).fab(*argv, "--yes", seconds=CHANGE_SECONDS)
-            print(ran.out, ran.err)
-            return ran.exit
+            result = Operator(inventory).fab(*argv, "--yes", seconds=CHANGE_SECONDS)
+            print(result.out, result.err)
+            return result.exit
 
         assert exit_code("guest.shutdown", "100", "--hold-for", "dr") == 0
         wait_for_script(lab, "pve01", "qm status 100 | grep stopped && ha-manager config | grep 'state ignored'")

@@ -22,10 +22,10 @@ CONFIRM = ("--confirm", "reset to backup")
 
 
 def restore(operator: Operator, *arguments: str, exit: int = 0) -> Ran:
-    ran = operator.fab("guest.restore", *arguments, seconds=CHANGE_SECONDS, COLUMNS="1000")
-    print("$ guest.restore", *arguments, f"\n{ran.out}{ran.err}")
-    assert ran.exit == exit
-    return ran
+    result = operator.fab("guest.restore", *arguments, seconds=CHANGE_SECONDS, COLUMNS="1000")
+    print("$ guest.restore", *arguments, f"\n{result.out}{result.err}")
+    assert result.exit == exit
+    return result
 
 
 def disk(vmid: int) -> str:
@@ -66,10 +66,10 @@ def test_restore_keeps_ha_rules_and_replication_and_a_bad_archive_blocks_no_othe
     shell(lab, "pve01", f"echo damaged >{disk(100)}")
     untouched = shell(lab, "pve02", "qm config 101")
 
-    ran = restore(operator, "100-102", "--start", "all", *CONFIRM, exit=20)
+    result = restore(operator, "100-102", "--start", "all", *CONFIRM, exit=20)
 
     assert shell(lab, "pve02", "qm config 101") == untouched
-    previous = re.search(r"previous backup.* guest\.restore (101 --before \S+)", ran.out)
+    previous = re.search(r"previous backup.* guest\.restore (101 --before \S+)", result.out)
     assert previous
     restore(operator, *shlex.split(previous[1]), *CONFIRM)
     assert_markers(lab, markers)

@@ -1,4 +1,4 @@
-"""Tests for the restore and replication repair runbooks on clusters where their steps differ, automated and on paper."""
+"""Tests for the restore and replication repair runbooks on clusters where their steps differ."""
 
 from __future__ import annotations
 

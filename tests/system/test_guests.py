@@ -28,12 +28,12 @@ vmstate: local:{vmid}/vm-{vmid}-state-our-second.raw
 """
 
 
-def guests(ran: Ran) -> dict[int, dict[str, object]]:
-    return {row["vmid"]: row for row in ran.document["guests"]}
+def guests(result: Ran) -> dict[int, dict[str, object]]:
+    return {row["vmid"]: row for row in result.document["guests"]}
 
 
-def owned(ran: Ran, node: str) -> set[int]:
-    return {vmid for vmid, row in guests(ran).items() if row["node"] == node}
+def owned(result: Ran, node: str) -> set[int]:
+    return {vmid for vmid, row in guests(result).items() if row["node"] == node}
 
 
 @pytest.fixture
@@ -53,11 +53,11 @@ def vmid(operator: Operator, lab: Lab) -> Iterator[int]:
 
 
 def test_guest_list_reads_each_configuration_from_the_node_that_owns_the_guest(operator: Operator) -> None:
-    ran = operator.fab("guest.list", "--json")
+    result = operator.fab("guest.list", "--json")
 
-    assert (ran.exit, ran.findings) == (0, [])
-    rows = guests(ran)
-    assert len(rows) == ran.document["guests_total"] >= 6
+    assert (result.exit, result.findings) == (0, [])
+    rows = guests(result)
+    assert len(rows) == result.document["guests_total"] >= 6
     assert {row["node"] for row in rows.values()} == {"pve01", "pve02", "pve03"}
     for row in rows.values():
         assert row["config_from"] == row["node"]
@@ -92,10 +92,10 @@ def test_guest_list_filters_by_state_selector_node_selector_and_hosts_option(ope
 def test_invalid_guest_selector_exits_with_code_2_and_explains_the_error(
     operator: Operator, command: str, selector: str, message: str
 ) -> None:
-    ran = operator.fab(command, "--guests", selector)
+    result = operator.fab(command, "--guests", selector)
 
-    assert (ran.exit, ran.out) == (2, "")
-    assert message in ran.err
+    assert (result.exit, result.out) == (2, "")
+    assert message in result.err
 
 
 def test_guests_and_snapshots_of_a_dead_node_are_listed_from_its_peers(operator: Operator, lab: Lab, vmid: int) -> None:
@@ -103,12 +103,12 @@ def test_guests_and_snapshots_of_a_dead_node_are_listed_from_its_peers(operator:
     lab.kill("pve02")
     operator.until(("NOD-E-0001", "pve02"))
 
-    ran = operator.fab("guest.list", "--json")
+    result = operator.fab("guest.list", "--json")
 
-    assert (ran.exit, ran.findings) == (5, [("NOD-E-0001", "pve02")])
-    assert set(guests(ran)) == set(guests(before))
-    for guest_id in owned(ran, "pve02"):
-        row = guests(ran)[guest_id]
+    assert (result.exit, result.findings) == (5, [("NOD-E-0001", "pve02")])
+    assert set(guests(result)) == set(guests(before))
+    for guest_id in owned(result, "pve02"):
+        row = guests(result)[guest_id]
         assert row["state"] == "unknown"
         assert row["config_from"] in ("pve01", "pve03")
         assert (row["name"], row["memory_mib"]) == (
@@ -131,10 +131,10 @@ def test_guest_list_reads_every_guest_from_the_last_node_without_quorum(operator
     lab.kill("pve02")
     operator.until(("QUO-E-0001", "lab"), ("NOD-E-0001", "pve01"), ("NOD-E-0001", "pve02"), others=True)
 
-    ran = operator.fab("guest.list", "--json")
+    result = operator.fab("guest.list", "--json")
 
-    assert set(guests(ran)) == before
-    assert {row["config_from"] for row in guests(ran).values()} == {"pve03"}
+    assert set(guests(result)) == before
+    assert {row["config_from"] for row in guests(result).values()} == {"pve03"}
 
 
 def test_guest_list_is_complete_when_two_of_three_nodes_have_sshd_stopped(operator: Operator, lab: Lab) -> None:
@@ -143,29 +143,29 @@ def test_guest_list_is_complete_when_two_of_three_nodes_have_sshd_stopped(operat
     lab.exec("pve01", ["systemctl", "stop", "ssh"])
     lab.exec("pve02", ["systemctl", "stop", "ssh"])
 
-    ran = operator.fab("guest.list", "--json")
+    result = operator.fab("guest.list", "--json")
 
-    assert set(guests(ran)) == before
-    assert {row["config_from"] for row in guests(ran).values()} == {"pve03"}
-    assert {code for code, _ in ran.findings} == {"NOD-W-0002"}
+    assert set(guests(result)) == before
+    assert {row["config_from"] for row in guests(result).values()} == {"pve03"}
+    assert {code for code, _ in result.findings} == {"NOD-W-0002"}
 
 
 def test_snapshot_list_replay_gives_the_same_report_as_the_recording(
     operator: Operator, vmid: int, tmp_path: Path
 ) -> None:
-    ran = operator.fab("snapshot.list", "--json", "--record", str(tmp_path / "rec"))
+    result = operator.fab("snapshot.list", "--json", "--record", str(tmp_path / "rec"))
     again = operator.fab("snapshot.list", "--json", "--replay", str(tmp_path / "rec"))
 
-    assert again.document == ran.document
+    assert again.document == result.document
     assert vmid in guests(again)
 
 
 def test_snapshot_tree_shows_names_and_descriptions_within_80_columns(operator: Operator, vmid: int) -> None:
-    ran = operator.fab("snapshot.list", "--guests", str(vmid), COLUMNS="80")
+    result = operator.fab("snapshot.list", "--guests", str(vmid), COLUMNS="80")
 
-    assert "our-first " in ran.out
-    assert "vor dem Update" in ran.out
-    assert max(map(len, fitting(ran.out))) <= 80
+    assert "our-first " in result.out
+    assert "vor dem Update" in result.out
+    assert max(map(len, fitting(result.out))) <= 80
 
 
 def test_snapshot_list_shows_parents_and_ram_state_of_snapshots_made_by_qm_and_pct(operator: Operator) -> None:

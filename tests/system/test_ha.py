@@ -22,24 +22,24 @@ __all__ = ["ha", "lab_cluster"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def is_disarmed(ran: Ran) -> bool:
+def is_disarmed(result: Ran) -> bool:
     """Check that the CRM reports HA as disarmed and that no watchdog is armed. The nodes are not read at the same
     instant.
     """
-    held = {row["watchdog_armed"] for row in ran.document["nodes"]}
-    return ran.document["summary"]["state"] == "disarmed" and held == {False}
+    held = {row["watchdog_armed"] for row in result.document["nodes"]}
+    return result.document["summary"]["state"] == "disarmed" and held == {False}
 
 
-def codes(ran: Ran) -> set[str]:
-    return {code for code, _ in ran.findings}
+def codes(result: Ran) -> set[str]:
+    return {code for code, _ in result.findings}
 
 
 def test_ha_status_of_a_healthy_cluster_shows_an_active_crm_and_all_resources(ha: Ha) -> None:
-    ran = ha.until(is_well)
+    result = ha.until(is_well)
 
     # The lab's HA guests have their disks on only one node.
-    assert (ran.exit, ran.findings) == (4, [("HAV-W-0034", "lab")])
-    document = ran.document
+    assert (result.exit, result.findings) == (4, [("HAV-W-0034", "lab")])
+    document = result.document
     assert document["summary"]["state"] == "armed"
     assert document["manager"]["state"] == "active"
     assert {row["sid"] for row in document["services"]} == ha.sids
@@ -52,11 +52,11 @@ def test_ha_status_of_a_healthy_cluster_shows_an_active_crm_and_all_resources(ha
 
 
 def test_ha_status_text_lists_every_resource_and_rule_within_80_columns(operator: Operator, ha: Ha) -> None:
-    ran = operator.fab("ha.status", COLUMNS="80")
+    result = operator.fab("ha.status", COLUMNS="80")
 
-    assert all(re.search(rf"^{sid} ", ran.out, re.M) for sid in ha.sids)
-    assert all(re.search(rf"^{name} ", ran.out, re.M) for name in ha.rules)
-    assert max(map(len, fitting(ran.out))) <= 80
+    assert all(re.search(rf"^{sid} ", result.out, re.M) for sid in ha.sids)
+    assert all(re.search(rf"^{name} ", result.out, re.M) for name in ha.rules)
+    assert max(map(len, fitting(result.out))) <= 80
 
 
 def test_ha_rules_lists_the_rules_and_ha_groups_reports_that_groups_were_migrated(operator: Operator, ha: Ha) -> None:
@@ -71,7 +71,7 @@ def test_ha_rules_lists_the_rules_and_ha_groups_reports_that_groups_were_migrate
 
 def test_ha_status_shows_a_node_in_maintenance_as_drained_until_it_is_disabled(ha: Ha) -> None:
     ha.lab.exec("pve01", ["ha-manager", "crm-command", "node-maintenance", "enable", "pve03"])
-    drained = ha.until(lambda ran: ran.exit in (0, 4) and ran.node("pve03")["maintenance"] == "drained")
+    drained = ha.until(lambda result: result.exit in (0, 4) and result.node("pve03")["maintenance"] == "drained")
     assert ("HAV-W-0009", "pve03") in drained.findings
     assert "pve03" not in {row["node"] for row in drained.document["services"]}
 
@@ -81,7 +81,7 @@ def test_ha_status_shows_a_node_in_maintenance_as_drained_until_it_is_disabled(h
 
 def test_ha_status_warns_while_ha_is_disarmed_and_clears_after_it_is_armed(ha: Ha) -> None:
     ha.lab.exec("pve01", ["ha-manager", "crm-command", "disarm-ha", "freeze"])
-    disarmed = ha.until(lambda ran: ran.exit in (0, 4) and is_disarmed(ran))
+    disarmed = ha.until(lambda result: result.exit in (0, 4) and is_disarmed(result))
     assert "HAV-W-0008" in codes(disarmed)
     assert {row["state"] for row in disarmed.document["services"]} == {"freeze"}
 
@@ -95,13 +95,13 @@ def test_ha_status_without_quorum_lists_resources_and_reports_armed_watchdogs_as
     before = ha.boots()
     lab.partition(["pve01"], ["pve02"], ["pve03"])
 
-    ran = ha.until(lambda ran: "QUO-E-0001" in codes(ran), seconds=30)
+    result = ha.until(lambda result: "QUO-E-0001" in codes(result), seconds=30)
 
-    assert ran.exit == 5
-    assert {row["sid"] for row in ran.document["services"]} == ha.sids
-    assert "HAV-E-0001" not in codes(ran)
-    armed = {row["name"] for row in ran.document["nodes"] if row["watchdog_armed"]}
-    assert {subject for code, subject in ran.findings if code == "HAV-E-0006"} == armed
+    assert result.exit == 5
+    assert {row["sid"] for row in result.document["services"]} == ha.sids
+    assert "HAV-E-0001" not in codes(result)
+    armed = {row["name"] for row in result.document["nodes"] if row["watchdog_armed"]}
+    assert {subject for code, subject in result.findings if code == "HAV-E-0006"} == armed
     end = time.monotonic() + 60
     while any(ha.boots()[name] == before[name] for name in ("pve01", "pve03")) and time.monotonic() < end:
         time.sleep(0.5)
@@ -111,10 +111,10 @@ def test_ha_status_without_quorum_lists_resources_and_reports_armed_watchdogs_as
 def test_ha_status_reads_another_node_when_pmxcfs_hangs_on_one(operator: Operator, lab: Lab, ha: Ha) -> None:
     lab.hang("pve01")
 
-    ran = operator.fab("ha.status", "--json")
+    result = operator.fab("ha.status", "--json")
 
-    assert ran.document["manager"]["seen_by"] != "pve01"
-    assert {row["sid"] for row in ran.document["services"]} == ha.sids
+    assert result.document["manager"]["seen_by"] != "pve01"
+    assert {row["sid"] for row in result.document["services"]} == ha.sids
 
 
 def test_ha_status_tracks_a_dead_nodes_resources_to_the_targets_that_what_if_predicted(
@@ -123,12 +123,12 @@ def test_ha_status_tracks_a_dead_nodes_resources_to_the_targets_that_what_if_pre
     predicted = operator.fab("ha.what-if", "--lost", "pve03", "--json").document["guests"]
     lab.kill("pve03")
 
-    dead = ha.until(lambda ran: ("NOD-E-0001", "pve03") in ran.findings)
+    dead = ha.until(lambda result: ("NOD-E-0001", "pve03") in result.findings)
     assert dead.exit == 5
     assert {row["sid"] for row in dead.document["services"]} == ha.sids
     assert dead.node("pve03")["watchdog_armed"] is None
 
-    recovered = ha.until(lambda ran: "pve03" not in {row["node"] for row in ran.document["services"]})
+    recovered = ha.until(lambda result: "pve03" not in {row["node"] for row in result.document["services"]})
     assert {row["sid"] for row in recovered.document["services"]} == ha.sids
     places = {row["sid"]: row["node"] for row in recovered.document["services"]}
     # A resource that cannot start has no predicted target, but its reason names the node that the CRM selects anyway.

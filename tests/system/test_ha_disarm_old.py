@@ -34,9 +34,9 @@ def fab(operator: Operator, tmp_path: Path) -> Fab:
     """Run a change and return its exit code."""
 
     def run(*argv: str) -> int:
-        ran = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
-        print(ran.out, ran.err)
-        return ran.exit
+        result = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
+        print(result.out, result.err)
+        return result.exit
 
     return run
 

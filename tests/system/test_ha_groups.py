@@ -21,8 +21,8 @@ def test_ha_group_can_be_added_given_a_guest_and_removed_on_proxmox_ve_8(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     def fab(*argv: str) -> None:
-        ran = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == 0, (argv, ran.out, ran.err)
+        result = operator.fab(*argv, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
+        assert result.exit == 0, (argv, result.out, result.err)
 
     def file(name: str) -> str:
         return lab.exec("pve01", ["cat", f"/etc/pve/ha/{name}.cfg"])[1].decode()

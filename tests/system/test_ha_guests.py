@@ -17,9 +17,9 @@ def test_guest_keeps_running_through_ha_add_set_disable_enable_and_remove(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     def fab(*argv: str) -> str:
-        ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == 0, (argv, ran.out, ran.err)
-        return ran.out
+        result = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
+        assert result.exit == 0, (argv, result.out, result.err)
+        return result.out
 
     def under_ha() -> dict[str, str]:
         return {row["sid"]: row["state"] for row in operator.fab("ha.status", "--json").document["services"]}
@@ -50,8 +50,8 @@ def test_ha_disarm_releases_all_watchdogs_and_ha_arm_arms_them_again(operator: O
         return {row["name"] for row in operator.fab("ha.status", "--json").document["nodes"] if row["watchdog_armed"]}
 
     def fab(task: str, *arguments: str) -> None:
-        ran = operator.fab(task, *arguments, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == 0, (task, ran.out, ran.err)
+        result = operator.fab(task, *arguments, "--yes", PVEFLEET_STATE=str(tmp_path / "state"))
+        assert result.exit == 0, (task, result.out, result.err)
 
     fab("ha.add", "105")
     before = armed_nodes()

@@ -26,9 +26,9 @@ class HaCluster:
         self._operator, self._lab, self._state = operator, lab, state
 
     def fab(self, *argv: str, exit_: int = 0) -> Ran:
-        ran = self._operator.fab(*argv, PVEFLEET_STATE=str(self._state))
-        assert ran.exit == exit_, (argv, ran.out, ran.err)
-        return ran
+        result = self._operator.fab(*argv, PVEFLEET_STATE=str(self._state))
+        assert result.exit == exit_, (argv, result.out, result.err)
+        return result
 
     def file(self, name: str) -> str:
         return self._lab.exec("pve01", ["cat", f"/etc/pve/ha/{name}.cfg"])[1].decode()

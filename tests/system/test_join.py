@@ -39,10 +39,10 @@ def members(lab: Lab, on: str = "pve01") -> list[str]:
 
 
 def test_join_without_an_existing_cluster_is_refused_and_suggests_cluster_create(blank_operator: Operator) -> None:
-    ran = blank_operator.fab("-H", "pve01,pve02", "cluster.join", "--yes")
+    result = blank_operator.fab("-H", "pve01,pve02", "cluster.join", "--yes")
 
-    assert ran.exit == 3
-    assert "fab -H pve01 cluster.create lab" in ran.err
+    assert result.exit == 3
+    assert "fab -H pve01 cluster.create lab" in result.err
 
 
 @pytest.mark.story("cluster.create")

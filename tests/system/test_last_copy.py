@@ -21,9 +21,9 @@ def test_switchover_runs_a_guest_with_lost_disks_from_its_protected_last_replica
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     def fab(*argv: str, exit_: int = 0) -> Ran:
-        ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == exit_, (argv, ran.out, ran.err)
-        return ran
+        result = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
+        assert result.exit == exit_, (argv, result.out, result.err)
+        return result
 
     def sh(node: str, text: str) -> str:
         code, out, err = lab.exec(node, ["sh", "-c", text])

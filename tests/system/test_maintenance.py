@@ -36,7 +36,7 @@ def test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(
         vmid: drained[vmid] for vmid in (100, 102, 103)
     }
     assert b"subvol-102-disk-0" in lab.exec(drained[102], ["zfs", "list"])[1]
-    assert ha.until(lambda ran: ran.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
+    assert ha.until(lambda result: result.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
 
     # Undrain from another workstation. The nodes store the original placement of the guests.
     operator.change(tmp_path / "two", "node.undrain", NODE)

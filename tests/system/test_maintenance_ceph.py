@@ -26,9 +26,9 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 def change(operator: Operator, state: Path, task: str) -> list[str]:
     """Run *task* on the node, and return its completed steps. Ceph makes each poll take several seconds."""
-    ran = operator.fab(task, NODE, "--yes", "--json", seconds=600, PVEFLEET_STATE=str(state))
-    assert ran.exit == 0, (ran.out[-3000:], ran.err)
-    return [event["step"] for event in map(json.loads, ran.out.splitlines()) if event.get("phase") == "done"]
+    result = operator.fab(task, NODE, "--yes", "--json", seconds=600, PVEFLEET_STATE=str(state))
+    assert result.exit == 0, (result.out[-3000:], result.err)
+    return [event["step"] for event in map(json.loads, result.out.splitlines()) if event.get("phase") == "done"]
 
 
 def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:

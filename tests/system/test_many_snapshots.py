@@ -38,8 +38,8 @@ def crowded(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A cluster of four nodes with 50 VMs each."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("crowded")
-        lab = Lab.up(folder, nodes=4, guests=0, block=free_block(FIRST_BLOCK), ha=False, tied=True)
+        directory = tmp_path_factory.mktemp("crowded")
+        lab = Lab.up(directory, nodes=4, guests=0, block=free_block(FIRST_BLOCK), ha=False, tied=True)
         assert lab.exec("pve01", ["sh", "-c", STORAGE])[0] == 0
         for number, name in enumerate(lab.names):
             first = 1000 + number * GUESTS_PER_NODE

@@ -62,10 +62,10 @@ def test_snapshot_apply_closes_its_interrupted_previous_run_and_takes_the_snapsh
     killed.kill()
 
     elsewhere = Operator(inventory).fab("snapshot.create", "105", "beside", "--yes")
-    ran = Operator(inventory).fab("snapshot.apply", "daily", PVEFLEET_STATE=str(tmp_path))
+    result = Operator(inventory).fab("snapshot.apply", "daily", PVEFLEET_STATE=str(tmp_path))
 
     assert elsewhere.exit == 3
-    assert (ran.exit, ran.out) == (0, ""), ran.err
-    (note,) = ran.err.splitlines()
+    assert (result.exit, result.out) == (0, ""), result.err
+    (note,) = result.err.splitlines()
     assert note.startswith("note  closed interrupted run ")
     assert all(sum(name.startswith("auto-daily-") for name in names(operator, vmid)) == 1 for vmid in (100, 101, 102))

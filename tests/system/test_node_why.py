@@ -20,15 +20,15 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 def why(operator: Operator, node: str, state: str, boots: int) -> Ran:
     """Return the report once the node is in *state* and at least *boots* of its boots have ended."""
 
-    def fits(ran: Ran) -> bool:
-        known = [boot for boot in ran.document["boots"] if boot["ended"]]
-        return bool(ran.document["state"] == state and len(known) >= boots and ran.document["guests"] is not None)
+    def fits(result: Ran) -> bool:
+        known = [boot for boot in result.document["boots"] if boot["ended"]]
+        return bool(result.document["state"] == state and len(known) >= boots and result.document["guests"] is not None)
 
     return last_of(lambda: operator.fab("node.why", node, "--json"), fits, 60)
 
 
-def verdicts(ran: Ran) -> list[dict[str, Any]]:
-    return [boot["verdict"] for boot in ran.document["boots"]]
+def verdicts(result: Ran) -> list[dict[str, Any]]:
+    return [boot["verdict"] for boot in result.document["boots"]]
 
 
 def test_node_why_distinguishes_an_ha_fence_a_clean_reboot_and_a_power_cut(

@@ -1,4 +1,4 @@
-"""Tests for the Python package as users install it: with its dependencies, in its own environment, outside a checkout."""
+"""Tests for the Python package as users install it: in its own environment, outside a checkout."""
 
 from __future__ import annotations
 

@@ -12,8 +12,8 @@ pytestmark = pytest.mark.lab
 
 def test_power_on_through_the_bmc_returns_the_node_to_its_cluster(operator: Operator, lab: Lab) -> None:
     lab.kill("pve02")
-    ran = operator.fab("node.power", "pve02", "on", "--confirm", "pve02", "--json")
-    assert (ran.exit, ran.document["outcome"], lab.bmc("pve02")) == (0, "on", "on")
+    result = operator.fab("node.power", "pve02", "on", "--confirm", "pve02", "--json")
+    assert (result.exit, result.document["outcome"], lab.bmc("pve02")) == (0, "on", "on")
     assert operator.until().exit == 0
     _, journal, _ = lab.exec("pve01", ["journalctl", "-t", "pvefleet", "--no-pager", "-q"])
     assert b"powering on pve02 through its BMC" in journal
@@ -41,6 +41,6 @@ def test_power_on_after_forced_quorum_is_refused_until_the_risk_is_accepted(oper
 def test_power_cycle_requires_the_same_confirmation_as_power_off(operator: Operator, lab: Lab) -> None:
     assert operator.fab("node.power", "pve02", "cycle", "--confirm", "pve02").exit == 3
     assert lab.status()["nodes"][1]["state"] != "off"
-    ran = operator.fab("node.power", "pve02", "cycle", "--confirm", "kill pve02", "--json")
-    assert (ran.exit, ran.document["outcome"]) == (0, "on")
+    result = operator.fab("node.power", "pve02", "cycle", "--confirm", "kill pve02", "--json")
+    assert (result.exit, result.document["outcome"]) == (0, "on")
     assert operator.until().exit == 0

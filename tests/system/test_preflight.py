@@ -51,16 +51,16 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 
 def preflight_findings(operator: Operator, *argv: str) -> set[tuple[str, str]]:
-    ran = operator.fab(*argv, "cluster.preflight", "--json")
-    return {finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES}
+    result = operator.fab(*argv, "cluster.preflight", "--json")
+    return {finding for finding in result.findings if finding[0] not in EXPECTED_INFO_CODES}
 
 
 def test_preflight_passes_on_new_nodes_and_probes_every_pair_on_every_link(blank: Lab) -> None:
-    ran = Operator(blank.hosts_toml).fab("cluster.preflight", "--json")
+    result = Operator(blank.hosts_toml).fab("cluster.preflight", "--json")
 
-    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == []
-    assert ran.document["founder"] == "pve01"
-    paths = [path for pair in ran.document["pairs"] for path in pair["paths"]]
+    assert [finding for finding in result.findings if finding[0] not in EXPECTED_INFO_CODES] == []
+    assert result.document["founder"] == "pve01"
+    paths = [path for pair in result.document["pairs"] for path in pair["paths"]]
     assert len(paths) == 3 * 2 * 2
     assert all(path["heard"] and path["whole"] and path["latency_ms"] < 5 for path in paths)
 
@@ -104,9 +104,9 @@ def test_preflight_probes_on_the_nodes_exit_after_the_workstation_process_is_kil
         shell.until("pve01", PROGRAM)
         process.send_signal(signal.SIGKILL)
         process.wait()
-        began = time.monotonic()
+        started_at = time.monotonic()
         shell.until("pve01", f"! {PROGRAM}")
-        assert time.monotonic() - began < 20
+        assert time.monotonic() - started_at < 20
     finally:
         process.kill()
         shell.out("pve02", "nft delete table inet closed")
@@ -116,12 +116,14 @@ def test_preflight_and_acceptance_suite_allow_guests_on_the_node_that_creates_th
     shell = Shell(blank)
     shell.out("pve02", "qm create 100 --memory 16")
     try:
-        ran = Operator(blank.hosts_toml).fab("-H", "pve02,pve01", "cluster.preflight", "--with-testinfra", "--json")
+        result = Operator(blank.hosts_toml).fab("-H", "pve02,pve01", "cluster.preflight", "--with-testinfra", "--json")
     finally:
         shell.out("pve02", "qm destroy 100")
 
-    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == []
-    outcomes = {test["node"]: test["outcome"] for test in ran.document["suite"] if test["name"] == "node has no guests"}
+    assert [finding for finding in result.findings if finding[0] not in EXPECTED_INFO_CODES] == []
+    outcomes = {
+        test["node"]: test["outcome"] for test in result.document["suite"] if test["name"] == "node has no guests"
+    }
     assert outcomes == {"pve02": "skipped", "pve01": "passed"}
 
 
@@ -129,15 +131,17 @@ def test_preflight_and_acceptance_suite_probe_a_member_whose_corosync_port_is_in
     shell = Shell(blank)
     shell.out("pve01", "pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1")
     shell.until("pve01", "corosync-quorumtool -s && touch /etc/pve/nodes/pve01/lab-probe")
-    ran = Operator(blank.hosts_toml).fab(
+    result = Operator(blank.hosts_toml).fab(
         "-H", "pve02", "cluster.preflight", "--to", "lab", "--with-testinfra", "--json"
     )
 
-    assert [test for test in ran.document["suite"] if test["outcome"] == "failed"] == []
-    assert [finding for finding in ran.findings if finding[0] not in EXPECTED_INFO_CODES] == [("PFL-W-0022", "pve02")]
-    assert {row["name"]: row["standing"] for row in ran.document["nodes"]} == {"pve01": "member", "pve02": "alone"}
-    assert [[path["heard"] for path in pair["paths"]] for pair in ran.document["pairs"]] == [[True, True]] * 2
-    outcomes = {(test["node"], test["name"]): test["outcome"] for test in ran.document["suite"]}
+    assert [test for test in result.document["suite"] if test["outcome"] == "failed"] == []
+    assert [finding for finding in result.findings if finding[0] not in EXPECTED_INFO_CODES] == [
+        ("PFL-W-0022", "pve02")
+    ]
+    assert {row["name"]: row["standing"] for row in result.document["nodes"]} == {"pve01": "member", "pve02": "alone"}
+    assert [[path["heard"] for path in pair["paths"]] for pair in result.document["pairs"]] == [[True, True]] * 2
+    outcomes = {(test["node"], test["name"]): test["outcome"] for test in result.document["suite"]}
     assert outcomes["pve02", "node has no guests"] == "passed"
     assert outcomes["pve01", "node has no guests"] == "skipped"
     assert outcomes["pve01", "cluster is quorate and all nodes are online"] == "passed"
@@ -150,7 +154,7 @@ def test_acceptance_suite_names_the_link_and_port_that_a_firewall_blocks(blank: 
     shell.out("pve02", FIREWALL)
     argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/acceptance", "-k", "arrive"]
     try:
-        ran = subprocess.run(
+        result = subprocess.run(
             [*argv, "--hosts=fabric://pve01,fabric://pve02"],
             cwd=ROOT,
             env=os.environ | {"PVEFLEET_HOSTS": str(blank.hosts_toml)},
@@ -162,16 +166,16 @@ def test_acceptance_suite_names_the_link_and_port_that_a_firewall_blocks(blank: 
     finally:
         shell.out("pve02", "nft delete table inet closed")
 
-    assert "link 1, UDP port 5406" in ran.stdout
-    assert "1 failed, 1 skipped" in ran.stdout
+    assert "link 1, UDP port 5406" in result.stdout
+    assert "1 failed, 1 skipped" in result.stdout
 
 
 def test_preflight_probes_every_pair_of_sixteen_nodes_on_both_links(tmp_path_factory: pytest.TempPathFactory) -> None:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("many"), nodes=16, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    ran = Operator(shared("sixteen", start).hosts_toml).fab("cluster.preflight", "--json")
+    result = Operator(shared("sixteen", start).hosts_toml).fab("cluster.preflight", "--json")
 
-    paths = [path for pair in ran.document["pairs"] for path in pair["paths"]]
+    paths = [path for pair in result.document["pairs"] for path in pair["paths"]]
     assert len(paths) == 16 * 15 * 2
     assert all(path["heard"] and path["latency_ms"] is not None for path in paths)

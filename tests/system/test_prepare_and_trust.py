@@ -34,27 +34,27 @@ def exists(lab: Lab, name: str, path: str) -> bool:
 
 
 def test_node_prepare_with_plan_does_not_change_the_sshd_configuration(bare: Operator, lab: Lab) -> None:
-    ran = bare.fab("-H", "pve01", "node.prepare", "--plan", "--json")
+    result = bare.fab("-H", "pve01", "node.prepare", "--plan", "--json")
 
-    assert ran.exit == 0
-    assert ran.node("pve01")["state"] == "would"
-    assert ran.document["planned"] is True
+    assert result.exit == 0
+    assert result.node("pve01")["state"] == "would"
+    assert result.document["planned"] is True
     assert not exists(lab, "pve01", DROP_IN)
 
 
 def test_node_prepare_is_refused_without_a_terminal_unless_yes_is_given(bare: Operator, lab: Lab) -> None:
-    ran = bare.fab("-H", "pve01", "node.prepare")
+    result = bare.fab("-H", "pve01", "node.prepare")
 
-    assert ran.exit == 3
-    assert "--yes" in ran.err
+    assert result.exit == 3
+    assert "--yes" in result.err
     assert not exists(lab, "pve01", DROP_IN)
 
 
 def test_node_prepare_installs_the_key_disarms_its_revert_timer_and_is_idempotent(bare: Operator, lab: Lab) -> None:
-    ran = bare.fab("-H", "pve01,pve02", "node.prepare", "--yes", "--json")
+    result = bare.fab("-H", "pve01,pve02", "node.prepare", "--yes", "--json")
 
-    assert ran.exit == 0
-    assert [row["state"] for row in ran.document["nodes"]] == ["prepared", "prepared"]
+    assert result.exit == 0
+    assert [row["state"] for row in result.document["nodes"]] == ["prepared", "prepared"]
     for name in ("pve01", "pve02"):
         assert sshd_files(lab, name) == [KEYS, ".ssh/authorized_keys", ".ssh/authorized_keys2"]
         key = lab.identity.with_name("id_ed25519.pub").read_text().split()[1]
@@ -75,10 +75,10 @@ def test_node_prepare_does_not_authorize_the_key_for_other_users(bare: Operator,
 def test_node_prepare_refuses_an_invalid_sshd_configuration_before_any_change(bare: Operator, lab: Lab) -> None:
     lab.exec("pve01", ["sh", "-c", "echo 'NoSuchKeyword yes' >/etc/ssh/sshd_config.d/zz-broken-pvefleet-test.conf"])
 
-    ran = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
+    result = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
 
-    assert ran.exit == 3
-    assert ran.node("pve01")["state"] == "refused"
+    assert result.exit == 3
+    assert result.node("pve01")["state"] == "refused"
     assert not exists(lab, "pve01", DROP_IN)
 
 
@@ -86,21 +86,21 @@ def test_node_prepare_is_reverted_when_another_sshd_drop_in_takes_precedence(bar
     stronger = "/etc/ssh/sshd_config.d/00-a-pvefleet-test.conf"
     lab.exec("pve01", ["sh", "-c", f"echo 'AuthorizedKeysFile .ssh/authorized_keys' >{stronger}"])
 
-    ran = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
+    result = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
 
-    assert ran.exit == 3
+    assert result.exit == 3
     assert not exists(lab, "pve01", DROP_IN)
-    assert "Include" in ran.node("pve01")["note"]
+    assert "Include" in result.node("pve01")["note"]
 
 
 def test_node_prepare_is_reverted_when_the_verification_login_fails(bare: Operator, lab: Lab) -> None:
     """A pending sshd setting takes effect with the reload and rejects every new login."""
     lab.exec("pve01", ["sh", "-c", "echo 'DenyUsers root' >/etc/ssh/sshd_config.d/51-pvefleet-test.conf"])
 
-    ran = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
+    result = bare.fab("-H", "pve01", "node.prepare", "--yes", "--json")
 
-    assert ran.exit == 20
-    assert ran.node("pve01")["state"] == "reverted"
+    assert result.exit == 20
+    assert result.node("pve01")["state"] == "reverted"
     assert not exists(lab, "pve01", DROP_IN)
 
 
@@ -134,15 +134,15 @@ def test_trust_never_replaces_a_pinned_host_key_that_has_changed(operator: Opera
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in known.read_text().splitlines() if line.strip()}
     known.write_text(f"pve02 {lines['pve01']}\n")
 
-    ran = Operator(inventory).fab("-H", "pve02", "cluster.trust", "--yes", "--json")
+    result = Operator(inventory).fab("-H", "pve02", "cluster.trust", "--yes", "--json")
 
-    assert (ran.exit, ran.node("pve02")["state"]) == (3, "changed")
+    assert (result.exit, result.node("pve02")["state"]) == (3, "changed")
     assert known.read_text() == f"pve02 {lines['pve01']}\n"
 
 
 def test_trust_reports_a_dead_node_as_unreachable(operator: Operator, lab: Lab, inventory: Path) -> None:
     lab.kill("pve02")
 
-    ran = Operator(inventory).fab("-H", "pve02", "cluster.trust", "--yes", "--json")
+    result = Operator(inventory).fab("-H", "pve02", "cluster.trust", "--yes", "--json")
 
-    assert (ran.exit, ran.node("pve02")["state"]) == (11, "unreachable")
+    assert (result.exit, result.node("pve02")["state"]) == (11, "unreachable")

@@ -23,8 +23,8 @@ def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A cluster of four nodes. The tests add a QNetd host to it."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("four")
-        return Lab.up(folder, nodes=4, guests=0, block=free_block(FIRST_BLOCK), ha=False, tied=True)
+        directory = tmp_path_factory.mktemp("four")
+        return Lab.up(directory, nodes=4, guests=0, block=free_block(FIRST_BLOCK), ha=False, tied=True)
 
     return shared("four", start)
 
@@ -34,11 +34,11 @@ def qdevice_operator(four_nodes: Lab) -> Operator:
     return Operator(four_nodes.hosts_toml)
 
 
-def run_change(operator: Operator, folder: Path, *argv: str) -> dict[str, str]:
+def run_change(operator: Operator, directory: Path, *argv: str) -> dict[str, str]:
     """Run a change, assert that it succeeds, and return the phase of each step."""
-    ran = operator.fab(*argv, "--yes", "--json", PVEFLEET_STATE=str(folder))
-    assert ran.exit == 0, (ran.out, ran.err)
-    report: dict[str, Any] = json.loads(ran.out.splitlines()[-1])
+    result = operator.fab(*argv, "--yes", "--json", PVEFLEET_STATE=str(directory))
+    assert result.exit == 0, (result.out, result.err)
+    report: dict[str, Any] = json.loads(result.out.splitlines()[-1])
     return {step["id"]: step["phase"] for step in report["steps"]}
 
 
@@ -47,10 +47,10 @@ def test_qdevice_setup_is_refused_when_no_node_can_log_in_to_the_qnetd_server(
 ) -> None:
     address = four_nodes.qnetd()
 
-    ran = qdevice_operator.fab("cluster.qdevice-setup", address, "--plan", "--json")
+    result = qdevice_operator.fab("cluster.qdevice-setup", address, "--plan", "--json")
 
-    assert ran.exit == 3
-    assert ran.findings == [("QNT-E-0005", address)]
+    assert result.exit == 3
+    assert result.findings == [("QNT-E-0005", address)]
 
 
 @pytest.mark.story("cluster.qdevice-setup")
@@ -60,8 +60,8 @@ def test_qdevice_setup_cleans_up_a_failed_attempt_and_resumes_after_a_kill(
     shell, address = Shell(four_nodes), four_nodes.qnetd()
     trust = ("-H", "pve02", "cluster.trust", "--qnetd", address, "--json")
     for answer, exit_code, states in (("", 3, ["declined"]), ("--yes", 0, ["added", "added"]), ("", 0, ["known"] * 2)):
-        ran = qdevice_operator.fab(*trust, *filter(None, (answer,)))
-        assert (ran.exit, [row["state"] for row in ran.document["nodes"]]) == (exit_code, states)
+        result = qdevice_operator.fab(*trust, *filter(None, (answer,)))
+        assert (result.exit, [row["state"] for row in result.document["nodes"]]) == (exit_code, states)
     four_nodes.uninstall("pve01", "corosync-qdevice")
     assert shell.run("pve02", f"pvecm qdevice setup {address}")[0] != 0
     assert qdevice_operator.fab("cluster.qdevice-setup", address, "--plan", "--json").findings == [
@@ -114,8 +114,8 @@ def test_join_with_redo_qdevice_removes_the_qdevice_and_sets_it_up_again(
     """Two nodes with a QDevice grow to four. The total votes are 3, 2, 3, 4 and 5. Two interrupted joins come first."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("two")
-        return Lab.up(folder, nodes=4, guests=0, block=free_block(FIRST_BLOCK), blank=True, tied=True)
+        directory = tmp_path_factory.mktemp("two")
+        return Lab.up(directory, nodes=4, guests=0, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
     lab = shared("two-that-grow", start)
     operator, shell, address = Operator(lab.hosts_toml), Shell(lab), lab.qnetd()

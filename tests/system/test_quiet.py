@@ -32,8 +32,8 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A new three-node cluster that no other test has used, because the checks consider events of the last hour."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("quiet")
-        lab = Lab.up(folder, nodes=3, block=free_block(FIRST_BLOCK), ha=False, tied=True)
+        directory = tmp_path_factory.mktemp("quiet")
+        lab = Lab.up(directory, nodes=3, block=free_block(FIRST_BLOCK), ha=False, tied=True)
         for node in lab.names:
             Shell(lab).until(node, "test -e /etc/pve/local/pve-ssl.pem && ! corosync-cfgtool -n | grep -q 'mtu: 469$'")
         return lab
@@ -49,8 +49,8 @@ def reboot(lab: Lab, _hosts: Path, _directory: Path) -> None:
     lab.settle()
 
 
-def restart_corosync(_lab: Lab, hosts: Path, folder: Path) -> None:
-    code, _, err = Changing(hosts, folder, "cluster.restart-corosync", "--yes").end()
+def restart_corosync(_lab: Lab, hosts: Path, directory: Path) -> None:
+    code, _, err = Changing(hosts, directory, "cluster.restart-corosync", "--yes").end()
     assert code == 0, err
 
 
@@ -66,14 +66,14 @@ ORDINARY: dict[str, Callable[[Lab, Path, Path], None]] = {
 }
 
 
-def warnings(ran: Ran) -> list[tuple[str, str]]:
-    found = [finding for finding in ran.document["findings"] if finding["severity"] != "info"]
+def warnings(result: Ran) -> list[tuple[str, str]]:
+    found = [finding for finding in result.document["findings"] if finding["severity"] != "info"]
     return [(finding["code"], finding["subject"]) for finding in found if finding["code"] not in TRUE_OF_THE_MACHINE]
 
 
-def expected_exit_code(ran: Ran) -> int:
+def expected_exit_code(result: Ran) -> int:
     """Return the exit code for a healthy cluster, allowing for link warnings that a slow test host causes."""
-    return 4 if any(code in TRUE_OF_THE_MACHINE for code, _ in ran.findings) else 0
+    return 4 if any(code in TRUE_OF_THE_MACHINE for code, _ in result.findings) else 0
 
 
 @pytest.mark.parametrize("after", ORDINARY)
@@ -84,16 +84,16 @@ def test_status_and_check_give_no_warning_after_a_routine_operation(
     ORDINARY[after](lab_cluster, operator.hosts, tmp_path)
 
     for report in ("cluster.status", "cluster.check"):
-        ran = operator.fab(report, "--json")
-        assert (report, ran.exit, warnings(ran)) == (report, expected_exit_code(ran), [])
+        result = operator.fab(report, "--json")
+        assert (report, result.exit, warnings(result)) == (report, expected_exit_code(result), [])
 
 
 def test_status_and_check_give_no_warning_on_a_standalone_host(
     tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
 ) -> None:
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("alone")
-        return Lab.up(folder, nodes=2, block=free_block(FIRST_BLOCK), blank=True, tied=True)
+        directory = tmp_path_factory.mktemp("alone")
+        return Lab.up(directory, nodes=2, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
     lab = shared("alone", start)
     Shell(lab).until("pve01", "test -e /etc/pve/local/pve-ssl.pem")
@@ -101,8 +101,8 @@ def test_status_and_check_give_no_warning_on_a_standalone_host(
     hosts.write_text(lab.hosts_toml.read_text().partition("\n[clusters.lab.nodes.pve02]")[0])
 
     for report in ("cluster.status", "cluster.check"):
-        ran = Operator(hosts).fab(report, "--json")
-        assert (report, ran.exit, warnings(ran)) == (report, expected_exit_code(ran), [])
+        result = Operator(hosts).fab(report, "--json")
+        assert (report, result.exit, warnings(result)) == (report, expected_exit_code(result), [])
 
 
 def test_check_gives_no_warning_for_a_powered_off_node_whose_findings_are_waived(
@@ -117,9 +117,9 @@ def test_check_gives_no_warning_for_a_powered_off_node_whose_findings_are_waived
 
     found = warnings(operator.fab("cluster.check", "--json"))
     waivers.write_text("".join(WAIVED.format(code=code, subject=subject) for code, subject in found))
-    ran = operator.fab("cluster.check", "--waivers", str(waivers), "--json")
+    result = operator.fab("cluster.check", "--waivers", str(waivers), "--json")
 
     assert found[0] == ("NOD-E-0001", "pve03")
-    assert (ran.exit, warnings(ran)) == (expected_exit_code(ran), [])
+    assert (result.exit, warnings(result)) == (expected_exit_code(result), [])
     lab_cluster.start("pve03")
     lab_cluster.settle()

@@ -31,31 +31,31 @@ COMMANDS = (
 def test_replay_reproduces_the_recorded_json_report_byte_for_byte(
     operator: Operator, command: tuple[str, ...], tmp_path: Path
 ) -> None:
-    folder = str(tmp_path / "rec")
+    directory = str(tmp_path / "rec")
 
-    recorded = operator.fab(*command, "--json", "--record", folder)
-    replayed = operator.fab(*command, "--json", "--replay", folder, PVEFLEET_HOSTS=str(tmp_path / "none.toml"))
+    recorded = operator.fab(*command, "--json", "--record", directory)
+    replayed = operator.fab(*command, "--json", "--replay", directory, PVEFLEET_HOSTS=str(tmp_path / "none.toml"))
 
     assert (replayed.exit, replayed.out, replayed.err) == (recorded.exit, recorded.out, recorded.err)
     assert recorded.document["kind"]
 
 
 def test_replay_reproduces_the_recorded_status_tables(operator: Operator, tmp_path: Path) -> None:
-    folder = str(tmp_path / "rec")
+    directory = str(tmp_path / "rec")
 
-    recorded = operator.fab("cluster.status", "--record", folder, COLUMNS="100")
+    recorded = operator.fab("cluster.status", "--record", directory, COLUMNS="100")
 
-    assert operator.fab("cluster.status", "--replay", folder, COLUMNS="100").out == recorded.out
+    assert operator.fab("cluster.status", "--replay", directory, COLUMNS="100").out == recorded.out
 
 
 def test_replay_uses_the_recorded_host_selection_and_rejects_the_hosts_option(
     operator: Operator, tmp_path: Path
 ) -> None:
-    folder = str(tmp_path / "rec")
+    directory = str(tmp_path / "rec")
 
-    recorded = operator.fab("-H", "pve01", "guest.list", "--json", "--record", folder)
-    replayed = operator.fab("guest.list", "--json", "--replay", folder)
-    refused = operator.fab("-H", "pve01", "guest.list", "--replay", folder)
+    recorded = operator.fab("-H", "pve01", "guest.list", "--json", "--record", directory)
+    replayed = operator.fab("guest.list", "--json", "--replay", directory)
+    refused = operator.fab("-H", "pve01", "guest.list", "--replay", directory)
 
     assert replayed.out == recorded.out
     assert {guest["node"] for guest in replayed.document["guests"]} == {"pve01"}

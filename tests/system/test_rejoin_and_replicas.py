@@ -39,8 +39,8 @@ def follow(operator: Operator, command: str, *options: str) -> Ran:
     return operator.fab(*shlex.split(command)[1:], *options, seconds=CHANGE_SECONDS)
 
 
-def first_command(ran: Ran) -> str:
-    return str(ran.document["findings"][0]["commands"][0])
+def first_command(result: Ran) -> str:
+    return str(result.document["findings"][0]["commands"][0])
 
 
 def until_status_is_ok(operator: Operator) -> Ran:
@@ -124,7 +124,7 @@ def test_status_and_ha_status_give_consistent_replication_advice_after_an_ha_rec
     )
     lab.kill("pve03")
 
-    status = last_of(operator.status, lambda ran: "120" in str(fixes_of(ran, "REP-W-0027")), 120.0)
+    status = last_of(operator.status, lambda result: "120" in str(fixes_of(result, "REP-W-0027")), 120.0)
     ha_status = operator.fab("ha.status", "--json")
 
     ((message, fix),) = fixes_of(status, "REP-W-0027")
@@ -134,6 +134,6 @@ def test_status_and_ha_status_give_consistent_replication_advice_after_an_ha_rec
     assert "First bring pve03 back" not in status.out + ha_status.out
 
 
-def fixes_of(ran: Ran, code: str) -> list[tuple[str, str]]:
+def fixes_of(result: Ran, code: str) -> list[tuple[str, str]]:
     """Return the message and the fix of each finding with this code."""
-    return [(finding["message"], finding["fix"]) for finding in ran.document["findings"] if finding["code"] == code]
+    return [(finding["message"], finding["fix"]) for finding in result.document["findings"] if finding["code"] == code]

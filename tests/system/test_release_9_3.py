@@ -31,10 +31,10 @@ def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Lab]:
 
 
 def fab(lab: Lab, *argv: str, exit_: int = 0) -> str:
-    ran = Operator(lab.hosts_toml).fab(*argv, seconds=800, COLUMNS="1000")
-    print("$", *argv, f"\n{ran.out}{ran.err}")
-    assert ran.exit == exit_
-    return ran.out + ran.err
+    result = Operator(lab.hosts_toml).fab(*argv, seconds=800, COLUMNS="1000")
+    print("$", *argv, f"\n{result.out}{result.err}")
+    assert result.exit == exit_
+    return result.out + result.err
 
 
 @pytest.mark.parametrize("lab", [{"pve": "9.2"}], indirect=True)

@@ -42,14 +42,14 @@ class Jobs:
 
 
 def distant_schedule(now: int) -> str:
-    """Return a daily schedule that is next due in about 12 hours, so that the nodes' scheduler does not run the jobs."""
+    """Return a daily schedule that is due in about 12 hours, so that the nodes' scheduler does not run the jobs."""
     return f"{(time.gmtime(now).tm_hour + 12) % 24:02}:00"
 
 
 def write_file(lab: Lab, node: str, path: str, content: str) -> None:
     """Write a file on a node. The caller must restore any previous content that other tests need."""
-    folder = path.rpartition("/")[0]
-    code, _, error = lab.exec(node, ["sh", "-c", f"mkdir -p {folder} && cat >{path}"], stdin=content.encode())
+    directory = path.rpartition("/")[0]
+    code, _, error = lab.exec(node, ["sh", "-c", f"mkdir -p {directory} && cat >{path}"], stdin=content.encode())
     assert code == 0, error
 
 
@@ -113,23 +113,25 @@ def rows(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
 def wait_for_jobs(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> Ran:
     """Poll replication.status until *holds* accepts the job rows, and return the last result even after a timeout."""
     return last_of(
-        lambda: operator.fab("replication.status", "--json"), lambda ran: holds(rows(ran.document)), SETTLE_SECONDS
+        lambda: operator.fab("replication.status", "--json"),
+        lambda result: holds(rows(result.document)),
+        SETTLE_SECONDS,
     )
 
 
 def test_replication_status_shows_every_job_with_the_lag_from_its_source_node(operator: Operator, jobs: Jobs) -> None:
-    ran = operator.fab("replication.status", "--json")
+    result = operator.fab("replication.status", "--json")
 
-    found = rows(ran.document)
+    found = rows(result.document)
     assert {job: row["source"] for job, row in found.items()} == jobs.owners
     assert {row["state"] for row in found.values()} == {"ok", "failing"}
     for row in found.values():
         assert AGE <= row["lag_seconds"] < AGE + 120
         assert row["comment"] == "made by a test"
     assert found[jobs.of("pve02")]["reason"] == REASON
-    assert ("REP-E-0001", jobs.of("pve02")) in ran.findings
-    assert ran.exit == 5
-    assert ran.seconds < MAX_STATUS_SECONDS
+    assert ("REP-E-0001", jobs.of("pve02")) in result.findings
+    assert result.exit == 5
+    assert result.seconds < MAX_STATUS_SECONDS
 
 
 def test_replication_status_shows_a_dead_source_as_unknown_and_a_dead_target_as_awaited(
@@ -137,16 +139,16 @@ def test_replication_status_shows_a_dead_source_as_unknown_and_a_dead_target_as_
 ) -> None:
     lab.kill("pve03")
 
-    ran = wait_for_jobs(operator, lambda found: found[jobs.of("pve02")]["target_online"] is False)
+    result = wait_for_jobs(operator, lambda found: found[jobs.of("pve02")]["target_online"] is False)
 
-    found = rows(ran.document)
+    found = rows(result.document)
     dead = found[jobs.of("pve03")]
     assert (dead["state"], dead["lag_seconds"], dead["next"]) == ("not-seen", None, "unknown")
     waiting = found[jobs.of("pve02")]
     assert (waiting["state"], waiting["next"], waiting["target_online"]) == ("failing", "when-target-returns", False)
     assert found[jobs.of("pve01")]["state"] == "ok"
-    assert ran.exit == 5
-    assert ran.seconds < MAX_STATUS_SECONDS
+    assert result.exit == 5
+    assert result.seconds < MAX_STATUS_SECONDS
 
 
 def test_replication_status_reports_the_lag_of_every_job_without_quorum(
@@ -154,12 +156,12 @@ def test_replication_status_reports_the_lag_of_every_job_without_quorum(
 ) -> None:
     lab.partition(["pve01"], ["pve02"], ["pve03"])
 
-    ran = wait_for_jobs(operator, lambda found: {row["next"] for row in found.values()} == {"when-quorate"})
+    result = wait_for_jobs(operator, lambda found: {row["next"] for row in found.values()} == {"when-quorate"})
 
-    assert {row["next"] for row in ran.document["jobs"]} == {"when-quorate"}
-    assert all(row["lag_seconds"] >= AGE for row in ran.document["jobs"])
-    assert ran.exit == 5
-    assert ran.seconds < MAX_STATUS_SECONDS
+    assert {row["next"] for row in result.document["jobs"]} == {"when-quorate"}
+    assert all(row["lag_seconds"] >= AGE for row in result.document["jobs"])
+    assert result.exit == 5
+    assert result.seconds < MAX_STATUS_SECONDS
 
 
 def test_replication_status_lists_a_job_whose_source_node_has_pmxcfs_stopped(
@@ -167,9 +169,9 @@ def test_replication_status_lists_a_job_whose_source_node_has_pmxcfs_stopped(
 ) -> None:
     lab.exec("pve01", ["systemctl", "stop", "pve-cluster"])
 
-    ran = operator.fab("replication.status", "--json")
+    result = operator.fab("replication.status", "--json")
 
-    row = rows(ran.document)[jobs.of("pve01")]
+    row = rows(result.document)[jobs.of("pve01")]
     # Without node.prepare, a login needs pmxcfs. If the login fails, the report marks the job as not seen.
     assert row["state"] in ("ok", "not-seen")
     # The lag then comes from the snapshots on the target, if the first replication has already run.
@@ -193,11 +195,11 @@ def test_replication_log_is_read_from_the_node_that_runs_the_job(operator: Opera
 
 
 def test_replication_list_explains_each_schedule_in_plain_text(operator: Operator, jobs: Jobs) -> None:
-    ran = operator.fab("replication.list", "--json")
+    result = operator.fab("replication.list", "--json")
 
-    assert {job["job"] for job in ran.document["jobs"]} == set(jobs.owners)
-    assert {job["meaning"] for job in ran.document["jobs"]} == {f"at {jobs.schedule} every day"}
-    assert ran.exit == 0
+    assert {job["job"] for job in result.document["jobs"]} == set(jobs.owners)
+    assert {job["meaning"] for job in result.document["jobs"]} == {f"at {jobs.schedule} every day"}
+    assert result.exit == 0
 
 
 @pytest.mark.usefixtures("jobs")
@@ -211,12 +213,12 @@ def test_replication_status_replay_gives_the_recorded_jobs_and_exit_code(operato
 
 
 def test_replication_status_reports_the_jobs_that_the_lab_scheduler_runs_as_ok(operator: Operator) -> None:
-    ran = operator.fab("replication.status", "--json")
+    result = operator.fab("replication.status", "--json")
 
-    assert rows(ran.document)
-    assert {row["state"] for row in ran.document["jobs"]} == {"ok"}
-    assert all(row["lag_seconds"] is not None for row in ran.document["jobs"])
-    assert ran.exit == 0
+    assert rows(result.document)
+    assert {row["state"] for row in result.document["jobs"]} == {"ok"}
+    assert all(row["lag_seconds"] is not None for row in result.document["jobs"])
+    assert result.exit == 0
 
 
 def test_replication_status_shows_the_ssh_error_of_a_failed_job_until_it_succeeds(operator: Operator, lab: Lab) -> None:
@@ -226,12 +228,12 @@ def test_replication_status_shows_the_ssh_error_of_a_failed_job_until_it_succeed
     assert lab.exec(row["source"], run)[0] == 255
     lab.exec(row["target"], ["systemctl", "start", "ssh"])
 
-    ran = operator.fab("replication.status", "--json")
+    result = operator.fab("replication.status", "--json")
 
-    failed = rows(ran.document)[row["job"]]
+    failed = rows(result.document)[row["job"]]
     assert failed["state"] == "failing"
     assert failed["reason"].endswith("port 22: Connection refused")
-    assert ran.exit in (4, 5)
+    assert result.exit in (4, 5)
     code, _, error = lab.exec(row["source"], run)
     assert code == 0, error
     assert rows(operator.fab("replication.status", "--json").document)[row["job"]]["state"] == "ok"

@@ -59,9 +59,9 @@ def test_replication_job_can_be_created_run_updated_disabled_enabled_and_deleted
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     def fab(*argv: str, exit_: int = 0) -> Ran:
-        ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
-        assert ran.exit == exit_, (argv, ran.out, ran.err)
-        return ran
+        result = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
+        assert result.exit == exit_, (argv, result.out, result.err)
+        return result
 
     write(lab, "pve01", "orders of today")
     created = fab("replication.create", "103", "pve02", "--schedule", "hourly", "--comment", "by a test", "--yes")

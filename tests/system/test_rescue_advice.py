@@ -1,4 +1,4 @@
-"""Tests for the advice on a hung task and on stopped HA services, and for guest tasks while pmxcfs is down on a peer."""
+"""Tests for the advice on a hung task and on stopped HA services, and for guest tasks while a peer lacks pmxcfs."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ systemctl start watchdog-mux || true
 
 
 def succeed(operator: Operator, *argv: str) -> None:
-    ran = operator.fab(*argv, seconds=CHANGE_SECONDS)
-    assert ran.exit == 0, ran.out + ran.err
+    result = operator.fab(*argv, seconds=CHANGE_SECONDS)
+    assert result.exit == 0, result.out + result.err
 
 
 def findings(operator: Operator, *argv: str) -> list[dict[str, Any]]:

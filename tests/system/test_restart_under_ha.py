@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 WATCHDOG_SECONDS = 30.0
 """The lab's watchdog resets a node 20 s after its last renewal."""
-DROP_IN_DIRECTORY = "/etc/systemd/system/corosync.service.d"
+DROP_IN = "/etc/systemd/system/corosync.service.d"
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def unstartable_corosync(lab: Lab, ha_node: str) -> Iterator[None]:
     sh(
         lab,
         ha_node,
-        f"mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\nExecStartPre=/bin/false\n' >{DROP_IN_DIRECTORY}/broken.conf",
+        f"mkdir -p {DROP_IN} && printf '[Service]\nExecStartPre=/bin/false\n' >{DROP_IN}/broken.conf",
     )
     sh(lab, ha_node, "systemctl daemon-reload")
     yield
@@ -55,7 +55,7 @@ def repair_corosync(lab: Lab, node: str) -> None:
     sh(
         lab,
         node,
-        f"rm -rf {DROP_IN_DIRECTORY}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync",
+        f"rm -rf {DROP_IN}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync",
     )
 
 

@@ -33,10 +33,10 @@ def test_passed_and_failed_restore_tests_leave_no_guest_and_appear_in_the_drill(
     wait_for_script(lab, "pve01", "truncate -s -9 /var/lib/vz/dump/vzdump-qemu-152-*.zst")
     original = wait_for_script(lab, "pve01", "cat /etc/pve/local/qemu-server/15?.conf; pvesm list local-zfs")
 
-    ran = operator.fab("guest.restore", "150-152", "--test", "--agent-timeout", "1", "--yes", seconds=200)
+    result = operator.fab("guest.restore", "150-152", "--test", "--agent-timeout", "1", "--yes", seconds=200)
 
-    assert ran.exit == 21, ran.out + ran.err
-    assert "VM 150: test passed" in ran.out + ran.err
+    assert result.exit == 21, result.out + result.err
+    assert "VM 150: test passed" in result.out + result.err
     wait_for_script(lab, "pve01", NOTHING_LEFT, 1)
     assert wait_for_script(lab, "pve01", "cat /etc/pve/local/qemu-server/15?.conf; pvesm list local-zfs") == original
     drill = operator.fab("runbook.drill", "--json")

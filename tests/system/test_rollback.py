@@ -24,9 +24,9 @@ __all__ = ["ha", "lab_cluster"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def roll_back(operator: Operator, folder: Path, vmid: str) -> dict[str, str]:
+def roll_back(operator: Operator, directory: Path, vmid: str) -> dict[str, str]:
     """Roll a guest back to its snapshot ``kept``, and return the phase of each step before the verification."""
-    change = Changing(operator.hosts, folder, "snapshot.rollback", vmid, "kept", "--confirm", f"{vmid} kept")
+    change = Changing(operator.hosts, directory, "snapshot.rollback", vmid, "kept", "--confirm", f"{vmid} kept")
     code, lines, err = change.end()
     assert code == 0, (lines[-1:], err)
     *steps, verification = lines[-1]["steps"]
@@ -51,7 +51,7 @@ def under_ha(lab: Lab, setup: str, *options: str) -> Iterator[str]:
 @pytest.fixture
 def guest(lab: Lab, ha: Ha) -> Iterator[str]:
     with under_ha(lab, "qm start 900 && qm snapshot 900 kept") as vmid:
-        ha.until(lambda ran: is_well(ran) and node_of_resource(ran, "vm:900") == "pve01")
+        ha.until(lambda result: is_well(result) and node_of_resource(result, "vm:900") == "pve01")
         yield vmid
 
 
@@ -98,18 +98,18 @@ def test_rollback_finishes_after_the_reader_of_its_output_closes_the_pipe(
     fab = f"{Path(sys.executable).with_name('fab')} snapshot.rollback {guest} kept --confirm '{guest} kept'"
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path)}
     piped = ["bash", "-c", f"{fab} 2>&1 | grep -m1 '^run .* started'; exit ${{PIPESTATUS[0]}}"]
-    ran = subprocess.run(piped, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=120, check=False)
+    result = subprocess.run(piped, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=120, check=False)
 
-    assert (ran.returncode, ran.stderr) == (0, "")
-    assert re.fullmatch(r"run \S+ started\n", ran.stdout)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert re.fullmatch(r"run \S+ started\n", result.stdout)
     newest = operator.runs()[0]
     assert (newest["procedure"], newest["state"]) == ("snapshot.rollback", "done")
     wait_for_ha_start(lab, ha)
 
 
-def node_of_resource(ran: Ran, sid: str) -> str:
+def node_of_resource(result: Ran, sid: str) -> str:
     """Return the node of an HA resource, or an empty string if the CRM does not list it yet."""
-    return next((row["node"] for row in ran.document["services"] if row["sid"] == sid), "")
+    return next((row["node"] for row in result.document["services"] if row["sid"] == sid), "")
 
 
 def test_rollback_of_a_replicated_guest_runs_the_job_to_update_the_replica(

@@ -82,9 +82,9 @@ def test_lost_node_runbook_continues_without_a_terminal_through_its_next_command
     while "'6 done'" not in command:
         assert command not in commands
         commands.append(command)
-        ran = operator.fab(*shlex.split(command)[1:], seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(tmp_path))
-        assert ran.exit == 20, ran.err
-        command = ran.out.splitlines()[-1].removeprefix("next: ")
+        result = operator.fab(*shlex.split(command)[1:], seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(tmp_path))
+        assert result.exit == 20, result.err
+        command = result.out.splitlines()[-1].removeprefix("next: ")
 
     assert "--confirm 'pve03, accept data loss'" in commands[-1]
     assert "105" in shell(lab, "pve01", "ls /etc/pve/nodes/pve0[12]/lxc")
@@ -94,9 +94,9 @@ def run_offered_runbook(operator: Operator, name: str) -> list[str]:
     """Assert that runbook *name* is offered first, run it, and return the phase of each step."""
     listed = operator.fab("runbook.list", "--json").document["runbooks"][0]
     assert listed["name"] == name
-    ran = operator.fab(*shlex.split(listed["command"])[1:], "--yes", "--json", seconds=CHANGE_SECONDS)
-    assert ran.exit == 0, ran.err
-    return [step["phase"] for step in json.loads(ran.out.splitlines()[-1])["steps"]]
+    result = operator.fab(*shlex.split(listed["command"])[1:], "--yes", "--json", seconds=CHANGE_SECONDS)
+    assert result.exit == 0, result.err
+    return [step["phase"] for step in json.loads(result.out.splitlines()[-1])["steps"]]
 
 
 @pytest.mark.story

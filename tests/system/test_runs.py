@@ -196,11 +196,11 @@ def test_corosync_restart_is_refused_while_a_guest_is_being_migrated(
     slow = "/etc/pvelab/durations.json"
     lab.exec("pve02", ["sh", "-c", f"""echo '{{"qmigrate": 20}}' >{slow}; qm migrate 104 pve03 >/dev/null 2>&1 &"""])
     try:
-        ran = operator.fab("cluster.restart-corosync", "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
+        result = operator.fab("cluster.restart-corosync", "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
     finally:
         lab.exec("pve02", ["sh", "-c", f"rm {slow}; pkill -f 'qm migrate'; qm unlock 104"])
 
-    assert (ran.exit, ran.document["refusals"]) == (3, ["RST-W-0004:pve02"])
+    assert (result.exit, result.document["refusals"]) == (3, ["RST-W-0004:pve02"])
 
 
 def test_unjoined_node_in_hosts_toml_does_not_block_corosync_changes(inventory: Path, tmp_path: Path) -> None:
@@ -209,8 +209,8 @@ def test_unjoined_node_in_hosts_toml_does_not_block_corosync_changes(inventory: 
         file.write('[clusters.lab.nodes.pve09]\naddress = "127.77.9.9:2222"\nlinks = ["10.77.0.9", "10.78.0.9"]\n')
 
     for change in (["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=1500"]):
-        ran = Operator(inventory).fab(*change, "--plan", PVEFLEET_STATE=str(tmp_path))
-        assert ran.exit == 0, ran.out
+        result = Operator(inventory).fab(*change, "--plan", PVEFLEET_STATE=str(tmp_path))
+        assert result.exit == 0, result.out
 
 
 def test_corosync_restart_is_refused_while_a_member_is_down(operator: Operator, lab: Lab, tmp_path: Path) -> None:
@@ -218,10 +218,10 @@ def test_corosync_restart_is_refused_while_a_member_is_down(operator: Operator, 
     operator.until(("NOD-E-0001", "pve02"), others=True)
     before = starts(lab, "pve01")
 
-    ran = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path))
+    result = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path))
 
-    assert ran.exit == 3
-    assert "pve02 could not be read" in ran.err
+    assert result.exit == 3
+    assert "pve02 could not be read" in result.err
     assert starts(lab, "pve01") == before
 
 
@@ -236,9 +236,9 @@ def test_a_run_whose_node_has_died_is_aborted_once_the_node_is_confirmed_down(
     assert "run.clean" in (refused := operator.fab("run.resume", "--yes")).err, refused.err
 
     clean = ("run.clean", "--yes", "--off", "pve03=unplugged")
-    ran = last_of(lambda: operator.fab(*clean), lambda ran: ran.exit == 0, 90)
+    result = last_of(lambda: operator.fab(*clean), lambda result: result.exit == 0, 90)
 
-    assert ran.exit == 0, ran.out + ran.err
+    assert result.exit == 0, result.out + result.err
     assert operator.runs()[0]["state"] == "cleaned"
     assert "RUN-" not in operator.fab(*failover).out
 
@@ -253,11 +253,13 @@ def test_the_lease_of_a_drain_is_released_before_its_settings_can_be_reverted(
     killed.kill()
     lab.kill("pve02")
 
-    ran = last_of(lambda: operator.fab("run.clean", "--yes", "--off", "pve02=unplugged"), lambda ran: ran.exit == 0, 90)
+    result = last_of(
+        lambda: operator.fab("run.clean", "--yes", "--off", "pve02=unplugged"), lambda result: result.exit == 0, 90
+    )
 
-    assert "still to do" in " ".join(ran.out.split()), ran.out + ran.err
+    assert "still to do" in " ".join(result.out.split()), result.out + result.err
     assert lab.exec("pve01", ["cat", "/var/lib/pvefleet/lease"])[1] == b""
     lab.start("pve02")
     lab.wait_quorate()
-    assert last_of(lambda: operator.fab("run.clean", "--yes"), lambda ran: ran.exit == 0, 90).exit == 0
+    assert last_of(lambda: operator.fab("run.clean", "--yes"), lambda result: result.exit == 0, 90).exit == 0
     assert operator.runs()[0]["state"] == "cleaned"

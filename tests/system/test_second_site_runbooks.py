@@ -45,14 +45,14 @@ def run_by_tool(sites: TwoSites, arguments: Sequence[str], actions: Actions) -> 
     """Run a runbook as an operator who does each manual step and gives each confirmation."""
     command = ("runbook.run", *arguments)
     for _ in range(MAX_PAUSES):
-        ran = sites.operator.fab(*command, "--yes", "--json", seconds=RUN_SECONDS)
-        print("$ pvefleet", *command, f"\n{ran.err}")
-        if ran.exit == 0:
+        result = sites.operator.fab(*command, "--yes", "--json", seconds=RUN_SECONDS)
+        print("$ pvefleet", *command, f"\n{result.err}")
+        if result.exit == 0:
             return
-        assert ran.exit == 20, ran.out
-        report = json.loads(ran.out.splitlines()[-1])
+        assert result.exit == 20, result.out
+        report = json.loads(result.out.splitlines()[-1])
         paused = [step for step in report["steps"] if step.get("awaits")]
-        assert paused, ran.out
+        assert paused, result.out
         act(actions, paused[0]["title"])
         command = ("run.resume", report["id"], "--confirm", paused[0]["awaits"])
     pytest.fail(f"the runbook has paused {MAX_PAUSES} times")

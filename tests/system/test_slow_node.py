@@ -38,21 +38,21 @@ def test_only_the_slow_node_reports_a_load_until_the_lab_is_restored(lab: Lab) -
 def test_slow_node_that_answers_within_slow_node_seconds_gets_no_finding(operator: Operator, lab: Lab) -> None:
     lab.slow("pve02", 5.0)
 
-    ran = operator.status()
-    if [code for code, _ in ran.findings] == ["QUO-W-0004"]:
+    result = operator.status()
+    if [code for code, _ in result.findings] == ["QUO-W-0004"]:
         # On a busy machine, corosync can form a new ring in the seconds between the polls of the fast and slow nodes.
-        ran = operator.status()
+        result = operator.status()
 
-    assert (ran.exit, ran.findings) == (0, [])
-    assert ran.node("pve02")["state"] == "online"
-    assert ran.node("pve02")["writable"] is True
+    assert (result.exit, result.findings) == (0, [])
+    assert result.node("pve02")["state"] == "online"
+    assert result.node("pve02")["writable"] is True
 
 
 @pytest.mark.usefixtures("short_cap")
 def test_node_that_exceeds_slow_node_seconds_gets_one_finding_about_its_load(operator: Operator, lab: Lab) -> None:
     lab.slow("pve02", 100.0)
 
-    ran = operator.status()
+    result = operator.status()
 
-    assert (ran.exit, ran.findings) == (4, [("NOD-W-0015", "pve02")])
-    assert "restart" not in ran.document["findings"][0]["fix"]
+    assert (result.exit, result.findings) == (4, [("NOD-W-0015", "pve02")])
+    assert "restart" not in result.document["findings"][0]["fix"]

@@ -20,17 +20,17 @@ __all__ = ["slow", "tidy"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def report(ran: Ran) -> dict[str, Any]:
+def report(result: Ran) -> dict[str, Any]:
     """Return the run report, which is the last line that a change prints with ``--json``."""
-    last: dict[str, Any] = json.loads(ran.out.splitlines()[-1])
+    last: dict[str, Any] = json.loads(result.out.splitlines()[-1])
     return last
 
 
 @pytest.mark.story("snapshot.create", "snapshot.prune", "snapshot.delete", "snapshot.rollback")
 def test_snapshots_can_be_created_planned_for_pruning_deleted_and_rolled_back(operator: Operator, lab: Lab) -> None:
     for name in ("one", "two"):
-        ran = operator.fab("snapshot.create", "@all", name, "--yes", "--json")
-        assert (ran.exit, {step["phase"] for step in report(ran)["steps"]}) == (0, {"done"}), ran.err
+        result = operator.fab("snapshot.create", "@all", name, "--yes", "--json")
+        assert (result.exit, {step["phase"] for step in report(result)["steps"]}) == (0, {"done"}), result.err
     native = lab.exec("pve01", ["qm", "listsnapshot", "100"])[1].decode()
     assert "-> one " in native
     assert "-> two " in native
@@ -246,10 +246,10 @@ def test_snapshot_create_reports_templates_and_disks_without_snapshot_support(op
     make = "qm create 191 --name plain --scsi0 local:1 && qm create 192 --name golden --template 1"
     assert lab.exec("pve01", ["sh", "-c", make])[0] == 0
     try:
-        ran = operator.fab("snapshot.create", "101,191,192", "asked", "--yes", "--json")
-        reasons = {step["id"]: step["why"] for step in report(ran)["steps"] if step["phase"] != "done"}
+        result = operator.fab("snapshot.create", "101,191,192", "asked", "--yes", "--json")
+        reasons = {step["id"]: step["why"] for step in report(result)["steps"] if step["phase"] != "done"}
         why = "scsi0 (local:191/vm-191-disk-0.raw) does not support snapshots with this storage and format"
-        assert (ran.exit, reasons) == (20, {"create/191": why})
+        assert (result.exit, reasons) == (20, {"create/191": why})
         plan = operator.fab("snapshot.create", "101,192", "other", "--plan", "--json")
         assert ("SNT-I-0001", "lab") in plan.findings
     finally:
@@ -347,8 +347,8 @@ def tpm_vm(lab: Lab) -> Iterator[str]:
 def test_newest_volume_chain_snapshot_of_a_tpm_can_be_deleted_only_while_the_vm_is_off(
     operator: Operator, lab: Lab, tpm_vm: str
 ) -> None:
-    def step_reasons(ran: Ran) -> list[str]:
-        return [step["why"] for step in report(ran)["steps"]]
+    def step_reasons(result: Ran) -> list[str]:
+        return [step["why"] for step in report(result)["steps"]]
 
     live = operator.fab("snapshot.create", tpm_vm, "live", "--ram", "--yes", "--json")
     why = "VM 193 on pve01 with RAM: RAM cannot be saved because of the device amd-sev"

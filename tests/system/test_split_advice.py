@@ -35,18 +35,18 @@ def shell(lab: Lab, node: str, command: str) -> None:
 def diagnosis(operator: Operator, cause: str) -> Ran:
     """Wait until the first finding names *cause*."""
 
-    def is_named(ran: Ran) -> bool:
-        return any(cause in line for finding in ran.document["findings"][:1] for line in finding["evidence"])
+    def is_named(result: Ran) -> bool:
+        return any(cause in line for finding in result.document["findings"][:1] for line in finding["evidence"])
 
-    ran = last_of(operator.status, is_named, 40)
+    result = last_of(operator.status, is_named, 40)
     print(operator.fab("cluster.status").out)
-    assert is_named(ran)
-    return ran
+    assert is_named(result)
+    return result
 
 
-def follow(operator: Operator, lab: Lab, ran: Ran, state: Path, *, limit: int | None = None) -> None:
+def follow(operator: Operator, lab: Lab, result: Ran, state: Path, *, limit: int | None = None) -> None:
     """Run the commands of the first finding, each on the node that its step names."""
-    steps = [step for step in ran.document["findings"][0]["advice"] if step["command"]]
+    steps = [step for step in result.document["findings"][0]["advice"] if step["command"]]
     for step in steps[:limit]:
         if step["kind"] == "pvefleet":
             operator.change(state, *shlex.split(step["command"])[1:])
@@ -59,10 +59,10 @@ def test_status_advice_repairs_a_partition_caused_by_a_different_authkey(
 ) -> None:
     shell(lab, "pve02", NEW_KEY)
 
-    ran = diagnosis(operator, "cause: pve02 has a different corosync authkey")
+    result = diagnosis(operator, "cause: pve02 has a different corosync authkey")
     assert "decrypt" in diagnosis(operator, "corosync on pve02 logs").out.lower()
     assert [row["name"] for row in operator.fab("runbook.list", "--json").document["runbooks"] if row["fits"]] == []
-    follow(operator, lab, ran, tmp_path)
+    follow(operator, lab, result, tmp_path)
 
     assert well(operator, lab)
 
@@ -84,9 +84,9 @@ def test_status_advice_repairs_a_node_with_an_outdated_corosync_conf(own_lab: La
 def test_status_advice_for_a_network_partition_points_to_the_cable_or_switch(operator: Operator, lab: Lab) -> None:
     lab.partition(["pve01", "pve02"], ["pve03"])
 
-    ran = diagnosis(operator, "from pve01 on link 0 (10.77.0.1)")
+    result = diagnosis(operator, "from pve01 on link 0 (10.77.0.1)")
 
-    assert "Repair the cable, switch port" in ran.document["findings"][0]["fix"]
+    assert "Repair the cable, switch port" in result.document["findings"][0]["fix"]
     lab.join()
     assert well(operator, lab)
 
@@ -98,9 +98,9 @@ def test_status_advice_repairs_a_split_two_node_cluster_without_forcing_quorum(o
     for link in (0, 1):
         shell(lab, "pve01", f"ip neigh replace 10.{77 + link}.0.2 lladdr 02:00:00:00:99:01 dev eth{link} nud permanent")
 
-    ran = diagnosis(operator, "cause: pve01 has static neighbour (ARP) entries")
-    assert "cluster.expected" not in ran.out
-    follow(operator, lab, ran, tmp_path)
+    result = diagnosis(operator, "cause: pve01 has static neighbour (ARP) entries")
+    assert "cluster.expected" not in result.out
+    follow(operator, lab, result, tmp_path)
     assert well(operator, lab)
 
     shell(lab, "pve01", NEW_KEY)
@@ -114,8 +114,8 @@ def test_status_reports_a_slow_corosync_quorumtool_as_a_warning(operator: Operat
     wrapper = shlex.quote(f'#!/bin/sh\nsleep 9\nexec {tool}.real "$@"')
     shell(lab, "pve02", f"mv {tool} {tool}.real && printf '%s\\n' {wrapper} >{tool} && chmod +x {tool}")
     try:
-        ran = operator.status()
+        result = operator.status()
     finally:
         shell(lab, "pve02", f"mv {tool}.real {tool}")
 
-    assert (ran.exit, ran.findings) == (4, [("OUT-W-0002", "pve02")])
+    assert (result.exit, result.findings) == (4, [("OUT-W-0002", "pve02")])

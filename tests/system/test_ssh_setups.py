@@ -218,10 +218,10 @@ def test_discovery_ends_with_a_status_wherever_ssh_logs_in(workstation: Workstat
     command = () if "RemoteCommand" in setup.settings else ("uname", "-n")
     assert "pve03" in workstation.run("ssh", "pve03", *command)
 
-    ran = workstation.fab("cluster.discover", setup.start_at, "--yes", "--json")
+    result = workstation.fab("cluster.discover", setup.start_at, "--yes", "--json")
 
-    assert ran.exit == 0, ran.out + ran.err
-    assert ran.document["status"]["nodes_read"] == 3
+    assert result.exit == 0, result.out + result.err
+    assert result.document["status"]["nodes_read"] == 3
     document = tomllib.loads(workstation.hosts.read_text())
     cluster = document["clusters"]["lab"]
     transports = (node.get("transport", cluster.get("transport", "fabric")) for node in cluster["nodes"].values())
@@ -235,9 +235,9 @@ def test_discovery_switches_an_existing_file_to_openssh(workstation: Workstation
     workstation.start_agent("key")
     workstation.configure("IdentityAgent HOME/agent")
 
-    ran = workstation.fab("cluster.discover", "pve01", "--yes")
+    result = workstation.fab("cluster.discover", "pve01", "--yes")
 
-    assert ran.exit == 0, ran.out + ran.err
+    assert result.exit == 0, result.out + result.err
     assert workstation.hosts.read_text().count('transport = "openssh"') == 3
 
 
@@ -271,7 +271,7 @@ def test_one_passphrase_prompt_serves_all_nodes(workstation: Workstation) -> Non
     workstation.configure(KEY + RELAY)
     assert workstation.fab("cluster.discover", "pve01", "--yes").exit == 0
     workstation.run("ssh-keygen", "-q", "-p", "-N", "open sesame", "-f", "key")
-    assert "could not sign" in (ran := workstation.fab("cluster.status")).out + ran.err
+    assert "could not sign" in (result := workstation.fab("cluster.status")).out + result.err
 
     terminal = Terminal()
     environment = workstation.variables | {"PVEFLEET_HOSTS": str(workstation.hosts)}
@@ -330,13 +330,13 @@ def test_a_password_login_works_without_any_key(workstation: Workstation, route:
 def test_a_change_runs_and_a_dead_node_is_confirmed_behind_a_jump_host(workstation: Workstation, lab: Lab) -> None:
     workstation.configure(KEY + inside("ProxyJump pve01", 2, 3))
     assert workstation.fab("cluster.discover", "pve01", "--yes").exit == 0
-    ran = workstation.fab("cluster.restart-corosync", "pve02", "--yes")
-    assert ran.exit == 0, ran.out + ran.err
+    result = workstation.fab("cluster.restart-corosync", "pve02", "--yes")
+    assert result.exit == 0, result.out + result.err
     statement = ("node.evidence", "pve03", "--confirm", "pve03 is off", "--reason", "unplugged")
     assert workstation.fab(*statement).exit != 0
 
     lab.kill("pve03")
 
-    ran = last_of(lambda: workstation.fab(*statement), lambda ran: ran.exit == 0, 60)
-    assert ran.exit == 0, ran.out
+    result = last_of(lambda: workstation.fab(*statement), lambda result: result.exit == 0, 60)
+    assert result.exit == 0, result.out
     assert "pve03 appears to be down" in workstation.fab("cluster.status").out

@@ -38,9 +38,9 @@ def host(tmp_path: Path) -> Iterator[Lab]:
 
 
 def fab(lab: Lab, *argv: str) -> Ran:
-    ran = Operator(lab.hosts_toml).fab(*argv, seconds=CHANGE_SECONDS)
-    assert ran.exit == 0, ran.out + ran.err
-    return ran
+    result = Operator(lab.hosts_toml).fab(*argv, seconds=CHANGE_SECONDS)
+    assert result.exit == 0, result.out + result.err
+    return result
 
 
 def running(lab: Lab) -> list[str]:

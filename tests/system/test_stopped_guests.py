@@ -20,8 +20,8 @@ def follow_advice(operator: Operator, code: str) -> None:
     (finding,) = (finding for finding in status.document["findings"] if finding["code"].startswith("GST"))
     assert (status.exit != 0, finding["code"], finding["subject"]) == (True, code, "104")
     for command in finding["commands"]:
-        ran = operator.fab(*shlex.split(command)[1:], "--yes")
-        assert ran.exit == 0, ran.out + ran.err
+        result = operator.fab(*shlex.split(command)[1:], "--yes")
+        assert result.exit == 0, result.out + result.err
 
 
 @pytest.mark.parametrize("lock", ["rollback", "backup"])

@@ -1,4 +1,4 @@
-"""Tests that build a cluster from standalone nodes with cluster.wizard, from an answers file and in a French dialogue."""
+"""Tests that build a cluster with cluster.wizard, from an answers file and in a French dialogue."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 
 def converse(
-    operator: Operator, folder: Path, answers: dict[str, str], *argv: str, seconds: float = 180
+    operator: Operator, directory: Path, answers: dict[str, str], *argv: str, seconds: float = 180
 ) -> tuple[int, str]:
     """Run ``fab`` on a terminal and type each answer when its question appears. Return the exit code and the output."""
     controller, terminal = pty.openpty()
-    environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(folder), "TERM": "dumb"}
+    environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(directory), "TERM": "dumb"}
     tool = Path(sys.executable).with_name("fab")
     running = subprocess.Popen(
         [tool, *argv], cwd=ROOT, env=environment, stdin=terminal, stdout=terminal, stderr=terminal
@@ -72,12 +72,12 @@ def test_cluster_wizard_plan_from_an_answers_file_lists_commands_and_changes_not
     answers = tmp_path / "answers.toml"
     answers.write_text('nodes = ["pve01", "pve02"]\nfirst = "pve01"\n')
 
-    ran = Operator(blank.hosts_toml).fab("cluster.wizard", "--answers", str(answers), "--plan", "--json")
+    result = Operator(blank.hosts_toml).fab("cluster.wizard", "--answers", str(answers), "--plan", "--json")
 
-    assert ran.exit == 0, ran.err
-    commands = [entry["stage"]["command"] for entry in ran.document["stages"]]
+    assert result.exit == 0, result.err
+    commands = [entry["stage"]["command"] for entry in result.document["stages"]]
     assert commands == ["fab -H pve01 cluster.create lab", "fab -H pve02 cluster.join"]
-    assert all(point["well"] for point in ran.document["checklist"])
+    assert all(point["well"] for point in result.document["checklist"])
     assert blank.exec("pve01", ["test", "-e", "/etc/pve/corosync.conf"])[0] != 0
 
 
@@ -85,10 +85,10 @@ def test_cluster_wizard_refuses_a_qdevice_on_a_node_before_any_change(blank: Lab
     answers = tmp_path / "answers.toml"
     answers.write_text('nodes = ["pve01", "pve02"]\nfirst = "pve01"\nqdevice = "10.77.0.3"\n')
 
-    ran = Operator(blank.hosts_toml).fab("cluster.wizard", "--answers", str(answers), "--yes", "--json")
+    result = Operator(blank.hosts_toml).fab("cluster.wizard", "--answers", str(answers), "--yes", "--json")
 
-    assert ran.exit == 3, ran.err
-    assert ("QNT-E-0008", "10.77.0.3") in ran.findings
+    assert result.exit == 3, result.err
+    assert ("QNT-E-0008", "10.77.0.3") in result.findings
     assert blank.exec("pve01", ["test", "-e", "/etc/pve/corosync.conf"])[0] != 0
 
 
