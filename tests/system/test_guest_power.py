@@ -16,13 +16,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @pytest.mark.story("guest.start", "guest.shutdown", "guest.stop", "guest.reboot", "guest.resume")
-def test_guests_pass_through_every_power_state(operator: Operator, lab: Lab) -> None:
+def test_guest_power_tasks_reboot_shut_down_start_resume_and_stop_a_vm(operator: Operator, lab: Lab) -> None:
     def on_node(*argv: str) -> str:
         return lab.exec("pve01", list(argv))[1].decode().strip()
 
     def succeeds(*argv: str) -> None:
-        ran = operator.fab(*argv)
-        assert ran.exit == 0, ran.out + ran.err
+        result = operator.fab(*argv)
+        assert result.exit == 0, result.out + result.err
 
     pid_file = "/run/qemu-server/100.pid"
     pid = on_node("cat", pid_file)
@@ -44,21 +44,23 @@ def test_guests_pass_through_every_power_state(operator: Operator, lab: Lab) -> 
     succeeds("guest.start", "100", "--yes")
 
 
-def test_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> None:
+def test_guest_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> None:
     durations = "/etc/pvelab/durations.json"
     wait_for_script(lab, "pve01", f"""echo '{{"qmshutdown": 900}}' >{durations}""")
     wait_for_script(lab, "pve01", "systemd-run --collect qm shutdown 100 --timeout 900")
     wait_for_script(lab, "pve01", "grep ':qmshutdown:100:.* 0$' /var/log/pve/tasks/active")
 
-    ran = operator.fab("guest.stop", "100", "--confirm", "cut power to 100")
+    result = operator.fab("guest.stop", "100", "--confirm", "cut power to 100")
 
     wait_for_script(lab, "pve01", f"rm {durations}")
-    assert ran.exit == 0, ran.out + ran.err
+    assert result.exit == 0, result.out + result.err
     assert lab.exec("pve01", ["pgrep", "-f", "shutdown 100"])[0] == 1
     assert lab.exec("pve01", ["qm", "start", "100"])[0] == 0
 
 
-def test_onboot_guests_are_named_while_they_wait_for_quorum_and_if_they_fail(operator: Operator, lab: Lab) -> None:
+def test_onboot_guests_are_reported_while_they_wait_for_quorum_and_if_they_fail_to_start(
+    operator: Operator, lab: Lab
+) -> None:
     wait_for_script(lab, "pve02", "qm set 101 --onboot 1 && qm set 104 --onboot 1 --lock backup")
     for name in lab.names:
         lab.kill(name)
@@ -91,9 +93,9 @@ def test_an_ha_guest_that_was_held_for_another_cluster_returns_to_ha(lab: Lab, i
         inventory.write_text(inventory.read_text() + standby)
 
         def exit_code(*argv: str) -> int:
-            ran = Operator(inventory).fab(*argv, "--yes", seconds=CHANGE_SECONDS)
-            print(ran.out, ran.err)
-            return ran.exit
+            result = Operator(inventory).fab(*argv, "--yes", seconds=CHANGE_SECONDS)
+            print(result.out, result.err)
+            return result.exit
 
         assert exit_code("guest.shutdown", "100", "--hold-for", "dr") == 0
         wait_for_script(lab, "pve01", "qm status 100 | grep stopped && ha-manager config | grep 'state ignored'")
