@@ -121,7 +121,7 @@ def test_snapshot_delete_plan_notes_a_possible_pause_for_qcow2_but_not_for_zfs(o
         lab.exec("pve01", ["sh", "-c", "qm stop 196; qm destroy 196"])
 
 
-def test_ram_snapshot_that_would_break_replication_is_refused_unless_accepted(operator: Operator, lab: Lab) -> None:
+def test_ram_snapshot_that_would_break_replication_is_refused(operator: Operator, lab: Lab) -> None:
     assert lab.exec("pve02", ["sh", "-c", "qm set 101 --vmstatestorage local && qm start 101"])[0] == 0
     try:
         live = operator.fab("snapshot.create", "101", "live", "--ram", "--yes", "--json")
