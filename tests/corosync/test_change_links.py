@@ -1,4 +1,7 @@
-"""Links added, removed and given other addresses in memory: killed, resumed, taken back, and cut on the way."""
+"""Tests for adding, removing and readdressing corosync links on an in-memory cluster.
+
+The tests also kill, resume and undo these changes, and cut a link while they run.
+"""
 
 from __future__ import annotations
 
@@ -28,101 +31,108 @@ def change(request: pytest.FixtureRequest) -> Change:
     return CHANGES[request.param]
 
 
-def planned(process: Process, change: Change) -> planning.Planned:
+def plan_change(process: Process, change: Change) -> planning.Planned:
     return planning.plan(change.procedure, process.site().observe(change.procedure.reads), ())
 
 
 def start(process: Process, change: Change) -> RunReport:
-    plan = planned(process, change)
+    plan = plan_change(process, change)
     assert plan.report.refusals == ()
     return runs.start(plan, process.site(), RUN)
 
 
-def nets(stage: ConfStage) -> dict[int, str]:
-    """Link to the net of its addresses, as the file has it and as corosync runs it: both are the same."""
+def link_networks(stage: ConfStage) -> dict[int, str]:
+    """Return the network of each link, and assert that corosync.conf and the running corosync agree."""
     conf = corosync_conf.read(stage.record.read_text())
     found = {link: link_addresses(conf, link) for link in link_numbers(conf)}
     assert stage.world.running_links() == found
     return {link: addresses["pve01"].rpartition(".")[0] for link, addresses in found.items()}
 
 
-def one_version(stage: ConfStage) -> int:
+def assert_single_config_version(stage: ConfStage) -> int:
     files = [stage.record, *(stage.own(name) for name in stage.world.nodes)]
-    held = {corosync_conf.read(path.read_text()).config_version for path in files}
-    (version,) = held | {node.config_version for node in stage.world.nodes.values()}
+    file_versions = {corosync_conf.read(path.read_text()).config_version for path in files}
+    (version,) = file_versions | {node.config_version for node in stage.world.nodes.values()}
     return version
 
 
 @pytest.mark.slow
-def test_it_is_made_everywhere_and_nothing_is_left_behind(change: Change, tmp_path: Path) -> None:
+def test_link_change_is_applied_on_all_nodes_and_leaves_no_temporary_files(change: Change, tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", change)
 
     report = start(stage.process("one"), change)
 
     assert report.state is RunState.DONE, report.steps
-    assert nets(stage) == change.after
-    assert one_version(stage) == change.version
+    assert link_networks(stage) == change.after
+    assert assert_single_config_version(stage) == change.version
     assert stage.left_behind() == []
 
 
 @pytest.mark.slow
-def test_nobody_is_without_a_link_at_any_time(change: Change, tmp_path: Path) -> None:
+def test_link_change_keeps_at_least_one_corosync_link_running_at_all_times(change: Change, tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", change)
-    fewest: list[int] = []
+    link_counts: list[int] = []
 
     def count(_moment: int) -> None:
-        fewest.append(len(stage.world.running_links()))
+        link_counts.append(len(stage.world.running_links()))
 
     start(stage.process("one", at_moment=count), change)
 
-    assert min(fewest) >= 1
+    assert min(link_counts) >= 1
 
 
-def sweep(change: Change, folder: Path, check: Callable[[ConfStage, int], None]) -> None:
-    """Kill the change at the moments of an undisturbed one, and let *check* go on from there."""
-    branches.sweep(folder, partial(staged, change=change), partial(start, change=change), check)
+def sweep(change: Change, directory: Path, check: Callable[[ConfStage, int], None]) -> None:
+    """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
+    branches.sweep(directory, partial(staged, change=change), partial(start, change=change), check)
 
 
-def resumed(change: Change) -> Callable[[ConfStage, int], None]:
-    def check(stage: ConfStage, moment: int) -> None:
+def make_resume_check(change: Change) -> Callable[[ConfStage, int], None]:
+    def check(stage: ConfStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(change.procedure))
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert nets(stage) == change.after, moment
-            assert one_version(stage) == change.version, moment
-            assert stage.left_behind() == [], moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert link_networks(stage) == change.after, kill_point
+            assert assert_single_config_version(stage) == change.version, kill_point
+            assert stage.left_behind() == [], kill_point
 
     return check
 
 
-def undone(change: Change) -> Callable[[ConfStage, int], None]:
-    def check(stage: ConfStage, moment: int) -> None:
+def make_undo_check(change: Change) -> Callable[[ConfStage, int], None]:
+    def check(stage: ConfStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(change.procedure), runs.undo, sweep="undone")
         if report is not None:
-            assert report.state is RunState.UNDONE, (moment, report.steps)
-            assert nets(stage) == change.before, moment
-            one_version(stage)
-            assert stage.left_behind() == [], moment
+            assert report.state is RunState.UNDONE, (kill_point, report.steps)
+            assert link_networks(stage) == change.before, kill_point
+            assert_single_config_version(stage)
+            assert stage.left_behind() == [], kill_point
 
     return check
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(change: Change, tmp_path: Path) -> None:
-    sweep(change, tmp_path, resumed(change))
+def test_link_change_killed_at_any_point_completes_when_another_process_resumes_it(
+    change: Change, tmp_path: Path
+) -> None:
+    sweep(change, tmp_path, make_resume_check(change))
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(change: Change, tmp_path: Path) -> None:
-    sweep(change, tmp_path, undone(change))
+def test_link_change_killed_at_any_point_is_reverted_when_another_process_undoes_it(
+    change: Change, tmp_path: Path
+) -> None:
+    sweep(change, tmp_path, make_undo_check(change))
 
 
 @pytest.mark.slow
-def test_the_addresses_of_hosts_toml_serve_whoever_is_in_the_cluster(tmp_path: Path) -> None:
-    """It also has those of nodes that are still to join; what was typed comes first."""
-    typed = {"pve01": NEW["pve01"]}
-    usual = NEW | {"pve01": "10.79.0.101", "pve09": "10.79.0.9"}
-    change = replace(CHANGES["add"], procedure=AddLink(link=1, asked=asked(), addresses=typed, usual=usual))
+def test_add_link_takes_missing_addresses_from_hosts_toml_for_cluster_members_only(tmp_path: Path) -> None:
+    """hosts.toml also has addresses of nodes that have not joined yet. Command-line addresses take precedence."""
+    command_line_addresses = {"pve01": NEW["pve01"]}
+    inventory_addresses = NEW | {"pve01": "10.79.0.101", "pve09": "10.79.0.9"}
+    change = replace(
+        CHANGES["add"],
+        procedure=AddLink(link=1, asked=asked(), addresses=command_line_addresses, usual=inventory_addresses),
+    )
     stage = staged(tmp_path / "stage", change)
 
     assert start(stage.process("one"), change).state is RunState.DONE
@@ -130,8 +140,8 @@ def test_the_addresses_of_hosts_toml_serve_whoever_is_in_the_cluster(tmp_path: P
 
 
 @pytest.mark.slow
-def test_a_link_that_does_not_connect_is_seen_and_everything_stops(tmp_path: Path) -> None:
-    """The addresses are there, but nothing goes through: the run says so, and the fallback stays set."""
+def test_add_link_needs_manual_intervention_if_the_new_link_does_not_connect(tmp_path: Path) -> None:
+    """The addresses exist, but no packet passes. The run reports the link, and the rollback timer stays armed."""
     change = CHANGES["add"]
     stage = staged(tmp_path / "stage", change)
     stage.world.cut.add(("pve03", 1))
@@ -146,23 +156,23 @@ def test_a_link_that_does_not_connect_is_seen_and_everything_stops(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_between_two_reloads_a_link_that_is_down_for_a_moment_stops_nothing(tmp_path: Path) -> None:
-    """Only one link is left then, and a busy node may lose it for a second: half-way is no place to stop."""
+def test_change_link_tolerates_a_brief_link_outage_between_its_two_reloads(tmp_path: Path) -> None:
+    """Only one link is left at that point, and a busy node may lose it for a second. The run must not stop halfway."""
     change = CHANGES["change"]
     stage = staged(tmp_path / "stage", change)
     process = stage.process("one")
     down: list[int] = []
 
-    def blink(moment: int) -> None:
+    def cut_link_briefly(moment: int) -> None:
         if not down and any(event.step.startswith("cancel/") and event.phase == "done" for event in process.events):
             down.append(moment)
             stage.world.cut.add(("pve03", 0))
             stage.later(1.0, lambda: stage.world.cut.discard(("pve03", 0)))
 
-    process.at_moment = blink
+    process.at_moment = cut_link_briefly
     report = start(process, change)
 
     assert down
     assert report.state is RunState.DONE, report.steps
-    assert nets(stage) == change.after
+    assert link_networks(stage) == change.after
     assert stage.left_behind() == []

@@ -1,4 +1,4 @@
-"""Where link 0 goes or comes, the effective token stays what it is, or the plan says what becomes of it."""
+"""Adding or removing link 0 preserves the effective token timeout, or else the plan reports the new timeout."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def addresses(count: int, network: int) -> dict[str, str]:
     return {f"pve{n:02d}": f"10.{network}.0.{n}" for n in range(1, count + 1)}
 
 
-def written(of: CorosyncConf) -> str | None:
-    return of.section("totem").get("token")
+def token_setting(config: CorosyncConf) -> str | None:
+    return config.section("totem").get("token")
 
 
-def told(old: CorosyncConf, new: CorosyncConf, *, ha: bool = False) -> list[str]:
-    return [one.code for one in token_findings(old, new, ha_managed=ha)]
+def finding_codes(old: CorosyncConf, new: CorosyncConf, *, ha: bool = False) -> list[str]:
+    return [finding.code for finding in token_findings(old, new, ha_managed=ha)]
 
 
 @pytest.mark.parametrize(
@@ -46,45 +46,45 @@ def told(old: CorosyncConf, new: CorosyncConf, *, ha: bool = False) -> list[str]
         (16, "token_coefficient: 0", None),
     ],
 )
-def test_the_token_is_set_along_with_the_removal_of_link_0_and_back_with_its_return(
+def test_token_setting_is_raised_when_link_0_is_removed_and_restored_when_it_is_added_back(
     count: int, totem: str, token: str | None
 ) -> None:
     old = conf(count, totem)
 
-    less = corosync_conf.read(remove_link(old, 0)[-1].text)
-    again = corosync_conf.read(add_link(less, 0, addresses(count, 77))[-1].text)
+    removed = corosync_conf.read(remove_link(old, 0)[-1].text)
+    restored = corosync_conf.read(add_link(removed, 0, addresses(count, 77))[-1].text)
 
-    assert written(less) == token
-    assert configured_timers(less).token == configured_timers(again).token == configured_timers(old).token
-    assert configured_timers(less).consensus == configured_timers(old).consensus
-    assert written(again) == written(old)
-    assert told(old, less) == (["TOT-I-0011"] if token else [])
+    assert token_setting(removed) == token
+    assert configured_timers(removed).token == configured_timers(restored).token == configured_timers(old).token
+    assert configured_timers(removed).consensus == configured_timers(old).consensus
+    assert token_setting(restored) == token_setting(old)
+    assert finding_codes(old, removed) == (["TOT-I-0011"] if token else [])
 
 
-def test_both_numbers_are_told() -> None:
+def test_finding_for_removing_link_0_states_the_token_with_and_without_the_adjustment() -> None:
     old = conf(16)
 
-    (found,) = token_findings(old, corosync_conf.read(remove_link(old, 0)[-1].text), ha_managed=True)
+    (finding,) = token_findings(old, corosync_conf.read(remove_link(old, 0)[-1].text), ha_managed=True)
 
-    assert "12100 ms" in found.message
-    assert "3000 ms" in found.message
+    assert "12100 ms" in finding.message
+    assert "3000 ms" in finding.message
 
 
-def test_another_link_leaves_the_token_alone() -> None:
+def test_removing_link_1_does_not_change_the_token_setting() -> None:
     old = conf(16, "token: 5000")
     new = corosync_conf.read(remove_link(old, 1)[-1].text)
 
-    assert written(new) == "5000"
-    assert told(old, new) == []
+    assert token_setting(new) == "5000"
+    assert finding_codes(old, new) == []
 
 
-def test_other_addresses_on_link_0_leave_the_effective_token_at_every_reload() -> None:
+def test_readdressing_link_0_preserves_the_effective_token_at_every_reload() -> None:
     old = conf(16, "token: 5000")
 
-    made = [corosync_conf.read(one.text) for one in change_link(old, 0, addresses(16, 99))]
+    configs = [corosync_conf.read(edit.text) for edit in change_link(old, 0, addresses(16, 99))]
 
-    assert [written(one) for one in made] == ["14100", "5000"]
-    assert {configured_timers(one).token for one in made} == {configured_timers(old).token}
+    assert [token_setting(config) for config in configs] == ["14100", "5000"]
+    assert {configured_timers(config).token for config in configs} == {configured_timers(old).token}
 
 
 @pytest.mark.parametrize(
@@ -96,14 +96,14 @@ def test_other_addresses_on_link_0_leave_the_effective_token_at_every_reload() -
         ("consensus: 6000", False, ["TOT-W-0012", "TOT-E-0001"]),
     ],
 )
-def test_where_nothing_can_keep_it_the_plan_tells_the_new_one_and_judges_it(
+def test_adding_link_0_reports_and_checks_the_new_token_if_the_old_one_cannot_be_preserved(
     totem: str, ha: bool, codes: list[str]
 ) -> None:
     old = without_link_0(16, totem)
     new = corosync_conf.read(add_link(old, 0, addresses(16, 77))[-1].text)
 
-    assert written(new) == written(old)
-    assert told(old, new, ha=ha) == codes
+    assert token_setting(new) == token_setting(old)
+    assert finding_codes(old, new, ha=ha) == codes
 
 
 @given(count=st.integers(2, 32), token=st.integers(1000, 20000), coefficient=st.integers(0, 2000))

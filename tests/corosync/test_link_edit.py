@@ -1,4 +1,4 @@
-"""Links are added, removed and changed as whole configurations; nothing else of the file is ever lost."""
+"""Tests for the edits of corosync.conf that add, remove or readdress a link and preserve the rest of the file."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def addresses(count: int, network: int) -> dict[str, str]:
 
 
 def confs(start: CorosyncConf, edits: tuple[ConfEdit, ...]) -> list[CorosyncConf]:
-    return [start, *(corosync_conf.read(one.text) for one in edits)]
+    return [start, *(corosync_conf.read(edit.text) for edit in edits)]
 
 
-def test_a_link_is_added_with_one_address_a_node_and_an_interface_section() -> None:
-    (made,) = add_link(conf(), 2, addresses(3, 79), priority=5)
+def test_add_link_writes_one_address_per_node_and_an_interface_section() -> None:
+    (edit,) = add_link(conf(), 2, addresses(3, 79), priority=5)
 
-    assert made.what == "add link 2"
-    assert [line for line in made.diff if line[0] in "+-"] == [
+    assert edit.what == "add link 2"
+    assert [line for line in edit.diff if line[0] in "+-"] == [
         "+    ring2_addr: 10.79.0.1",
         "+    ring2_addr: 10.79.0.2",
         "+    ring2_addr: 10.79.0.3",
@@ -46,13 +46,13 @@ def test_a_link_is_added_with_one_address_a_node_and_an_interface_section() -> N
         "+    knet_link_priority: 5",
         "+  }",
     ]
-    assert made.revert == conf_text(version=5)
+    assert edit.revert == conf_text(version=5)
 
 
-def test_a_lower_link_stands_before_the_higher_ones() -> None:
-    (gone,) = remove_link(conf(), 0)
-    (back,) = add_link(corosync_conf.read(gone.text), 0, addresses(3, 77))
-    assert [key for key, _ in corosync_conf.read(back.text).section("nodelist").sections("node")[0].settings()] == [
+def test_add_link_inserts_a_ring_address_before_those_of_higher_link_numbers() -> None:
+    (removed,) = remove_link(conf(), 0)
+    (added,) = add_link(corosync_conf.read(removed.text), 0, addresses(3, 77))
+    assert [key for key, _ in corosync_conf.read(added.text).section("nodelist").sections("node")[0].settings()] == [
         "name",
         "nodeid",
         "quorum_votes",
@@ -61,56 +61,56 @@ def test_a_lower_link_stands_before_the_higher_ones() -> None:
     ]
 
 
-def test_a_link_is_removed_with_its_interface_section() -> None:
-    (made,) = remove_link(conf(), 1)
-    after = corosync_conf.read(made.text)
+def test_remove_link_also_removes_the_interface_section_of_the_link() -> None:
+    (edit,) = remove_link(conf(), 1)
+    after = corosync_conf.read(edit.text)
     assert link_numbers(after) == (0,)
-    assert [one.number for one in after.interfaces] == [0]
+    assert [interface.number for interface in after.interfaces] == [0]
 
 
-def test_an_address_changes_by_removing_the_link_and_adding_it_with_its_settings() -> None:
+def test_change_link_removes_the_link_and_adds_it_again_with_its_settings() -> None:
     text = conf_text().replace("linknumber: 1\n", "linknumber: 1\n    knet_link_priority: 20\n")
     start = corosync_conf.read(text)
 
     edits = change_link(start, 1, {"pve02": "10.90.0.2"})
 
-    assert [one.what for one in edits] == [
+    assert [edit.what for edit in edits] == [
         "remove link 1 with its old addresses",
         "add link 1 with its new addresses",
     ]
-    _, without, done = confs(start, edits)
+    _, without, final = confs(start, edits)
     assert link_numbers(without) == (0,)
-    assert link_addresses(done, 1) == {"pve01": "10.78.0.1", "pve02": "10.90.0.2", "pve03": "10.78.0.3"}
-    assert dict(done.interfaces[1].settings) == {"linknumber": "1", "knet_link_priority": "20"}
+    assert link_addresses(final, 1) == {"pve01": "10.78.0.1", "pve02": "10.90.0.2", "pve03": "10.78.0.3"}
+    assert dict(final.interfaces[1].settings) == {"linknumber": "1", "knet_link_priority": "20"}
 
 
-def test_a_single_link_changes_behind_a_second_one_in_three_reloads() -> None:
+def test_change_link_readdresses_the_only_link_in_three_reloads_using_an_extra_link() -> None:
     start = conf(links=1)
 
     edits = change_link(start, 0, addresses(3, 90), extra_link=(1, addresses(3, 78)))
 
-    assert [link_numbers(one) for one in confs(start, edits)] == [(0,), (0, 1), (1,), (0, 1)]
+    assert [link_numbers(config) for config in confs(start, edits)] == [(0,), (0, 1), (1,), (0, 1)]
     assert link_addresses(corosync_conf.read(edits[-1].text), 0) == addresses(3, 90)
 
 
-def test_no_step_on_the_way_changes_an_address_in_place_nor_does_its_revert() -> None:
-    """corosync refuses that as a whole, whether the change or its revert does it."""
+def test_no_edit_of_change_link_or_its_revert_changes_an_address_in_place() -> None:
+    """corosync rejects the entire reload if an address changes in place, whether in an edit or in its revert."""
     start = conf(links=1)
     edits = change_link(start, 0, addresses(3, 90), extra_link=(1, addresses(3, 78)))
 
     for before, after in pairwise(confs(start, edits)):
         assert list(edit_findings(before, after, "lab")) == []
-    for one in edits:
-        assert list(edit_findings(corosync_conf.read(one.text), corosync_conf.read(one.revert), "lab")) == []
+    for edit in edits:
+        assert list(edit_findings(corosync_conf.read(edit.text), corosync_conf.read(edit.revert), "lab")) == []
 
 
-def test_no_version_ever_stands_for_two_contents_on_the_way() -> None:
-    """A fallback that has fired on one node takes a version which the next step must not take for another content."""
+def test_each_edit_of_change_link_and_each_revert_has_its_own_config_version() -> None:
+    """A rollback on one node uses up a config_version, which the next edit must not reuse for other content."""
     start = conf()
     edits = change_link(start, 1, addresses(3, 90), extra_link=(2, addresses(3, 79)))
     versions = [start.config_version]
-    for one in edits:
-        versions += [one.version, corosync_conf.read(one.revert).config_version]
+    for edit in edits:
+        versions += [edit.version, corosync_conf.read(edit.revert).config_version]
     assert versions == [3, 4, 5, 6, 7, 8, 9]
 
 
@@ -127,30 +127,30 @@ def test_no_version_ever_stands_for_two_contents_on_the_way() -> None:
         (lambda: change_link(conf(), 4, addresses(3, 90)), "link 4 does not exist"),
     ],
 )
-def test_what_cannot_be_is_not_made(make: object, why: str) -> None:
+def test_link_edit_raises_value_error_for_an_invalid_link_number_or_address_list(make: object, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         make()  # type: ignore[operator]
 
 
-def test_the_version_follows_the_highest_that_was_seen_anywhere() -> None:
+def test_new_config_version_must_exceed_the_highest_known_version() -> None:
     assert next_version([3, 7, 5]) == 8
     old = conf()
     with pytest.raises(ValueError, match="is not higher than"):
         build_edit("nothing", old, old)
 
 
-def test_a_revert_is_the_old_text_but_for_its_version() -> None:
+def test_rollback_text_is_the_old_corosync_conf_with_a_higher_config_version() -> None:
     old = conf()
     new = with_version(conf(links=1), 9)
     assert rollback_text(old, new) == conf_text(version=10)
 
 
-# ---- what no change may do, whoever wrote it
+# ---- Rules for every edit of corosync.conf
 
 
-def edited(text: str) -> list[str]:
+def edit_finding_codes(text: str) -> list[str]:
     old = conf(quorum="two_node: 1")
-    return [one.code for one in edit_findings(old, corosync_conf.read(text), "lab")]
+    return [finding.code for finding in edit_findings(old, corosync_conf.read(text), "lab")]
 
 
 @pytest.mark.parametrize(
@@ -167,10 +167,10 @@ def edited(text: str) -> list[str]:
         (("secauth: on", "secauth: off"), []),
     ],
 )
-def test_an_edit_that_touches_too_much_is_refused(change: tuple[str, str], expected: list[str]) -> None:
+def test_corosync_conf_edit_is_refused_if_it_breaks_a_safety_rule(change: tuple[str, str], expected: list[str]) -> None:
     text = conf_text(version=4, quorum="two_node: 1")
-    assert edited(text) == []
-    assert edited(text.replace(*change)) == expected
+    assert edit_finding_codes(text) == []
+    assert edit_finding_codes(text.replace(*change)) == expected
 
 
 # ---- properties
@@ -192,7 +192,7 @@ def any_conf() -> st.SearchStrategy[CorosyncConf]:
 
 
 @given(any_conf(), st.integers(0, 7))
-def test_adding_and_removing_a_link_gives_the_same_file_but_for_the_version(start: CorosyncConf, number: int) -> None:
+def test_adding_and_removing_a_link_changes_only_the_config_version(start: CorosyncConf, number: int) -> None:
     assume(number not in link_numbers(start))
     (added,) = add_link(start, number, {node.name or "": f"10.99.0.{node.nodeid}" for node in start.nodes})
     (removed,) = remove_link(corosync_conf.read(added.text), number)
@@ -202,11 +202,11 @@ def test_adding_and_removing_a_link_gives_the_same_file_but_for_the_version(star
 
 @pytest.mark.slow
 @given(any_conf(), st.data())
-def test_any_edit_keeps_nodes_votes_quorum_and_comments_and_is_read_as_it_is(
+def test_any_link_edit_preserves_nodes_votes_quorum_and_comments_and_round_trips(
     start: CorosyncConf, data: st.DataObject
 ) -> None:
     number = data.draw(st.sampled_from(link_numbers(start)))
-    free = next(one for one in range(8) if one not in link_numbers(start))
+    free = next(link for link in range(8) if link not in link_numbers(start))
     new = {node.name or "": f"10.99.0.{node.nodeid}" for node in start.nodes}
     other = {node.name or "": f"10.98.0.{node.nodeid}" for node in start.nodes}
     several = len(link_numbers(start)) > 1
@@ -223,14 +223,14 @@ def test_any_edit_keeps_nodes_votes_quorum_and_comments_and_is_read_as_it_is(
     assert edits
     for before, after in pairwise(confs(start, edits)):
         assert after.config_version > before.config_version
-        assert [(one.name, one.nodeid, one.votes) for one in after.nodes] == [
-            (one.name, one.nodeid, one.votes) for one in start.nodes
+        assert [(node.name, node.nodeid, node.votes) for node in after.nodes] == [
+            (node.name, node.nodeid, node.votes) for node in start.nodes
         ]
         assert (after.two_node, after.qdevice, after.cluster_name) == (start.two_node, start.qdevice, "lab")
         assert comments(after) == comments(start)
-        assert link_numbers(after), "never without a link"
+        assert link_numbers(after), "every edit must keep at least one link"
         assert reparse(after) == after
         assert list(edit_findings(before, after, "lab")) == []
-    for one in edits:
-        assert corosync_conf.serialise(corosync_conf.read(one.text)) == one.text
-        assert corosync_conf.read(one.revert).config_version == one.version + 1
+    for edit in edits:
+        assert corosync_conf.serialise(corosync_conf.read(edit.text)) == edit.text
+        assert corosync_conf.read(edit.revert).config_version == edit.version + 1

@@ -1,4 +1,4 @@
-"""Every reason against a new link, or against taking one away, is a finding; a sound change has none."""
+"""Tests for the pre-checks of adding, removing and readdressing a corosync link."""
 
 from __future__ import annotations
 
@@ -25,28 +25,28 @@ def conf(links: int = 2, **options: str) -> CorosyncConf:
     return corosync_conf.read(conf_text(links=links, **options))  # type: ignore[arg-type]
 
 
-def world(*, links: int = 2, cut: set[tuple[str, int]] | None = None, **changes: object) -> LinkFacts:
-    """Three nodes that have 10.77 to 10.81 on their interfaces and reach one another on all of them."""
+def make_link_facts(*, links: int = 2, cut: set[tuple[str, int]] | None = None, **changes: object) -> LinkFacts:
+    """Return facts for three nodes that have addresses in 10.77 to 10.81 and reach each other on all of them."""
     cluster = CorosyncWorld(3, links=links)
     cluster.cut = cut or set()
     facts = cluster.facts()
-    has = {name: [f"10.{net}.0.{n}" for net in range(77, 82)] for n, name in enumerate(NAMES, 1)}
-    seen = LinkFacts(
-        configured=has,
-        answered={(one, address) for one in NAMES for other in NAMES for address in has[other]},
+    node_addresses = {name: [f"10.{net}.0.{n}" for net in range(77, 82)] for n, name in enumerate(NAMES, 1)}
+    link_facts = LinkFacts(
+        configured=node_addresses,
+        answered={(source, address) for source in NAMES for other in NAMES for address in node_addresses[other]},
         links=link_rows(facts, membership(facts)),
         versions=dict.fromkeys(NAMES, "3.1.9"),
         names={},
     )
-    return replace(seen, **changes)  # type: ignore[arg-type]
+    return replace(link_facts, **changes)  # type: ignore[arg-type]
 
 
-def said(findings: object) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in findings if isinstance(one, Finding)]  # type: ignore[attr-defined]
+def codes_and_subjects(findings: object) -> list[tuple[str, str]]:
+    return [(finding.code, finding.subject) for finding in findings if isinstance(finding, Finding)]  # type: ignore[attr-defined]
 
 
-def test_a_sound_link_has_nothing_against_it() -> None:
-    assert said(add_link_findings(conf(), 2, addresses(), world())) == []
+def test_add_link_with_valid_reachable_addresses_has_no_findings() -> None:
+    assert codes_and_subjects(add_link_findings(conf(), 2, addresses(), make_link_facts())) == []
 
 
 @pytest.mark.parametrize(
@@ -68,81 +68,99 @@ def test_a_sound_link_has_nothing_against_it() -> None:
         (2, addresses(pve02="2001:db8::2"), [("EDT-E-0011", "link2"), ("EDT-E-0010", "pve02")]),
     ],
 )
-def test_addresses_that_cannot_work(number: int, given: dict[str, str], expected: list[tuple[str, str]]) -> None:
-    found = said(add_link_findings(conf(), number, given, world()))
-    assert [one for one in found if one[0] != "EDT-E-0012"] == expected
+def test_add_link_refuses_an_invalid_link_number_and_unusable_addresses(
+    number: int, given: dict[str, str], expected: list[tuple[str, str]]
+) -> None:
+    found = codes_and_subjects(add_link_findings(conf(), number, given, make_link_facts()))
+    assert [pair for pair in found if pair[0] != "EDT-E-0012"] == expected
 
 
-def test_an_address_in_another_spelling_is_the_same_address() -> None:
+def test_add_link_treats_different_notations_of_an_ipv6_address_as_equal() -> None:
     v6 = {name: f"2001:db8::{n}" for n, name in enumerate(NAMES, 1)}
     spelt = {name: [f"2001:0db8:0::{n}"] for n, name in enumerate(NAMES, 1)}
-    reached = {(one, spelt[other][0]) for one in NAMES for other in NAMES}
-    assert said(add_link_findings(conf(), 2, v6, world(configured=spelt, answered=reached))) == []
+    reached = {(source, spelt[other][0]) for source in NAMES for other in NAMES}
+    assert (
+        codes_and_subjects(add_link_findings(conf(), 2, v6, make_link_facts(configured=spelt, answered=reached))) == []
+    )
 
 
-def test_a_node_whose_addresses_were_not_seen_is_not_trusted() -> None:
-    seen = world()
-    less = {name: has for name, has in seen.configured.items() if name != "pve03"}
-    assert said(add_link_findings(conf(), 2, addresses(), replace(seen, configured=less))) == [("EDT-E-0010", "pve03")]
+def test_add_link_refuses_a_node_whose_interface_addresses_could_not_be_read() -> None:
+    link_facts = make_link_facts()
+    configured = {name: node_addresses for name, node_addresses in link_facts.configured.items() if name != "pve03"}
+    assert codes_and_subjects(
+        add_link_findings(conf(), 2, addresses(), replace(link_facts, configured=configured))
+    ) == [("EDT-E-0010", "pve03")]
 
 
-def test_each_direction_that_does_not_answer_is_named() -> None:
-    seen = world()
-    less = {pair for pair in seen.answered if pair != ("pve01", "10.79.0.3")}
-    found = list(add_link_findings(conf(), 2, addresses(), replace(seen, answered=less)))
-    assert said(found) == [("EDT-E-0012", "pve01-pve03")]
+def test_add_link_reports_an_unanswered_ping_with_its_direction_as_an_acceptable_risk() -> None:
+    link_facts = make_link_facts()
+    answered = {pair for pair in link_facts.answered if pair != ("pve01", "10.79.0.3")}
+    found = list(add_link_findings(conf(), 2, addresses(), replace(link_facts, answered=answered)))
+    assert codes_and_subjects(found) == [("EDT-E-0012", "pve01-pve03")]
     assert found[0].acceptable, "ping may be filtered"
 
 
-def test_mixed_versions_of_corosync_are_refused_unless_accepted() -> None:
-    mixed = world(versions={"pve01": "3.1.9", "pve02": "3.1.10", "pve03": "3.1.9"})
-    (one,) = remove_link_findings(conf(), 1, mixed)
-    assert (one.code, one.acceptable) == ("EDT-E-0016", True)
+def test_remove_link_refuses_mixed_corosync_versions_unless_the_risk_is_accepted() -> None:
+    mixed = make_link_facts(versions={"pve01": "3.1.9", "pve02": "3.1.10", "pve03": "3.1.9"})
+    (finding,) = remove_link_findings(conf(), 1, mixed)
+    assert (finding.code, finding.acceptable) == ("EDT-E-0016", True)
 
 
-def test_nothing_is_added_while_somebody_is_cut_off() -> None:
-    found = said(add_link_findings(conf(), 2, addresses(), world(cut={("pve03", 0), ("pve03", 1)})))
+def test_add_link_is_refused_while_a_node_is_disconnected_on_all_links() -> None:
+    found = codes_and_subjects(
+        add_link_findings(conf(), 2, addresses(), make_link_facts(cut={("pve03", 0), ("pve03", 1)}))
+    )
     assert found == [("EDT-E-0013", "pve01-pve03"), ("EDT-E-0013", "pve02-pve03")]
 
 
-def test_a_link_is_removed_only_while_another_one_connects_every_pair() -> None:
-    assert said(remove_link_findings(conf(), 1, world())) == []
-    assert said(remove_link_findings(conf(), 1, world(cut={("pve02", 1)}))) == [], "the broken link may go"
-    found = list(remove_link_findings(conf(), 1, world(cut={("pve02", 0)})))
-    assert said(found) == [("EDT-E-0013", "pve01-pve02"), ("EDT-E-0013", "pve02-pve03")]
-    assert not any(one.acceptable for one in found), "an isolation is never accepted"
+def test_remove_link_is_allowed_only_if_another_link_connects_every_pair_of_nodes() -> None:
+    assert codes_and_subjects(remove_link_findings(conf(), 1, make_link_facts())) == []
+    assert codes_and_subjects(remove_link_findings(conf(), 1, make_link_facts(cut={("pve02", 1)}))) == [], (
+        "the broken link may be removed"
+    )
+    found = list(remove_link_findings(conf(), 1, make_link_facts(cut={("pve02", 0)})))
+    assert codes_and_subjects(found) == [("EDT-E-0013", "pve01-pve02"), ("EDT-E-0013", "pve02-pve03")]
+    assert not any(finding.acceptable for finding in found), "isolating a node cannot be accepted"
 
 
-def test_the_last_link_stays() -> None:
-    found = said(remove_link_findings(conf(links=1), 0, world(links=1)))
+def test_remove_link_refuses_to_remove_the_only_corosync_link() -> None:
+    found = codes_and_subjects(remove_link_findings(conf(links=1), 0, make_link_facts(links=1)))
     assert {code for code, _ in found} == {"EDT-I-0015", "EDT-E-0013"}
-    assert len([one for one in found if one[0] == "EDT-E-0013"]) == 3
+    assert len([pair for pair in found if pair[0] == "EDT-E-0013"]) == 3
 
 
 @pytest.mark.parametrize(("source", "target"), [("pve01", "pve02"), ("pve02", "pve01")])
-def test_a_link_seen_from_one_end_only_connects_nobody(source: str, target: str) -> None:
-    seen = world()
-    one_way = [row for row in seen.links if (row.link, row.source, row.target) != (0, source, target)]
-    assert said(remove_link_findings(conf(), 1, replace(seen, links=one_way))) == [("EDT-E-0013", "pve01-pve02")]
+def test_remove_link_does_not_rely_on_a_link_that_only_one_end_reports_as_connected(source: str, target: str) -> None:
+    link_facts = make_link_facts()
+    one_way = [row for row in link_facts.links if (row.link, row.source, row.target) != (0, source, target)]
+    assert codes_and_subjects(remove_link_findings(conf(), 1, replace(link_facts, links=one_way))) == [
+        ("EDT-E-0013", "pve01-pve02")
+    ]
 
 
-def test_link_0_stays_with_a_qdevice() -> None:
+def test_link_0_cannot_be_removed_or_readdressed_while_a_qdevice_is_configured() -> None:
     qdevice = "device {\n  model: net\n}"
-    assert said(remove_link_findings(conf(quorum=qdevice), 0, world())) == [("EDT-E-0014", "link0")]
-    assert said(change_link_findings(conf(quorum=qdevice), 0, addresses(), world())) == [("EDT-E-0014", "link0")]
-    assert said(remove_link_findings(conf(), 0, world())) == [("EDT-I-0015", "link0")]
+    assert codes_and_subjects(remove_link_findings(conf(quorum=qdevice), 0, make_link_facts())) == [
+        ("EDT-E-0014", "link0")
+    ]
+    assert codes_and_subjects(change_link_findings(conf(quorum=qdevice), 0, addresses(), make_link_facts())) == [
+        ("EDT-E-0014", "link0")
+    ]
+    assert codes_and_subjects(remove_link_findings(conf(), 0, make_link_facts())) == [("EDT-I-0015", "link0")]
 
 
-def test_addresses_are_changed_while_the_other_link_carries() -> None:
-    assert said(change_link_findings(conf(), 1, {"pve02": "10.79.0.2"}, world())) == []
-    found = said(change_link_findings(conf(), 1, addresses(), world(cut={("pve01", 0)})))
+def test_change_link_requires_an_existing_link_and_another_link_that_connects_all_nodes() -> None:
+    assert codes_and_subjects(change_link_findings(conf(), 1, {"pve02": "10.79.0.2"}, make_link_facts())) == []
+    found = codes_and_subjects(change_link_findings(conf(), 1, addresses(), make_link_facts(cut={("pve01", 0)})))
     assert found == [("EDT-E-0013", "pve01-pve02"), ("EDT-E-0013", "pve01-pve03")]
-    assert said(change_link_findings(conf(), 5, addresses(), world())) == [("EDT-E-0006", "link5")]
+    assert codes_and_subjects(change_link_findings(conf(), 5, addresses(), make_link_facts())) == [
+        ("EDT-E-0006", "link5")
+    ]
 
 
-def test_addresses_that_stay_need_no_new_proof_and_new_ones_do() -> None:
-    seen = replace(world(), answered=())
-    found = said(change_link_findings(conf(), 1, {"pve02": "10.79.0.2"}, seen))
+def test_change_link_requires_ping_replies_only_for_node_pairs_with_a_new_address() -> None:
+    link_facts = replace(make_link_facts(), answered=())
+    found = codes_and_subjects(change_link_findings(conf(), 1, {"pve02": "10.79.0.2"}, link_facts))
     assert [subject for code, subject in found if code == "EDT-E-0012"] == [
         "pve01-pve02",
         "pve02-pve01",
@@ -151,14 +169,21 @@ def test_addresses_that_stay_need_no_new_proof_and_new_ones_do() -> None:
     ]
 
 
-def test_a_single_link_is_changed_only_behind_another_one() -> None:
-    alone = world(links=1)
-    assert {code for code, _ in said(change_link_findings(conf(links=1), 0, addresses(80), alone))} == {"EDT-E-0013"}
-    assert said(change_link_findings(conf(links=1), 0, addresses(80), alone, extra_link=(1, addresses(81)))) == []
+def test_changing_the_only_link_requires_an_extra_link_with_different_addresses() -> None:
+    alone = make_link_facts(links=1)
+    assert {code for code, _ in codes_and_subjects(change_link_findings(conf(links=1), 0, addresses(80), alone))} == {
+        "EDT-E-0013"
+    }
+    assert (
+        codes_and_subjects(change_link_findings(conf(links=1), 0, addresses(80), alone, extra_link=(1, addresses(81))))
+        == []
+    )
     shared = change_link_findings(conf(links=1), 0, addresses(80), alone, extra_link=(1, addresses(80)))
-    assert {code for code, _ in said(shared)} == {"EDT-E-0009"}
+    assert {code for code, _ in codes_and_subjects(shared)} == {"EDT-E-0009"}
 
 
-def test_a_file_that_only_one_parser_takes_is_not_edited() -> None:
+def test_add_link_refuses_a_corosync_conf_with_an_inline_comment() -> None:
     broken = conf(totem="token: 5000 # more")
-    assert [code for code, _ in said(add_link_findings(broken, 2, addresses(), world()))] == ["EDT-E-0005"]
+    assert [code for code, _ in codes_and_subjects(add_link_findings(broken, 2, addresses(), make_link_facts()))] == [
+        "EDT-E-0005"
+    ]

@@ -19,7 +19,7 @@ SET_WINDOW = SetTotem(("window_size=60",))
 
 @dataclass
 class LossyStage(ConfStage):
-    """pve03 misses the next *missed_reloads* reloads."""
+    """An in-memory cluster in which pve03 misses the next *missed_reloads* reloads."""
 
     missed_reloads: int = 0
 
@@ -36,7 +36,7 @@ def count_reloads(stage: ConfStage) -> int:
     return sum(line == "corosync-cfgtool -R" for _, line in stage.asked)
 
 
-def test_node_that_missed_the_reload_gets_another_one(tmp_path: Path) -> None:
+def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
 
     report = start(stage.process("one"), procedure=SET_WINDOW)
@@ -46,7 +46,7 @@ def test_node_that_missed_the_reload_gets_another_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_run_fails_when_the_second_reload_is_missed_too(tmp_path: Path) -> None:
+def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=2)
 
     report = start(stage.process("one"), procedure=SET_WINDOW)
@@ -55,7 +55,7 @@ def test_run_fails_when_the_second_reload_is_missed_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_edit_that_cuts_a_node_off_is_left_to_the_fallback(tmp_path: Path) -> None:
+def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the_write(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
     original = stage.record.read_text()
 

@@ -1,4 +1,7 @@
-"""cluster.refresh-node in memory: a node that slept through a change gets the cluster's file, and comes back."""
+"""Tests for cluster.refresh-node on an in-memory cluster.
+
+A node that was offline during a change receives the cluster's corosync.conf and rejoins.
+"""
 
 from __future__ import annotations
 
@@ -19,22 +22,22 @@ from tests.support.scenarios.corosync_refresh_node import RESTART, RUN, SLEEPER,
 from tests.support.takeover import take_up
 
 
-def restarted(stage: ConfStage) -> list[str]:
+def restarted_nodes(stage: ConfStage) -> list[str]:
     return [name for name, line in stage.asked if line.split() == RESTART]
 
 
-def test_it_gets_the_file_and_is_a_member_again(tmp_path: Path) -> None:
+def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert stage.own(SLEEPER).read_text() == stage.record.read_text()
-    assert restarted(stage) == [SLEEPER]
+    assert restarted_nodes(stage) == [SLEEPER]
     assert files(stage) == ["corosync.conf"] * 3
 
 
-def test_what_its_corosync_refuses_is_not_put_in_place_and_quoted(tmp_path: Path) -> None:
+def test_refresh_node_stops_and_quotes_the_error_if_corosync_rejects_the_file(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", broken=(SLEEPER,))
 
     report = start(stage.process("one"))
@@ -42,10 +45,10 @@ def test_what_its_corosync_refuses_is_not_put_in_place_and_quoted(tmp_path: Path
     assert report.state is RunState.STUCK
     assert report.steps[0].why.endswith(f"{SLEEPER} reported: parse error (exit status 1)")
     assert files(stage) == ["corosync.conf"] * 3
-    assert restarted(stage) == []
+    assert restarted_nodes(stage) == []
 
 
-def test_one_that_was_removed_is_refused(tmp_path: Path) -> None:
+def test_refresh_node_refuses_a_node_that_was_removed_from_the_cluster(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     text = stage.record.read_text().replace(f"name: {SLEEPER}", "name: pve09")
     for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
@@ -56,36 +59,36 @@ def test_one_that_was_removed_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
-    def check(stage: ConfStage, moment: int) -> None:
+def test_refresh_node_killed_at_any_point_completes_with_one_restart_when_resumed(tmp_path: Path) -> None:
+    def check(stage: ConfStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), RefreshNode)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert restarted(stage) == [SLEEPER], moment
-            assert stage.world[SLEEPER].corosync == "running", moment
-            assert files(stage) == ["corosync.conf"] * 3, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert restarted_nodes(stage) == [SLEEPER], kill_point
+            assert stage.world[SLEEPER].corosync == "running", kill_point
+            assert files(stage) == ["corosync.conf"] * 3, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
     branches.sweep(tmp_path, staged, start, check)
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_it_is_left_as_it_then_is(tmp_path: Path) -> None:
-    """The old file would only make corosync end again: nothing is put back, and nothing more is done."""
+def test_undoing_a_killed_refresh_node_releases_the_lease_without_restarting_corosync(tmp_path: Path) -> None:
+    """The old file would only make corosync exit again, so the undo restores nothing and runs no further step."""
 
-    def check(stage: ConfStage, moment: int) -> None:
-        before = restarted(stage)
+    def check(stage: ConfStage, kill_point: int) -> None:
+        before = restarted_nodes(stage)
         report = take_up(stage.process("two"), RefreshNode, runs.undo, sweep="undone")
         if report is not None:
-            assert report.state is RunState.UNDONE, (moment, report.steps)
-            assert restarted(stage) == before, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state is RunState.UNDONE, (kill_point, report.steps)
+            assert restarted_nodes(stage) == before, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
     branches.sweep(tmp_path, staged, start, check)
 
 
 def another_version(stage: ConfStage) -> None:
-    """Somebody changes the cluster's configuration meanwhile."""
+    """Simulate another change of the cluster's corosync.conf."""
     text = stage.record.read_text().replace("config_version: 4", "config_version: 5")
     for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
         path.write_text(text)
@@ -97,9 +100,9 @@ def no_quorum(stage: ConfStage) -> None:
     stage.mirror()
 
 
-@pytest.mark.parametrize("how", [another_version, no_quorum])
-def test_a_cluster_that_changed_between_plan_and_step_is_left_alone(
-    tmp_path: Path, how: Callable[[ConfStage], None]
+@pytest.mark.parametrize("fault", [another_version, no_quorum])
+def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_the_plan(
+    tmp_path: Path, fault: Callable[[ConfStage], None]
 ) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
@@ -107,42 +110,44 @@ def test_a_cluster_that_changed_between_plan_and_step_is_left_alone(
     old = stage.own(SLEEPER).read_text()
     broken: list[int] = []
 
-    def once_begun(moment: int) -> None:
+    def inject_fault_after_start(moment: int) -> None:
         if not broken and list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")):
             broken.append(moment)
-            how(stage)
+            fault(stage)
 
-    process.at_moment = once_begun
+    process.at_moment = inject_fault_after_start
     report = runs.start(plan, process.site(), RUN)
 
     assert broken
     assert report.state is RunState.REFUSED, report.steps
     assert stage.own(SLEEPER).read_text() == old
-    assert restarted(stage) == []
+    assert restarted_nodes(stage) == []
 
 
 @dataclass(frozen=True, slots=True)
-class Without(RefreshNode):
-    """The procedure with one gate of its last step left out."""
+class RefreshNodeWithoutGate(RefreshNode):
+    """The refresh procedure, without the gate of its last step that *dropped* names."""
 
     dropped: str = ""
 
     def lanes(self, premise: RefreshPremise) -> Iterator[Lane]:
         for lane in RefreshNode(self.node).lanes(premise):
             *first, last = lane.steps
-            yield Lane((*first, replace(last, gate=tuple(one for one in last.gate if name_of(one) != self.dropped))))
+            yield Lane(
+                (*first, replace(last, gate=tuple(check for check in last.gate if name_of(check) != self.dropped)))
+            )
 
 
-def old_file(stage: ConfStage) -> None:
-    """Somebody puts the node's old file back."""
+def restore_old_file(stage: ConfStage) -> None:
+    """Restore the node's old corosync.conf."""
     own = stage.own(SLEEPER)
     own.write_text(own.read_text().replace("config_version: 4", "config_version: 3"))
     stage.mirror()
 
 
-BREAKS: dict[str, Callable[[ConfStage], object]] = {
+GATE_FAULTS: dict[str, Callable[[ConfStage], object]] = {
     "reference_conf_unchanged": another_version,
-    "has_local_conf": old_file,
+    "has_local_conf": restore_old_file,
     "is_config_valid": lambda stage: stage.world[SLEEPER].overrides.update({"conf-test": (8, "", "parse error")}),
     "has_cluster_authkey": lambda stage: stage.world[SLEEPER].overrides.update(
         {"authkey": (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")}
@@ -151,41 +156,41 @@ BREAKS: dict[str, Callable[[ConfStage], object]] = {
 }
 
 
-def test_every_gate_of_the_start_has_a_world_that_breaks_it(tmp_path: Path) -> None:
+def test_every_gate_of_the_refresh_node_restart_has_a_fault_in_the_fault_table(tmp_path: Path) -> None:
     (lane,) = planned(staged(tmp_path / "stage").process("one")).lanes
 
-    assert {name_of(check) for check in lane.steps[-1].gate} == set(BREAKS)
+    assert {name_of(check) for check in lane.steps[-1].gate} == set(GATE_FAULTS)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("gate", BREAKS)
-def test_without_this_gate_its_corosync_would_have_been_started(tmp_path: Path, gate: str) -> None:
-    """The world is well until the node has the file, and broken before its start: only the gate stands in between."""
+@pytest.mark.parametrize("gate", GATE_FAULTS)
+def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
+    """The fault appears between the file copy and the restart, so only the gate can stop the restart."""
     for dropped in ("", gate):
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        procedure = Without(SLEEPER, dropped)
+        procedure = RefreshNodeWithoutGate(SLEEPER, dropped)
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
         broken: list[int] = []
 
-        def once_written(moment: int, stage: ConfStage = stage, broken: list[int] = broken) -> None:
+        def inject_fault_after_write(moment: int, stage: ConfStage = stage, broken: list[int] = broken) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
             if not broken and any(f'"file/{SLEEPER}","phase":"done"' in text for text in journals):
                 broken.append(moment)
-                BREAKS[gate](stage)
+                GATE_FAULTS[gate](stage)
 
-        process.at_moment = once_written
+        process.at_moment = inject_fault_after_write
         runs.start(plan, process.site(), RUN)
 
         assert broken
-        assert bool(restarted(stage)) is bool(dropped), dropped
+        assert bool(restarted_nodes(stage)) is bool(dropped), dropped
 
 
-def test_a_node_that_is_well_has_nothing_done_to_it(tmp_path: Path) -> None:
+def test_refresh_node_plans_no_steps_for_a_node_that_is_already_up_to_date(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     start(stage.process("one"))
 
     report = planned(stage.process("two")).report
 
     assert (report.steps, report.refusals) == ((), ())
-    assert [one.code for one in report.findings] == ["CHG-I-0006"]
+    assert [finding.code for finding in report.findings] == ["CHG-I-0006"]

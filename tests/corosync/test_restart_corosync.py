@@ -1,4 +1,4 @@
-"""cluster.restart-corosync in memory: every kill point, every gate, two processes at once."""
+"""Tests for cluster.restart-corosync on an in-memory cluster: kill points, gates and concurrent processes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def stage(tmp_path: Path) -> Stage:
     return Stage(tmp_path / "stage", World(3), restarts)
 
 
-def planned(
+def plan_restart(
     process: Process, accepts: tuple[Accept, ...] = (), procedure: RestartCorosync | None = None
 ) -> planning.Planned:
     procedure = procedure or RestartCorosync()
@@ -37,82 +37,82 @@ def planned(
 
 
 def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
-    plan = planned(process)
+    plan = plan_restart(process)
     assert not plan.report.refusals
     return runs.start(plan, process.site(), run)
 
 
-def take_up(
-    process: Process, how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
+def take_over_run(
+    process: Process, action: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    return takeover.take_up(process, RestartCorosync, how, sweep=sweep)
+    return takeover.take_up(process, RestartCorosync, action, sweep=sweep)
 
 
-def restarted(stage: Stage) -> list[str]:
+def restarted_nodes(stage: Stage) -> list[str]:
     return [name for name, line in stage.asked if line == RESTART]
 
 
-def test_every_node_is_restarted_once_and_the_lease_is_given_up(stage: Stage) -> None:
+def test_restart_corosync_restarts_every_node_once_and_releases_the_lease(stage: Stage) -> None:
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert restarted(stage) == ["pve01", "pve02", "pve03"]
+    assert restarted_nodes(stage) == ["pve01", "pve02", "pve03"]
     assert not journal_copies.read_runs(stage.process("two").site()).leases
     assert not list((stage.root / "locks").iterdir())
 
 
-def test_the_next_node_is_touched_only_when_the_cluster_is_whole_again(stage: Stage) -> None:
-    whole_when_asked: list[bool] = []
+def test_restart_corosync_waits_for_a_healthy_cluster_before_the_next_node(stage: Stage) -> None:
+    healthy_at_restart: list[bool] = []
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         nodes = stage.world.nodes.values()
-        whole_when_asked.append(all(node.corosync == "running" and node.pmxcfs == "running" for node in nodes))
+        healthy_at_restart.append(all(node.corosync == "running" and node.pmxcfs == "running" for node in nodes))
         restarts(stage, name, argv)
 
     stage.effects = effects
     start(stage.process("one"))
 
-    assert whole_when_asked == [True, True, True]
+    assert healthy_at_restart == [True, True, True]
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
+def test_restart_corosync_killed_at_any_point_and_resumed_restarts_each_node_once(tmp_path: Path) -> None:
     nodes = ["pve01", "pve02", "pve03", "pve04"]
 
-    def check(stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"))
+    def check(stage: Stage, kill_point: int) -> None:
+        report = take_over_run(stage.process("two"))
         if report is None:
             takeover.give_up_stray_leases(stage.process("three"))
-            if restarted(stage) != nodes:
+            if restarted_nodes(stage) != nodes:
                 report = start(stage.process("four"), "20261121-040000-0002")
-        assert report is None or report.state is RunState.DONE, moment
-        assert restarted(stage) == nodes, moment
-        assert not journal_copies.read_runs(stage.process("five").site()).leases, moment
+        assert report is None or report.state is RunState.DONE, kill_point
+        assert restarted_nodes(stage) == nodes, kill_point
+        assert not journal_copies.read_runs(stage.process("five").site()).leases, kill_point
 
-    assert branches.sweep(tmp_path, lambda folder: Stage(folder, World(4), restarts), start, check) > 40
+    assert branches.sweep(tmp_path, lambda directory: Stage(directory, World(4), restarts), start, check) > 40
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path) -> None:
-    """A restart cannot be taken back: undoing ends the run and gives up the lease, and nothing else happens."""
+def test_undoing_a_killed_restart_corosync_restarts_no_further_node(tmp_path: Path) -> None:
+    """A restart cannot be reverted, so the undo only ends the run and releases the lease."""
 
-    def check(stage: Stage, moment: int) -> None:
-        before = restarted(stage)
-        report = take_up(stage.process("two"), runs.undo, sweep="undone")
+    def check(stage: Stage, kill_point: int) -> None:
+        before = restarted_nodes(stage)
+        report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
         if report is None:
             takeover.give_up_stray_leases(stage.process("three"))
-        assert report is None or report.state is RunState.UNDONE, moment
-        assert restarted(stage) == before, moment
-        assert not journal_copies.read_runs(stage.process("four").site()).leases, moment
+        assert report is None or report.state is RunState.UNDONE, kill_point
+        assert restarted_nodes(stage) == before, kill_point
+        assert not journal_copies.read_runs(stage.process("four").site()).leases, kill_point
 
-    branches.sweep(tmp_path, lambda folder: Stage(folder, World(3), restarts), start, check)
+    branches.sweep(tmp_path, lambda directory: Stage(directory, World(3), restarts), start, check)
 
 
 @pytest.mark.sweep
-def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) -> None:
-    """At each of its moments the first process stands still, a second one finishes the run, the first one goes on."""
-    calm = Stage(tmp_path / "calm", World(3), restarts)
-    points = KillPoints(calm)
+def test_restart_corosync_process_restarts_no_node_after_another_process_took_over_its_run(tmp_path: Path) -> None:
+    """At each kill point the first process pauses, a second process finishes the run, and the first continues."""
+    uninterrupted = Stage(tmp_path / "calm", World(3), restarts)
+    points = KillPoints(uninterrupted)
     start(points.process)
 
     for moment in points.each():
@@ -120,7 +120,7 @@ def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) ->
 
         def overtake(at: int, stage: Stage = stage, moment: int = moment) -> None:
             if at == moment:
-                take_up(stage.process("two"), sweep="overtaken")
+                take_over_run(stage.process("two"), sweep="overtaken")
 
         try:
             report = start(stage.process("one", at_moment=overtake))
@@ -128,10 +128,10 @@ def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) ->
             pass
         else:
             assert report.state is RunState.DONE
-        assert restarted(stage) == ["pve01", "pve02", "pve03"], moment
+        assert restarted_nodes(stage) == ["pve01", "pve02", "pve03"], moment
 
 
-def test_a_second_operator_is_refused_and_told_who_holds_the_cluster(stage: Stage) -> None:
+def test_second_restart_corosync_is_refused_with_the_run_and_operator_that_hold_the_lease(stage: Stage) -> None:
     with pytest.raises(Killed):
         start(stage.process("one", kill_at=28))
 
@@ -141,7 +141,7 @@ def test_a_second_operator_is_refused_and_told_who_holds_the_cluster(stage: Stag
         start(stage.process("two"), "20261121-040000-0002")
 
 
-def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: Stage) -> None:
+def test_restart_corosync_needs_manual_intervention_if_a_node_does_not_rejoin(stage: Stage) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         stage.world[name].corosync = "stopped"
 
@@ -150,28 +150,28 @@ def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: 
 
     assert report.state is RunState.STUCK
     assert report.exit_code == 21
-    assert restarted(stage) == ["pve01"]
+    assert restarted_nodes(stage) == ["pve01"]
     assert [step.phase for step in report.steps] == ["stuck", "waiting", "waiting"]
     assert any("run.resume" in line for line in report.next)
 
 
-def test_a_stuck_step_is_over_once_the_node_is_back(stage: Stage) -> None:
+def test_stuck_restart_corosync_resumes_with_the_next_node_once_the_node_has_rejoined(stage: Stage) -> None:
     stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
     start(stage.process("one"))
     stage.effects = restarts
     stage.world["pve01"].corosync = "running"
     stage.world["pve01"].started += 1
 
-    report = take_up(stage.process("two"))
+    report = take_over_run(stage.process("two"))
 
     assert report is not None
     assert report.state is RunState.DONE
-    assert restarted(stage) == ["pve01", "pve02", "pve03"]
+    assert restarted_nodes(stage) == ["pve01", "pve02", "pve03"]
 
 
-def test_nothing_is_done_to_a_cluster_that_changed_between_plan_and_lock(stage: Stage) -> None:
+def test_restart_corosync_is_refused_if_the_cluster_changed_between_plan_and_lock(stage: Stage) -> None:
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_restart(process)
     stage.world["pve03"].started += 1
 
     with pytest.raises(Refused, match="has changed since the plan"):
@@ -181,26 +181,26 @@ def test_nothing_is_done_to_a_cluster_that_changed_between_plan_and_lock(stage: 
     assert not journal_copies.read_runs(process.site()).leases
 
 
-def test_a_plan_of_this_moment_is_not_made_anew_unless_somebody_else_had_the_lease_meanwhile(stage: Stage) -> None:
-    """The world changes right after the look: who looks again sees it."""
+def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_meanwhile(stage: Stage) -> None:
+    """The cluster changes right after the poll, so only a run that polls again notices the change."""
     process, procedure = stage.process("one"), RestartCorosync()
     for disturbed in (False, True):
-        looks = Poller(process.site())
-        plan = planning.plan(procedure, looks.poll(procedure.reads), ())
+        poller = Poller(process.site())
+        plan = planning.plan(procedure, poller.poll(procedure.reads), ())
         stage.world["pve03"].started += 1
         if disturbed:
             other = lease.Lease("20261121-032105-0002", 1, "somebody@else")
             site = process.site()
-            there = [site.nodes["pve02"]]
-            lease.take(other, there, site.on_nodes, quorate=())
-            lease.release(other, there, site.on_nodes)
+            lease_nodes = [site.nodes["pve02"]]
+            lease.take(other, lease_nodes, site.on_nodes, quorate=())
+            lease.release(other, lease_nodes, site.on_nodes)
             with pytest.raises(Refused, match="has changed since the plan"):
-                runs.start(plan, process.site(), "20261121-032106-0003", poller=looks)
+                runs.start(plan, process.site(), "20261121-032106-0003", poller=poller)
         else:
-            assert runs.start(plan, process.site(), "20261121-032104-0001", poller=looks).state is RunState.DONE
+            assert runs.start(plan, process.site(), "20261121-032104-0001", poller=poller).state is RunState.DONE
 
 
-def test_a_pause_stops_before_the_next_step_and_the_run_can_go_on(stage: Stage) -> None:
+def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(stage: Stage) -> None:
     run = "20261121-032104-0001"
 
     def pause_after_the_first(stage: Stage, name: str, argv: list[str]) -> None:
@@ -212,29 +212,29 @@ def test_a_pause_stops_before_the_next_step_and_the_run_can_go_on(stage: Stage) 
     stage.effects = pause_after_the_first
     report = start(stage.process("one"), run)
     assert report.state is RunState.PAUSED
-    assert restarted(stage) == ["pve01"]
+    assert restarted_nodes(stage) == ["pve01"]
 
     stage.effects = restarts
-    resumed = take_up(stage.process("two"))
+    resumed = take_over_run(stage.process("two"))
     assert resumed is not None
     assert resumed.state is RunState.DONE
-    assert restarted(stage) == ["pve01", "pve02", "pve03"]
+    assert restarted_nodes(stage) == ["pve01", "pve02", "pve03"]
 
 
-def another_ring(world: World, name: str) -> None:
-    """The node sees the same members, in a ring of its own: a membership that is just being formed."""
-    exit_, text, said = world._quorum(world[name])
-    world[name].overrides["quorum"] = (exit_, text.replace("Ring ID:          1.", "Ring ID:          3."), said)
+def change_ring_id(world: World, name: str) -> None:
+    """Make the node report the same members with another ring ID, as it does while a membership is being formed."""
+    exit_, text, stderr = world._quorum(world[name])
+    world[name].overrides["quorum"] = (exit_, text.replace("Ring ID:          1.", "Ring ID:          3."), stderr)
 
 
-def migrating(world: World, name: str, *, ago: int = 60) -> None:
-    """The node sends a guest away."""
+def add_migration_task(world: World, name: str, *, ago: int = 60) -> None:
+    """Add an active migration task that the node started *ago* seconds ago."""
     upid = f"UPID:{name}:00000F2B:00A1B2C3:{int(NOW) - ago:08X}:qmigrate:104:root@pam:"
     world[name].overrides["ha-tasks"] = (0, f"{upid} 0\n", "")
 
 
-BREAKS: dict[str, Callable[[World], None]] = {
-    "all_nodes_are_members": lambda world: another_ring(world, "pve03"),
+GATE_FAULTS: dict[str, Callable[[World], None]] = {
+    "all_nodes_are_members": lambda world: change_ring_id(world, "pve03"),
     "all_links_connected": lambda world: world.cut.add(("pve03", 1)),
     "all_run_same_config": lambda world: setattr(world["pve03"], "file_version", 4),
     "all_configs_valid": lambda world: world["pve03"].overrides.update({"conf-test": (8, "", "parse error")}),
@@ -249,120 +249,126 @@ BREAKS: dict[str, Callable[[World], None]] = {
     "watchdog_allows_restart": lambda world: world["pve01"].overrides.update(
         {"ha-watchdog": (0, "armed\nSoftware Watchdog\n", "")}
     ),
-    "no_guest_migrating": lambda world: migrating(world, "pve03"),
+    "no_guest_migrating": lambda world: add_migration_task(world, "pve03"),
 }
 
 
-def gates(stage: Stage) -> list[str]:
-    plan = planned(stage.process("gates"))
+def gate_names(stage: Stage) -> list[str]:
+    plan = plan_restart(stage.process("gates"))
     (lane,) = plan.lanes
     return [getattr(check, "func", check).__name__ for check in lane.steps[0].gate]
 
 
-def test_every_gate_has_a_world_that_breaks_it(stage: Stage) -> None:
-    assert set(gates(stage)) == set(BREAKS)
+def test_every_gate_of_restart_corosync_has_a_fault_in_the_fault_table(stage: Stage) -> None:
+    assert set(gate_names(stage)) == set(GATE_FAULTS)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("gate", BREAKS)
-def test_without_this_gate_a_node_would_have_been_touched(tmp_path: Path, gate: str) -> None:
-    """The world is well while the plan is made and broken before the first step: only the gate stands in between."""
-    guarded, careless = (Stage(tmp_path / name, World(3), restarts) for name in ("guarded", "careless"))
-    for stage, drop in ((guarded, ""), (careless, gate)):
+@pytest.mark.parametrize("gate", GATE_FAULTS)
+def test_restart_corosync_restarts_a_node_despite_a_fault_only_if_its_gate_is_removed(
+    tmp_path: Path, gate: str
+) -> None:
+    """The fault appears between the plan and the first step, so only the gate can stop the step."""
+    guarded, unguarded = (Stage(tmp_path / name, World(3), restarts) for name in ("guarded", "careless"))
+    for stage, drop in ((guarded, ""), (unguarded, gate)):
         process = stage.process("one")
-        plan = planned(process, procedure=Without(dropped=drop))
-        process.at_moment = lambda _moment, stage=stage: _break_once_begun(stage, BREAKS[gate])
+        plan = plan_restart(process, procedure=RestartCorosyncWithoutGate(dropped=drop))
+        process.at_moment = lambda _moment, stage=stage: _inject_fault_after_start(stage, GATE_FAULTS[gate])
         try:
             report = runs.start(plan, process.site(), "20261121-032104-0001")
         except Refused:
             pass
         else:
             assert report.state is RunState.REFUSED if stage is guarded else report.state
-    assert restarted(guarded) == []
-    assert restarted(careless)[:1] == ["pve01"]
+    assert restarted_nodes(guarded) == []
+    assert restarted_nodes(unguarded)[:1] == ["pve01"]
 
 
-@pytest.mark.parametrize("gate", BREAKS)
-def test_what_breaks_while_one_node_settles_keeps_the_next_one_from_its_turn(tmp_path: Path, gate: str) -> None:
-    """No look lies between the two but the one that finds the cluster well for its time."""
+@pytest.mark.parametrize("gate", GATE_FAULTS)
+def test_fault_while_a_restarted_node_settles_prevents_the_restart_of_the_next_node(tmp_path: Path, gate: str) -> None:
+    """The only poll between the two restarts is the one that confirms that the cluster has stayed healthy."""
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         restarts(stage, name, argv)
-        stage.later(7.5, lambda: BREAKS[gate](stage.world))
+        stage.later(7.5, lambda: GATE_FAULTS[gate](stage.world))
 
     process = Stage(tmp_path, World(3), effects).process("one")
-    plan = planned(process, procedure=RestartCorosync(nodes=("pve02", "pve01", "pve03")))
+    plan = plan_restart(process, procedure=RestartCorosync(nodes=("pve02", "pve01", "pve03")))
 
     report = runs.start(plan, process.site(), "20261121-032104-0001")
 
     assert report.state in (RunState.STOPPED, RunState.STUCK)
-    assert len(restarted(process.stage)) == 1
+    assert len(restarted_nodes(process.stage)) == 1
 
 
-def _break_once_begun(stage: Stage, how: Callable[[World], None]) -> None:
+def _inject_fault_after_start(stage: Stage, fault: Callable[[World], None]) -> None:
     if list(stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")):
-        how(stage.world)
+        fault(stage.world)
 
 
 @dataclass(frozen=True, slots=True)
-class Without(RestartCorosync):
-    """The procedure with one gate of every step left out."""
+class RestartCorosyncWithoutGate(RestartCorosync):
+    """The restart procedure, with the gate named by *dropped* removed from every step."""
 
     dropped: str = ""
 
     def lanes(self, premise: RestartPremise) -> Iterator[Lane]:
         for lane in RestartCorosync(self.nodes, self.accepted).lanes(premise):
             yield Lane(
-                tuple(replace(step, gate=tuple(one for one in step.gate if self.keeps(one))) for step in lane.steps)
+                tuple(
+                    replace(step, gate=tuple(check for check in step.gate if self.keeps(check))) for step in lane.steps
+                )
             )
 
     def keeps(self, check: Callable[..., object]) -> bool:
         return getattr(check, "func", check).__name__ != self.dropped
 
 
-def armed(node: WorldNode) -> None:
+def arm_watchdog(node: WorldNode) -> None:
     node.overrides["ha-watchdog"] = (0, "armed\nSoftware Watchdog\n", "")
 
 
-def test_an_armed_watchdog_refuses_until_the_risk_is_taken_by_name(stage: Stage) -> None:
-    armed(stage.world["pve02"])
+def test_restart_corosync_refuses_an_armed_watchdog_until_the_risk_is_accepted(stage: Stage) -> None:
+    arm_watchdog(stage.world["pve02"])
 
-    refused = planned(stage.process("one")).report
-    plan = planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "a test"),))
-    taken = plan.report
+    refused = plan_restart(stage.process("one")).report
+    plan = plan_restart(stage.process("one"), (Accept("RST-W-0001", "pve02", "a test"),))
+    accepted = plan.report
 
     assert refused.refusals == ("RST-W-0001:pve02",)
     assert refused.exit_code == 3
-    assert taken.refusals == ()
+    assert accepted.refusals == ()
     (step,) = (step for step in plan.lanes[0].steps if step.id == "restart/pve02")
-    assert sum(command.timeout for command in step.act) + step.timeout == 40.0, "20 s before the watchdog's time"
+    assert sum(command.timeout for command in step.act) + step.timeout == 40.0, (
+        "the step must end 20 s before the watchdog expires"
+    )
 
 
-def test_a_guest_on_its_way_is_waited_for_or_risked_by_name(stage: Stage) -> None:
-    migrating(stage.world, "pve03")
+def test_restart_corosync_refuses_a_running_migration_until_the_risk_is_accepted(stage: Stage) -> None:
+    add_migration_task(stage.world, "pve03")
 
-    assert planned(stage.process("one")).report.refusals == ("RST-W-0004:pve03",)
-    assert planned(stage.process("one"), (Accept("RST-W-0004", "pve03", "a test"),)).report.refusals == ()
-
-
-def test_a_migration_that_a_power_cut_has_ended_is_in_nobodys_way(stage: Stage) -> None:
-    migrating(stage.world, "pve03", ago=100_000)
-
-    assert planned(stage.process("one")).report.refusals == ()
+    assert plan_restart(stage.process("one")).report.refusals == ("RST-W-0004:pve03",)
+    assert plan_restart(stage.process("one"), (Accept("RST-W-0004", "pve03", "a test"),)).report.refusals == ()
 
 
-def test_a_node_whose_corosync_nobody_could_reach_afterwards_is_not_restarted(stage: Stage) -> None:
+def test_restart_corosync_ignores_a_stale_migration_task_left_by_a_power_failure(stage: Stage) -> None:
+    add_migration_task(stage.world, "pve03", ago=100_000)
+
+    assert plan_restart(stage.process("one")).report.refusals == ()
+
+
+def test_restart_corosync_refuses_a_node_whose_dev_shm_is_full(stage: Stage) -> None:
     stage.world["pve01"].overrides["corosync-shared"] = (0, "4096\n", "")
 
-    (refusal,) = planned(stage.process("one")).report.refusals
+    (refusal,) = plan_restart(stage.process("one")).report.refusals
     assert (
         refusal
         == "restart/pve01: /dev/shm on pve01 is full, so pmxcfs and other local clients could not connect to corosync"
     )
 
 
-def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: Path) -> None:
-    """Its daemon ends with corosync, and not every one comes back."""
+def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted_node(tmp_path: Path) -> None:
+    """The corosync-qdevice daemon stops together with corosync and does not always start again."""
     world = World(4)
     world.device = device = Device()
 
@@ -377,43 +383,43 @@ def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: P
     assert "the QDevice is not connected on pve01" in report.steps[0].why
 
 
-def test_an_armed_watchdog_is_not_risked_on_a_single_link(tmp_path: Path) -> None:
+def test_restart_corosync_refuses_an_armed_watchdog_on_a_single_link_even_if_accepted(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3, links=1), restarts)
     for node in stage.world.nodes.values():
-        armed(node)
+        arm_watchdog(node)
 
-    report = planned(stage.process("one"), (Accept("RST-W-0001", "", "a test"),)).report
+    report = plan_restart(stage.process("one"), (Accept("RST-W-0001", "", "a test"),)).report
 
     assert report.refusals == (
         "restart/pve01: the HA watchdog on pve01 is armed, and the cluster has only one corosync link",
     )
 
 
-def test_two_nodes_need_the_risk_taken_and_no_watchdog_armed(tmp_path: Path) -> None:
+def test_restart_corosync_on_two_nodes_requires_an_accepted_risk_and_no_armed_watchdog(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
     accept = Accept("RST-W-0002", "", "at night")
 
-    assert planned(stage.process("one")).report.refusals[0] == "RST-W-0002:lab"
-    assert planned(stage.process("one"), (accept,)).report.refusals == ()
+    assert plan_restart(stage.process("one")).report.refusals[0] == "RST-W-0002:lab"
+    assert plan_restart(stage.process("one"), (accept,)).report.refusals == ()
 
-    armed(stage.world["pve02"])
+    arm_watchdog(stage.world["pve02"])
     both = (accept, Accept("RST-W-0001", "pve02", "a test"))
     assert (
         "quorum would be lost, and the HA watchdog on pve02 is armed"
-        in planned(stage.process("one"), both).report.refusals[0]
+        in plan_restart(stage.process("one"), both).report.refusals[0]
     )
 
 
-def test_an_accept_that_matches_nothing_is_an_error(stage: Stage) -> None:
+def test_accept_option_that_matches_no_finding_is_a_usage_error(stage: Stage) -> None:
     with pytest.raises(UsageError, match="RST-W-0001:pve02 does not match any finding"):
-        planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "just in case"),))
+        plan_restart(stage.process("one"), (Accept("RST-W-0001", "pve02", "just in case"),))
 
 
-def test_the_impact_names_the_nodes_that_could_be_fenced(stage: Stage) -> None:
+def test_restart_corosync_impact_names_the_nodes_that_could_be_fenced(stage: Stage) -> None:
     usual = "guests keep running; /etc/pve is read-only on each node during its restart"
-    assert planned(stage.process("one")).report.impact == (usual,)
+    assert plan_restart(stage.process("one")).report.impact == (usual,)
 
-    armed(stage.world["pve02"])
-    report = planned(stage.process("one"), (Accept("RST-W-0001", "pve02", "a test"),)).report
+    arm_watchdog(stage.world["pve02"])
+    report = plan_restart(stage.process("one"), (Accept("RST-W-0001", "pve02", "a test"),)).report
 
     assert report.impact == (usual, "worst case: a failed restart fences the node and stops its guests (pve02)")

@@ -1,4 +1,8 @@
-"""Writing corosync.conf in memory: fallback first, one rename, proof, cancel; killed, refused, changed, taken back."""
+"""Tests for writing corosync.conf with cluster.set-totem on an in-memory cluster.
+
+A run arms the rollback timer, replaces the file with one rename, verifies the result and cancels the timer. The tests
+also kill and undo runs, and change the cluster while they run.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +38,14 @@ from tests.support.stage import Killed, Process
 from tests.support.world import World
 
 
-def take_up(
-    process: Process, how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
+def take_over_run(
+    process: Process, action: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    return takeover.take_up(process, SetTotem, how, sweep=sweep)
+    return takeover.take_up(process, SetTotem, action, sweep=sweep)
 
 
 @pytest.mark.slow
-def test_it_is_written_everywhere_and_nothing_is_left_behind(tmp_path: Path) -> None:
+def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_files(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
@@ -53,7 +57,7 @@ def test_it_is_written_everywhere_and_nothing_is_left_behind(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_link_timers_follow_the_token_by_a_second_reload_and_nothing_else_takes_one(tmp_path: Path) -> None:
+def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_change_only(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     start(stage.process("one"))
     assert are_link_timers_current(stage.process("two").site().observe(SET.reads)).met
@@ -63,7 +67,7 @@ def test_link_timers_follow_the_token_by_a_second_reload_and_nothing_else_takes_
     assert sum(line == "corosync-cfgtool -R" for _, line in stage.asked) == 1
 
 
-def test_the_plan_shows_what_changes_in_the_file(tmp_path: Path) -> None:
+def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
     report = planned(staged(tmp_path / "stage").process("one")).report
 
     assert "+  token: 5000" in report.diff
@@ -72,95 +76,95 @@ def test_the_plan_shows_what_changes_in_the_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_setting_that_waits_for_a_restart_offers_it(tmp_path: Path) -> None:
+def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(tmp_path: Path) -> None:
     process = staged(tmp_path / "stage").process("one")
 
     report = runs.start(planned(process, SetTotem(("netmtu=1400",))), process.site(), RUN)
 
-    said = "Restart corosync on one node at a time to apply netmtu=1400."
-    assert report.next == (said, "fab cluster.restart-corosync")
+    advice = "Restart corosync on one node at a time to apply netmtu=1400."
+    assert report.next == (advice, "fab cluster.restart-corosync")
     assert report.next_command == "fab cluster.restart-corosync"
 
 
-def sweep(folder: Path, check: Callable[[ConfStage, int], None]) -> None:
-    """Kill the change at the moments of an undisturbed one, and let *check* go on from there."""
-    assert branches.sweep(folder, staged, start, check) > 50
+def sweep(directory: Path, check: Callable[[ConfStage, int], None]) -> None:
+    """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
+    assert branches.sweep(directory, staged, start, check) > 50
 
 
-def resumed(stage: ConfStage, moment: int) -> None:
-    begun = take_up(stage.process("two"))
-    if begun is None:
-        assert (token(stage) == "5000") == (versions(stage) == {4}), moment
+def check_resume(stage: ConfStage, kill_point: int) -> None:
+    report = take_over_run(stage.process("two"))
+    if report is None:
+        assert (token(stage) == "5000") == (versions(stage) == {4}), kill_point
         return
-    assert begun.state is RunState.DONE, (moment, begun.steps)
-    assert token(stage) == "5000", moment
-    assert versions(stage) == {4}, moment
-    assert stage.left_behind() == [], moment
+    assert report.state is RunState.DONE, (kill_point, report.steps)
+    assert token(stage) == "5000", kill_point
+    assert versions(stage) == {4}, kill_point
+    assert stage.left_behind() == [], kill_point
 
 
-def undone(stage: ConfStage, moment: int) -> None:
-    begun = take_up(stage.process("two"), runs.undo, sweep="undone")
-    if begun is not None:
-        assert begun.state is RunState.UNDONE, (moment, begun.steps)
-        assert token(stage) is None, moment
-        assert len(versions(stage)) == 1, moment
-        assert stage.left_behind() == [], moment
+def check_undo(stage: ConfStage, kill_point: int) -> None:
+    report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
+    if report is not None:
+        assert report.state is RunState.UNDONE, (kill_point, report.steps)
+        assert token(stage) is None, kill_point
+        assert len(versions(stage)) == 1, kill_point
+        assert stage.left_behind() == [], kill_point
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
-    sweep(tmp_path, resumed)
+def test_set_totem_killed_at_any_point_completes_when_another_process_resumes_it(tmp_path: Path) -> None:
+    sweep(tmp_path, check_resume)
 
 
-def test_nodes_with_different_versions_of_corosync_refuse_until_that_is_accepted(tmp_path: Path) -> None:
+def test_set_totem_refuses_nodes_with_different_corosync_versions(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.world["pve02"].overrides["corosync-version"] = (0, "Corosync Cluster Engine, version '3.1.7'\n", "")
 
     refusals = planned(stage.process("one")).report.refusals
 
-    assert [one.split(":")[0] for one in refusals] == ["EDT-E-0016"]
+    assert [refusal.split(":")[0] for refusal in refusals] == ["EDT-E-0016"]
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(tmp_path: Path) -> None:
-    sweep(tmp_path, undone)
+def test_set_totem_killed_at_any_point_is_reverted_when_another_process_undoes_it(tmp_path: Path) -> None:
+    sweep(tmp_path, check_undo)
 
 
 @pytest.mark.slow
-def test_undone_after_the_edit_the_old_values_are_back_under_a_higher_version(tmp_path: Path) -> None:
+def test_undoing_set_totem_after_the_write_restores_the_old_values_with_a_higher_version(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     written_at: list[int] = []
 
-    def note_the_edit(moment: int) -> None:
+    def kill_after_write(moment: int) -> None:
         if token(stage) == "5000" and not written_at:
             written_at.append(moment)
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=note_the_edit))
+        start(stage.process("one", at_moment=kill_after_write))
 
-    report = take_up(stage.process("two"), runs.undo, sweep="undone")
+    report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert "corosync-cfgtool -R" in report.next[0], "link timers follow the token that is back one reload late"
+    assert "corosync-cfgtool -R" in report.next[0], "link timers need another reload to follow the old token"
     assert token(stage) is None
     assert versions(stage) == {5}
     assert stage.left_behind() == []
 
 
 @pytest.mark.slow
-def test_what_the_fallback_has_put_back_can_only_be_undone_and_the_operator_is_told(tmp_path: Path) -> None:
+def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollback(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     (edit,) = planned(stage.process("one")).premise.edits
 
-    def once_written(_moment: int) -> None:
+    def kill_after_write(_moment: int) -> None:
         if token(stage) == "5000":
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=once_written))
-    # Nobody came back in time, and one node had not got the new file.
+        start(stage.process("one", at_moment=kill_after_write))
+    # Simulate the rollback: the run was not resumed in time, and one node had not received the new file.
     stage.pass_time(60)
     for path in (stage.record, *(stage.own(name) for name in stage.world.nodes)):
         path.write_text(edit.revert)
@@ -171,30 +175,30 @@ def test_what_the_fallback_has_put_back_can_only_be_undone_and_the_operator_is_t
     stage._reloaded(edit.version + 1)
     stage.mirror()
 
-    stopped = take_up(stage.process("two"))
+    stopped = take_over_run(stage.process("two"))
     assert stopped is not None
     assert stopped.state is RunState.STOPPED, stopped.steps
     assert "the automatic rollback restored the previous corosync.conf as version 5" in stopped.steps[0].why
 
-    back = take_up(stage.process("three"), runs.undo, sweep="undone")
-    assert back is not None
-    assert back.state is RunState.UNDONE, back.steps
+    undo_report = take_over_run(stage.process("three"), runs.undo, sweep="undone")
+    assert undo_report is not None
+    assert undo_report.state is RunState.UNDONE, undo_report.steps
     assert versions(stage) == {5}
     assert start(stage.process("four"), "20261121-040000-0002").state is RunState.DONE
     assert token(stage) == "5000"
 
 
 @pytest.mark.slow
-def test_cleaned_before_the_edit_nothing_but_the_old_configuration_is_left(tmp_path: Path) -> None:
+def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
-    def once_armed(_moment: int) -> None:
+    def kill_after_arming(_moment: int) -> None:
         if len(list(stage.root.glob("nodes/*/pvefleet/fallback/deadline"))) == 3:
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=once_armed))
-    report = take_up(stage.process("two"), runs.clean, sweep="cleaned")
+        start(stage.process("one", at_moment=kill_after_arming))
+    report = take_over_run(stage.process("two"), runs.clean, sweep="cleaned")
 
     assert report is not None
     assert report.state is RunState.CLEANED, report.steps
@@ -202,7 +206,7 @@ def test_cleaned_before_the_edit_nothing_but_the_old_configuration_is_left(tmp_p
     assert stage.left_behind() == []
 
 
-def test_what_one_corosync_would_refuse_is_never_written(tmp_path: Path) -> None:
+def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", broken=("pve02",))
 
     report = start(stage.process("one"))
@@ -212,7 +216,7 @@ def test_what_one_corosync_would_refuse_is_never_written(tmp_path: Path) -> None
     assert "corosync on pve02 would reject the new configuration: parse error" in report.steps[1].why
 
 
-def test_nothing_is_written_where_somebody_else_was_faster(tmp_path: Path) -> None:
+def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
     plan = planned(process)
@@ -227,12 +231,12 @@ def test_nothing_is_written_where_somebody_else_was_faster(tmp_path: Path) -> No
     assert stage.left_behind() == []
 
 
-def test_a_fallback_of_another_change_refuses(tmp_path: Path) -> None:
+def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_armed(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    folder = stage.node("pve03") / "pvefleet" / "fallback"
-    folder.mkdir()
-    (folder / "plan").write_text("version 9\n")
-    (folder / "deadline").write_text("9999999999\n")
+    directory = stage.node("pve03") / "pvefleet" / "fallback"
+    directory.mkdir()
+    (directory / "plan").write_text("version 9\n")
+    (directory / "deadline").write_text("9999999999\n")
     (stage.node("pve03") / "units" / "pvefleet-fallback.timer").touch()
     stage.mirror()
 
@@ -240,8 +244,8 @@ def test_a_fallback_of_another_change_refuses(tmp_path: Path) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Without(SetTotem):
-    """The procedure with one gate of its writing step left out."""
+class SetTotemWithoutGate(SetTotem):
+    """The set-totem procedure, without the gate of its write step that *dropped* names."""
 
     dropped: str = ""
 
@@ -249,7 +253,7 @@ class Without(SetTotem):
         for lane in SetTotem(self.settings, self.accepted).lanes(premise):
             yield Lane(
                 tuple(
-                    replace(step, gate=tuple(one for one in step.gate if name_of(one) != self.dropped))
+                    replace(step, gate=tuple(check for check in step.gate if name_of(check) != self.dropped))
                     if step.id.startswith("write/")
                     else step
                     for step in lane.steps
@@ -257,7 +261,7 @@ class Without(SetTotem):
             )
 
 
-BREAKS: dict[str, Callable[[World], object]] = {
+GATE_FAULTS: dict[str, Callable[[World], object]] = {
     "all_nodes_are_members": another_ring,
     "links_are_connected": lambda world: world.cut.add(("pve03", 1)),
     "all_run_same_config": lambda world: setattr(world["pve03"], "config_version", 2),
@@ -270,54 +274,57 @@ BREAKS: dict[str, Callable[[World], object]] = {
         node.overrides.update({"ha-files": recovering()}) for node in world.nodes.values()
     ],
 }
-UNNOTICED = {"disk_space_on_all", "no_resource_in_transition"}
-"""In memory a full disk takes everything, and HA does not mind a reload: nothing but these gates knows of it."""
-TWICE_GUARDED = {"conf_is_written", "rollback_is_armed"}
-"""The script that writes looks at these once more, with the lock held."""
+ONLY_DETECTED_BY_GATE = {"disk_space_on_all", "no_resource_in_transition"}
+"""Only the gates detect these faults: in memory, a full disk accepts writes and a reload does not disturb HA."""
+RECHECKED_BY_SCRIPT = {"conf_is_written", "rollback_is_armed"}
+"""The write script checks these conditions again while it holds the lock."""
 
 
-def test_every_gate_of_the_writing_step_has_a_world_that_breaks_it(tmp_path: Path) -> None:
+def test_every_gate_of_the_set_totem_write_has_a_fault_or_is_rechecked_by_the_script(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path / "stage").process("one"))
     (write,) = [step for step in plan.lanes[0].steps if step.id.startswith("write/")]
 
-    assert {name_of(check) for check in write.gate} == set(BREAKS) | TWICE_GUARDED
+    assert {name_of(check) for check in write.gate} == set(GATE_FAULTS) | RECHECKED_BY_SCRIPT
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("gate", BREAKS)
-def test_without_this_gate_the_file_would_have_been_written(tmp_path: Path, gate: str) -> None:
-    """The world is well until every fallback is set, and broken before the edit: only the gate stands in between."""
+@pytest.mark.parametrize("gate", GATE_FAULTS)
+def test_set_totem_writes_corosync_conf_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
+    """The fault appears after all rollback timers are armed, so only the gate can stop the write."""
     for dropped in ("", gate):
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        plan = planned(process, Without(SET.settings, dropped=dropped))
+        plan = planned(process, SetTotemWithoutGate(SET.settings, dropped=dropped))
 
-        def once_armed(_moment: int, stage: ConfStage = stage) -> None:
+        def inject_fault_after_arming(_moment: int, stage: ConfStage = stage) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")]
             if any('"arm/4","phase":"done"' in text for text in journals):
-                BREAKS[gate](stage.world)
+                GATE_FAULTS[gate](stage.world)
                 stage.mirror()
 
-        process.at_moment = once_armed
+        process.at_moment = inject_fault_after_arming
         report = runs.start(plan, process.site(), RUN)
 
-        assert (report.state is RunState.DONE) is (dropped in UNNOTICED)
+        assert (report.state is RunState.DONE) is (dropped in ONLY_DETECTED_BY_GATE)
         assert (token(stage) == "5000") is bool(dropped), (dropped, report.steps)
 
 
 @pytest.mark.slow
-def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken_up(tmp_path: Path) -> None:
-    """Somebody writes between the last look and the lock: nothing was done, and nobody waits for it to show."""
+def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_changed_file(tmp_path: Path) -> None:
+    """Another process writes the file between the last poll and the lock.
+
+    The step has changed nothing, so the run does not wait for its verification.
+    """
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
     before = stage.record.read_text()
 
-    def once_looked_at(_moment: int) -> None:
+    def edit_file_after_gate(_moment: int) -> None:
         journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
         if any('"write/4","phase":"intent"' in text for text in journals):
             stage.record.write_text(before + "# somebody was here\n")
 
-    process.at_moment = once_looked_at
+    process.at_moment = edit_file_after_gate
     report = start(process)
 
     assert report.state is RunState.STOPPED
@@ -330,7 +337,7 @@ def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken
     assert token(stage) is None
 
     stage.record.write_text(before)
-    resumed = take_up(stage.process("two"))
+    resumed = take_over_run(stage.process("two"))
 
     assert resumed is not None
     assert resumed.state is RunState.DONE
@@ -339,19 +346,19 @@ def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("behind", ["stage/", "arm/", "write/"])
-def test_a_link_that_is_down_for_a_moment_stops_nothing(tmp_path: Path, behind: str) -> None:
+@pytest.mark.parametrize("after_step", ["stage/", "arm/", "write/"])
+def test_set_totem_tolerates_a_brief_link_outage_between_its_steps(tmp_path: Path, after_step: str) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
     down: list[int] = []
 
-    def blink(moment: int) -> None:
-        if not down and any(event.step.startswith(behind) and event.phase == "done" for event in process.events):
+    def cut_link_briefly(moment: int) -> None:
+        if not down and any(event.step.startswith(after_step) and event.phase == "done" for event in process.events):
             down.append(moment)
             stage.world.cut.add(("pve03", 1))
             stage.later(1.0, lambda: stage.world.cut.discard(("pve03", 1)))
 
-    process.at_moment = blink
+    process.at_moment = cut_link_briefly
     report = start(process)
 
     assert down

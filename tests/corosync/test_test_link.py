@@ -1,4 +1,7 @@
-"""cluster.test-link in memory: whatever dies on the way, the link is back, by us or by the timer set before."""
+"""Tests for cluster.test-link on an in-memory cluster.
+
+Wherever the run is killed, the link is restored, either by a later process or by the timer that was armed first.
+"""
 
 from __future__ import annotations
 
@@ -25,30 +28,30 @@ from tests.support.stage import Killed
 from tests.support.takeover import take_up
 
 
-def is_as_before(stage: LinkStage, moment: int) -> None:
-    assert stage.world.cut == set(), moment
-    assert stage.left_behind() == [], moment
-    assert not journal_copies.read_runs(stage.process("witness").site()).leases, moment
+def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
+    assert stage.world.cut == set(), kill_point
+    assert stage.left_behind() == [], kill_point
+    assert not journal_copies.read_runs(stage.process("witness").site()).leases, kill_point
 
 
-def test_another_link_takes_over_and_everything_is_back(tmp_path: Path) -> None:
+def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert stage.cuts == 1
-    is_as_before(stage, -1)
+    assert_link_restored(stage, -1)
 
 
-def test_a_second_link_that_is_down_refuses_it(tmp_path: Path) -> None:
+def test_link_failover_test_is_refused_if_the_other_link_is_down(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.world.cut.add(("pve03", 0))
 
     assert planned(stage.process("one")).report.refusals[0] == f"CHG-E-0007:link{LINK}"
 
 
-HOWS: dict[str, tuple[Callable[..., RunReport], RunState]] = {
+RECOVERY_ACTIONS: dict[str, tuple[Callable[..., RunReport], RunState]] = {
     "resumed": (runs.resume, RunState.DONE),
     "undone": (runs.undo, RunState.UNDONE),
     "cleaned": (runs.clean, RunState.CLEANED),
@@ -56,28 +59,30 @@ HOWS: dict[str, tuple[Callable[..., RunReport], RunState]] = {
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("sweep", HOWS)
-def test_killed_at_any_moment_the_link_is_back_in_the_end(tmp_path: Path, sweep: str) -> None:
-    how, goal = HOWS[sweep]
+@pytest.mark.parametrize("sweep", RECOVERY_ACTIONS)
+def test_link_failover_test_killed_at_any_point_restores_the_link_on_resume_undo_or_clean(
+    tmp_path: Path, sweep: str
+) -> None:
+    action, final_state = RECOVERY_ACTIONS[sweep]
 
-    def check(stage: LinkStage, moment: int) -> None:
-        report = take_up(stage.process("two"), LinkTest, how, sweep=sweep)
+    def check(stage: LinkStage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), LinkTest, action, sweep=sweep)
         if report is not None:
-            assert report.state is goal, (moment, report.steps)
-            is_as_before(stage, moment)
+            assert report.state is final_state, (kill_point, report.steps)
+            assert_link_restored(stage, kill_point)
 
     branches.sweep(tmp_path, staged, start, check)
 
 
-def test_nobody_comes_back_and_the_timer_lets_the_packets_through(tmp_path: Path) -> None:
+def test_timer_restores_the_cut_link_if_a_killed_link_failover_test_is_not_resumed_in_time(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
-    def once_cut(_moment: int) -> None:
+    def kill_after_cut(_moment: int) -> None:
         if stage.world.cut:
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=once_cut))
+        start(stage.process("one", at_moment=kill_after_cut))
     assert stage.world.cut == {(NODE, LINK)}
     stage.pass_time(120)
 
@@ -88,23 +93,23 @@ def test_nobody_comes_back_and_the_timer_lets_the_packets_through(tmp_path: Path
     assert stage.world.cut == set()
 
 
-def test_every_gate_of_the_cut_has_a_world_that_breaks_it(tmp_path: Path) -> None:
+def test_every_gate_of_the_link_failover_test_has_a_fault_in_the_fault_table(tmp_path: Path) -> None:
     (lane,) = planned(staged(tmp_path / "stage").process("one")).lanes
 
-    assert {getattr(one, "func", one).__name__ for one in lane.steps[0].gate} == set(BREAKS)
+    assert {getattr(check, "func", check).__name__ for check in lane.steps[0].gate} == set(BREAKS)
 
 
 @pytest.mark.parametrize("gate", BREAKS)
-def test_a_world_that_breaks_between_plan_and_cut_is_left_alone(tmp_path: Path, gate: str) -> None:
+def test_link_failover_test_cuts_no_link_if_a_fault_appears_after_the_plan(tmp_path: Path, gate: str) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
     plan = planned(process)
 
-    def once_begun(_moment: int) -> None:
+    def inject_fault_after_start(_moment: int) -> None:
         if list(stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")):
             BREAKS[gate](stage)
 
-    process.at_moment = once_begun
+    process.at_moment = inject_fault_after_start
     report = runs.start(plan, process.site(), RUN)
 
     assert report.state is RunState.REFUSED

@@ -1,4 +1,4 @@
-"""What an operator reads of cluster.corosync: whole at 80 and 200 columns, and fit for a program with --json."""
+"""Tests for the output of cluster.corosync: the text at several terminal widths, and the --json document."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.support.presented import before_next, fitting, present
 SCHEMA = Path(__file__).resolve().parents[2] / "docs/schemas/cluster.corosync.json"
 
 
-def text(world: CorosyncWorld, width: int) -> str:
+def render_report(world: CorosyncWorld, width: int) -> str:
     out = io.StringIO()
     present(corosync_report(world.corosync_facts()), as_json=False, out=out, width=width)
     return out.getvalue()
 
 
-def drifted() -> CorosyncWorld:
-    """A new token everywhere, an ip_version that waits for a restart, and a dead node."""
+def make_drifted_world() -> CorosyncWorld:
+    """Return a cluster with a new token on all nodes, an ip_version that needs a restart, and a dead node."""
     world = CorosyncWorld(3, links=1)
     written = conf_text(links=1, version=4, totem="token: 5000").replace("ipv4-6", "ipv4")
     world.write(written)
@@ -33,8 +33,8 @@ def drifted() -> CorosyncWorld:
     return world
 
 
-def test_the_report_at_80_columns() -> None:
-    assert before_next(text(drifted(), 80)) == (
+def test_corosync_report_matches_the_expected_text_at_80_columns() -> None:
+    assert before_next(render_report(make_drifted_world(), 80)) == (
         """\
 CRITICAL  lab: pve03 appears to be down, and 1 more
 
@@ -108,36 +108,36 @@ WARNING   corosync on pve01, pve02 must be restarted to apply changed settings
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 100, 200])
-def test_no_line_is_wider_than_the_terminal(width: int) -> None:
-    world = drifted()
+def test_corosync_report_has_no_line_wider_than_the_terminal_except_commands(width: int) -> None:
+    world = make_drifted_world()
     world.write(conf_text(links=1, version=5).replace("10.77.0.1", "10.77.0.199"), "pve02")
     # Commands are never wrapped, so that they can be pasted.
     commands = {command for finding in corosync_report(world.corosync_facts()).findings for command in finding.commands}
-    assert max(len(line) for line in fitting(text(world, width)) if line.strip() not in commands) <= width
+    assert max(len(line) for line in fitting(render_report(world, width)) if line.strip() not in commands) <= width
 
 
-def test_at_200_columns_nothing_is_cut() -> None:
-    shown = text(drifted(), 200)
+def test_corosync_report_is_not_truncated_at_200_columns() -> None:
+    shown = render_report(make_drifted_world(), 200)
     assert "…" not in shown
     assert "/etc/pve" in shown
 
 
-def test_a_healthy_cluster_says_so() -> None:
-    shown = text(CorosyncWorld(3), 80)
+def test_corosync_report_of_a_healthy_cluster_ends_with_no_problems_found() -> None:
+    shown = render_report(CorosyncWorld(3), 80)
     assert "DIFFERING SETTING" not in shown
     assert "…" not in shown
     assert shown.endswith("No problems found.\n")
 
 
-def test_a_node_in_no_cluster() -> None:
+def test_corosync_report_of_a_standalone_node_prints_not_in_a_cluster() -> None:
     world = CorosyncWorld(1)
     world["pve01"].corosync = "absent"
-    assert "not in a cluster" in text(world, 80)
+    assert "not in a cluster" in render_report(world, 80)
 
 
 @pytest.mark.parametrize("dead", [(), ("pve02",), ("pve01", "pve02", "pve03")])
-def test_the_document_fits_its_schema(dead: tuple[str, ...]) -> None:
-    world = drifted()
+def test_corosync_report_as_json_conforms_to_its_schema(dead: tuple[str, ...]) -> None:
+    world = make_drifted_world()
     for name in dead:
         world.kill(name)
     out = io.StringIO()

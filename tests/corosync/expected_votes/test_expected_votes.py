@@ -1,4 +1,8 @@
-"""cluster.expected in memory: never without proof, never a number of no use, always told what it means."""
+"""Tests for cluster.expected on an in-memory cluster.
+
+The task requires evidence that the missing nodes are down, refuses a number of votes that does not restore quorum, and
+reports the consequences.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ def stage(tmp_path: Path) -> Stage:
     return alone(tmp_path / "stage")
 
 
-def test_who_is_left_has_quorum_and_the_operator_is_told_what_that_means(stage: Stage) -> None:
+def test_lowering_expected_votes_succeeds_and_advises_keeping_the_missing_nodes_off(stage: Stage) -> None:
     process = stage.process("one")
     plan = planned(process)
     assert plan.report.refusals == ()
@@ -40,8 +44,8 @@ def test_who_is_left_has_quorum_and_the_operator_is_told_what_that_means(stage: 
     assert any("Keep pve02, pve03 powered off" in line for line in report.next)
 
 
-def test_votes_that_a_reload_has_dropped_are_set_anew(stage: Stage) -> None:
-    """``pvecm delnode``, or any other change of corosync.conf: the votes of the nodelist are added up again."""
+def test_expected_votes_can_be_lowered_again_after_a_corosync_reload_reset_them(stage: Stage) -> None:
+    """After ``pvecm delnode`` or any other change of corosync.conf, corosync sums the votes of the nodelist again."""
     process = stage.process("one")
     runs.start(planned(process), process.site(), RUN)
     votequorum(stage, "pve01", ["corosync-cfgtool", "-R"])
@@ -53,35 +57,35 @@ def test_votes_that_a_reload_has_dropped_are_set_anew(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("alive", [True, False])
-def test_a_node_that_is_not_proven_down_refuses_it(stage: Stage, alive: bool) -> None:
+def test_lowering_expected_votes_is_refused_if_a_missing_node_is_not_proven_down(stage: Stage, alive: bool) -> None:
     stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=alive))
 
     report = planned(stage.process("one")).report
 
     assert report.refusals[0] in ("EVD-E-0001:pve03", "EVD-E-0003:pve03")
-    assert not any(one.acceptable for one in report.findings)
+    assert not any(finding.acceptable for finding in report.findings)
 
 
-def test_a_node_that_nobody_looked_for_refuses_it(stage: Stage) -> None:
+def test_lowering_expected_votes_is_refused_if_no_evidence_was_collected_for_a_missing_node(stage: Stage) -> None:
     stage.proofs = (proof("pve02"),)
 
     assert planned(stage.process("one")).report.refusals[0] == "EXP-E-0003:pve03"
 
 
 @pytest.mark.parametrize("votes", [2, 3])
-def test_a_number_of_no_use_is_refused_with_the_range(stage: Stage, votes: int) -> None:
+def test_lowering_expected_votes_is_refused_if_the_number_does_not_restore_quorum(stage: Stage, votes: int) -> None:
     report = planned(stage.process("one"), votes).report
 
     assert report.refusals[0] == "VOT-E-0006:lab"
 
 
-def test_with_everybody_present_there_is_nothing_to_make_up_for(tmp_path: Path) -> None:
+def test_lowering_expected_votes_is_refused_if_all_nodes_are_online(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), votequorum)
 
     assert "EXP-E-0004:lab" in planned(stage.process("one"), 3).report.refusals
 
 
-def test_a_sign_of_life_between_plan_and_lock_stops_it(stage: Stage) -> None:
+def test_lowering_expected_votes_is_refused_if_a_node_proves_alive_between_plan_and_lock(stage: Stage) -> None:
     process = stage.process("one")
     plan = planned(process)
     stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=True))
@@ -92,7 +96,7 @@ def test_a_sign_of_life_between_plan_and_lock_stops_it(stage: Stage) -> None:
     assert stage.asked == []
 
 
-def test_a_sign_of_life_at_the_last_moment_is_what_the_gate_sees(stage: Stage) -> None:
+def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_started(stage: Stage) -> None:
     process = stage.process("one")
     plan = planned(process)
 
@@ -108,88 +112,88 @@ def test_a_sign_of_life_at_the_last_moment_is_what_the_gate_sees(stage: Stage) -
     assert "pve03 is not proven down" in report.steps[0].why
 
 
-def fresh(folder: Path) -> Stage:
-    stage = Stage(folder, World(3), votequorum)
+def make_stage_with_one_survivor(directory: Path) -> Stage:
+    stage = Stage(directory, World(3), votequorum)
     for node in ("pve02", "pve03"):
         stage.world.kill(node)
     stage.proofs = (proof("pve02"), proof("pve03"))
     return stage
 
 
-def all_back(stage: Stage) -> None:
+def bring_missing_nodes_online(stage: Stage) -> None:
     for name in ("pve02", "pve03"):
         stage.world[name].unreachable, stage.world[name].corosync = None, "running"
     stage.proofs = ()
 
 
-def kill_points(stage: Stage) -> KillPoints:
+def record_kill_points(stage: Stage) -> KillPoints:
     points = KillPoints(stage)
     start(points.process)
     return points
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> None:
-    for moment in kill_points(fresh(tmp_path / "calm")).each():
-        stage = fresh(tmp_path / f"killed-{moment}")
-        process = stage.process("one", kill_at=moment)
+def test_lowering_expected_votes_resumes_from_any_kill_point_without_repeating_the_command(tmp_path: Path) -> None:
+    for kill_point in record_kill_points(make_stage_with_one_survivor(tmp_path / "calm")).each():
+        stage = make_stage_with_one_survivor(tmp_path / f"killed-{kill_point}")
+        process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process), process.site(), RUN)
         report = take_up(stage.process("two"), SetExpectedVotes)
-        assert report is None or (report.state, stage.world.expected) == (RunState.DONE, 1), moment
-        assert stage.asked in ([], [("pve01", "corosync-quorumtool -e 1")]), moment
+        assert report is None or (report.state, stage.world.expected) == (RunState.DONE, 1), kill_point
+        assert stage.asked in ([], [("pve01", "corosync-quorumtool -e 1")]), kill_point
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize(("how", "goal"), [(runs.undo, RunState.UNDONE), (runs.clean, RunState.CLEANED)])
-def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_before(
-    tmp_path: Path, how: Callable[..., RunReport], goal: RunState
+@pytest.mark.parametrize(("action", "final_state"), [(runs.undo, RunState.UNDONE), (runs.clean, RunState.CLEANED)])
+def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nodes_are_online(
+    tmp_path: Path, action: Callable[..., RunReport], final_state: RunState
 ) -> None:
-    for moment in kill_points(fresh(tmp_path / "calm")).each():
-        stage = fresh(tmp_path / f"undone-{moment}")
-        process = stage.process("one", kill_at=moment)
+    for kill_point in record_kill_points(make_stage_with_one_survivor(tmp_path / "calm")).each():
+        stage = make_stage_with_one_survivor(tmp_path / f"undone-{kill_point}")
+        process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process), process.site(), RUN)
         set_before = stage.world.expected
 
-        early = take_up(stage.process("two"), SetExpectedVotes, how, sweep=str(goal))
+        early = take_up(stage.process("two"), SetExpectedVotes, action, sweep=str(final_state))
         if early is not None and set_before is not None:
-            assert early.state is RunState.STOPPED, moment
-            assert "still offline: pve02, pve03" in early.steps[-1].why, moment
-            assert stage.world.expected == 1, "without it pve01 would lose the quorum that it was given"
-        all_back(stage)
-        late = take_up(stage.process("three"), SetExpectedVotes, how, sweep=str(goal))
+            assert early.state is RunState.STOPPED, kill_point
+            assert "still offline: pve02, pve03" in early.steps[-1].why, kill_point
+            assert stage.world.expected == 1, "restoring the votes now would cost pve01 its quorum"
+        bring_missing_nodes_online(stage)
+        late = take_up(stage.process("three"), SetExpectedVotes, action, sweep=str(final_state))
 
-        assert late is None or late.state is goal, moment
+        assert late is None or late.state is final_state, kill_point
         if early is not None:
-            assert stage.world.expected is None, moment
-            assert not journal_copies.read_runs(stage.process("four").site()).leases, moment
+            assert stage.world.expected is None, kill_point
+            assert not journal_copies.read_runs(stage.process("four").site()).leases, kill_point
 
 
 @pytest.mark.sweep
-def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_path: Path) -> None:
-    def well(folder: Path) -> Stage:
-        stage = Stage(folder, World(3), votequorum)
+def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_the_reload(tmp_path: Path) -> None:
+    def make_healthy_stage(directory: Path) -> Stage:
+        stage = Stage(directory, World(3), votequorum)
         stage.world.expected = 1
         return stage
 
-    def put_back(process: Process) -> RunReport:
+    def restore_votes(process: Process) -> RunReport:
         procedure = RestoreExpectedVotes()
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
         return runs.start(plan, process.site(), RUN)
 
-    points = KillPoints(well(tmp_path / "calm"))
-    put_back(points.process)
-    for moment in points.each():
-        stage = well(tmp_path / f"killed-{moment}")
+    points = KillPoints(make_healthy_stage(tmp_path / "calm"))
+    restore_votes(points.process)
+    for kill_point in points.each():
+        stage = make_healthy_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
-            put_back(stage.process("one", kill_at=moment))
+            restore_votes(stage.process("one", kill_at=kill_point))
         report = take_up(stage.process("two"), RestoreExpectedVotes)
-        assert report is None or (report.state, stage.world.expected) == (RunState.DONE, None), moment
-        assert stage.asked in ([], [("pve01", "corosync-cfgtool -R")]), moment
+        assert report is None or (report.state, stage.world.expected) == (RunState.DONE, None), kill_point
+        assert stage.asked in ([], [("pve01", "corosync-cfgtool -R")]), kill_point
 
 
-BREAKS: dict[str, Callable[[Stage], None]] = {
+GATE_FAULTS: dict[str, Callable[[Stage], None]] = {
     "has_exact_members": lambda stage: setattr(stage.world["pve01"], "corosync", "stopped"),
     "are_confirmed_down": lambda stage: setattr(
         stage, "proofs", (proof("pve02"), proof("pve03", suffices=False, alive=True))
@@ -198,44 +202,46 @@ BREAKS: dict[str, Callable[[Stage], None]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Without(SetExpectedVotes):
-    """The procedure with one gate left out."""
+class SetExpectedVotesWithoutGate(SetExpectedVotes):
+    """The procedure that lowers expected votes, without the gate named by *dropped*."""
 
     dropped: str = ""
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for lane in SetExpectedVotes(self.votes, self.off).lanes(premise):
             (step,) = lane.steps
-            yield Lane((replace(step, gate=tuple(one for one in step.gate if name_of(one) != self.dropped)),))
+            yield Lane((replace(step, gate=tuple(check for check in step.gate if name_of(check) != self.dropped)),))
 
 
-def test_every_gate_has_a_world_that_breaks_it(stage: Stage) -> None:
+def test_every_gate_of_lowering_expected_votes_has_a_fault_in_the_fault_table(stage: Stage) -> None:
     (step,) = planned(stage.process("one")).lanes[0].steps
 
-    assert {name_of(check) for check in step.gate} == set(BREAKS)
+    assert {name_of(check) for check in step.gate} == set(GATE_FAULTS)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("gate", BREAKS)
-def test_without_this_gate_the_votes_would_have_been_lowered(tmp_path: Path, gate: str) -> None:
-    """The world is well while the plan is made, and broken before the step: only the gate stands in between."""
+@pytest.mark.parametrize("gate", GATE_FAULTS)
+def test_expected_votes_are_lowered_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
+    """The fault appears between the plan and the step, so only the gate can stop the step."""
     for dropped in ("", gate):
-        stage = fresh(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_stage_with_one_survivor(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        procedure = Without(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")), dropped)
+        procedure = SetExpectedVotesWithoutGate(
+            1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")), dropped
+        )
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
 
-        def once_begun(_moment: int, stage: Stage = stage) -> None:
+        def inject_fault_after_start(_moment: int, stage: Stage = stage) -> None:
             if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
-                BREAKS[gate](stage)
+                GATE_FAULTS[gate](stage)
 
-        process.at_moment = once_begun
+        process.at_moment = inject_fault_after_start
         runs.start(plan, process.site(), RUN)
 
         assert bool(stage.asked) is bool(dropped)
 
 
-def test_it_is_put_back_only_once_everybody_is_back(stage: Stage) -> None:
+def test_restoring_expected_votes_is_refused_until_all_nodes_are_online(stage: Stage) -> None:
     stage.world.expected = 1
     process = stage.process("one")
     procedure = RestoreExpectedVotes()
@@ -256,12 +262,14 @@ def test_it_is_put_back_only_once_everybody_is_back(stage: Stage) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("whose", ["left by a delnode", "somebody else's"])
-def test_the_lock_that_a_delnode_has_left_is_taken_away_and_no_other(stage: Stage, whose: str) -> None:
-    """Who could not give it up had lost quorum under it; who has it from later on works under it."""
+def test_lowering_expected_votes_removes_the_stale_lock_of_a_delnode_but_not_a_new_lock(
+    stage: Stage, whose: str
+) -> None:
+    """The holder of the stale lock lost quorum and could not release it. A lock taken later is still in use."""
     lock = stage.root / "locks" / "file-corosync_conf"
     lock.mkdir()
     if whose == "somebody else's":
-        # Made anew at the moment at which there is quorum again.
+        # Another process takes the lock as soon as quorum is restored.
         shim = stage.root / "shims" / "corosync-quorumtool"
         shim.write_text(f"{shim.read_text()}touch -d @1000000000 {lock}\n")
     process = stage.process("one")

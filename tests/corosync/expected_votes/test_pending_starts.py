@@ -8,13 +8,13 @@ from tests.support.ha_world import HaWorld
 from tests.support.machine_states import machine_states_answer
 
 
-def lines(world: HaWorld) -> list[str]:
+def describe_starts_on_survivor(world: HaWorld) -> list[str]:
     world.kill("pve02")
     world.kill("pve03")
     return list(describe_pending_starts(world.facts(*SetExpectedVotes.reads), ("pve01",)))
 
 
-def test_plan_names_waiting_onboot_guests_and_what_ha_starts_or_recovers() -> None:
+def test_forced_quorum_plan_names_waiting_onboot_guests_and_guests_that_ha_starts_or_recovers() -> None:
     world = HaWorld(3)
     world["pve01"].vms |= {100: "stopped", 101: "running"}
     world.add("vm:102", "pve01", running=False)
@@ -25,15 +25,17 @@ def test_plan_names_waiting_onboot_guests_and_what_ha_starts_or_recovers() -> No
     world.add("vm:107", "pve03", state="freeze")
     world["pve01"].overrides["machine-states"] = machine_states_answer({}, startall="waiting", waiting=[100, 101, 102])
 
-    assert lines(world) == [
+    assert describe_starts_on_survivor(world) == [
         "onboot guests that will start on pve01 as soon as it has quorum: 100",
         "HA will start on pve01: 102",
         "HA will fence pve02 and recover its guests on a node that their rules allow: 104",
     ]
 
 
-def test_plan_does_not_promise_that_nothing_starts_if_the_tasks_are_unread() -> None:
+def test_forced_quorum_plan_reports_onboot_starts_as_unknown_if_the_tasks_cannot_be_read() -> None:
     world = HaWorld(3)
     world["pve01"].overrides["machine-states"] = (124, "", "")
 
-    assert lines(world) == ["unknown which onboot guests will start on pve01: its tasks or guests could not be read"]
+    assert describe_starts_on_survivor(world) == [
+        "unknown which onboot guests will start on pve01: its tasks or guests could not be read"
+    ]
