@@ -19,13 +19,13 @@ def addresses(numbers: Iterable[int]) -> Addresses:
 
 
 @given(NUMBERS, NUMBERS)
-def test_operations_agree_with_sets(left: frozenset[int], right: frozenset[int]) -> None:
+def test_address_set_operations_agree_with_python_sets(left: frozenset[int], right: frozenset[int]) -> None:
     assert addresses(left) & addresses(right) == addresses(left & right)
     assert addresses(left) | addresses(right) == addresses(left | right)
     assert addresses(left) - addresses(right) == addresses(left - right)
 
 
-def test_operations_include_the_first_and_the_last_address() -> None:
+def test_address_set_operations_handle_the_lowest_and_highest_ip_address() -> None:
     everything, ends = Addresses.of("0.0.0.0/0", "::/0"), Addresses.of("0.0.0.0", "ffff:" * 7 + "ffff")
 
     assert (everything - ends) | ends == everything
@@ -33,5 +33,5 @@ def test_operations_include_the_first_and_the_last_address() -> None:
 
 
 @pytest.mark.parametrize("text", ["10.0.0.256", "10.0.0.01", "10.0.0", "10.0.0.1/33", "10.0.0.1\n"])
-def test_an_invalid_address_is_rejected(text: str) -> None:
+def test_address_set_parser_returns_none_for_an_invalid_address(text: str) -> None:
     assert Addresses.parse(text) is None

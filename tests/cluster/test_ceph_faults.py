@@ -1,4 +1,4 @@
-"""What cluster.check and the plan of node.reboot make of the recorded answers of a real Ceph."""
+"""Tests for cluster.check and the plan of node.reboot against the recorded output of a real Ceph cluster."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.support.recorded_ceph import degraded_with_all_osds_up, edited, recor
 from tests.support.scenarios.drain import plan
 
 
-def checked(world: DrainWorld) -> tuple[Finding, ...]:
+def ceph_findings(world: DrainWorld) -> tuple[Finding, ...]:
     findings = check_report(world.facts(CEPH), only=["CEP"]).findings
     return tuple(finding for finding in findings if not finding.code.startswith("NOD"))
 
 
 def codes(world: DrainWorld) -> list[str]:
-    return [finding.code for finding in checked(world)]
+    return [finding.code for finding in ceph_findings(world)]
 
 
 @pytest.mark.parametrize(
@@ -48,11 +48,13 @@ def codes(world: DrainWorld) -> list[str]:
         ("full", ["CEP-E-0012", "CEP-W-0005"]),
     ],
 )
-def test_each_state_has_its_findings(state: str, expected: list[str]) -> None:
+def test_cluster_check_reports_the_expected_findings_for_each_recorded_ceph_state(
+    state: str, expected: list[str]
+) -> None:
     assert sorted(codes(recorded(state))) == expected
 
 
-def test_monitors_that_never_answer_are_one_critical_finding() -> None:
+def test_unresponsive_ceph_monitors_are_reported_as_one_critical_finding() -> None:
     report = check_report(without_quorum().facts(CEPH), only=["CEP"])
 
     assert [finding.code for finding in report.findings] == ["CEP-E-0006"]
@@ -67,15 +69,17 @@ def test_osds_without_any_readable_monitor_are_not_reported_as_healthy() -> None
     assert codes(world) == ["CEP-W-0016"]
 
 
-def test_any_other_error_is_reported_unless_it_is_muted() -> None:
-    (finding,) = checked(with_other_error())
+def test_unrecognized_ceph_health_error_is_reported_unless_it_is_muted() -> None:
+    (finding,) = ceph_findings(with_other_error())
 
     assert (finding.code, finding.message) == ("CEP-E-0011", "Ceph reports HEALTH_ERR: MON_DISK_CRIT")
     assert codes(edited(with_other_error(), "ceph-status", '"muted":false', '"muted":true')) == []
 
 
 def test_insecure_cephx_keys_get_the_rotation_as_their_fix() -> None:
-    (finding,) = checked(edited(with_other_error(), "ceph-status", "MON_DISK_CRIT", "AUTH_INSECURE_SERVICE_KEY_TYPE"))
+    (finding,) = ceph_findings(
+        edited(with_other_error(), "ceph-status", "MON_DISK_CRIT", "AUTH_INSECURE_SERVICE_KEY_TYPE")
+    )
 
     assert finding.fix.endswith("pve-cephx-rotate-service-keys --rotate-cluster-keys")
 
@@ -84,38 +88,38 @@ def test_missing_replicas_are_reported_although_all_osds_are_up() -> None:
     assert codes(degraded_with_all_osds_up()) == ["CEP-W-0013"]
 
 
-def test_a_disk_that_was_dead_at_boot_is_located_in_the_crush_map() -> None:
+def test_osd_that_was_dead_at_boot_is_located_through_the_crush_map() -> None:
     world = recorded("osd-down")
     world["pve03"].overrides["ceph-daemons"] = (0, "mon pve03\n", "")
 
-    assert [finding.message for finding in checked(world)] == ["osd.2 on pve03 is down"]
+    assert [finding.message for finding in ceph_findings(world)] == ["osd.2 on pve03 is down"]
 
 
-def test_a_dead_node_has_its_monitor_and_its_osds_in_one_finding() -> None:
-    (finding,) = checked(recorded("host-dead"))
+def test_ceph_monitor_and_osds_of_a_dead_node_are_reported_in_one_finding() -> None:
+    (finding,) = ceph_findings(recorded("host-dead"))
 
     assert finding.subject == "pve03"
     assert finding.evidence[0] == "only 2 of 3 Ceph monitors are in quorum"
 
 
-def test_the_fix_for_a_down_monitor_names_its_unit() -> None:
-    (finding,) = checked(recorded("mon-down"))
+def test_fix_for_a_down_ceph_monitor_names_its_systemd_unit() -> None:
+    (finding,) = ceph_findings(recorded("mon-down"))
 
     assert (finding.subject, finding.commands) == ("pve03", ("journalctl -b -n 30 -u ceph-mon@pve03",))
 
 
-def test_unavailable_data_names_the_osd_and_does_not_lead_to_its_destruction() -> None:
-    inactive, osd = checked(recorded("size1-osd-lost"))
+def test_inactive_placement_group_finding_names_the_down_osd_and_does_not_advise_destroying_it() -> None:
+    inactive, osd = ceph_findings(recorded("size1-osd-lost"))
 
     assert "down on pve03: osd.2" in inactive.evidence
     assert inactive.commands == osd.commands == ("fab runbook.show ceph-inactive-pgs",)
 
 
-def test_a_dead_node_keeps_its_finding_while_data_is_unavailable() -> None:
+def test_dead_ceph_node_is_still_reported_while_placement_groups_are_inactive() -> None:
     world = recorded("size1-osd-lost")
     world.kill("pve03")
 
-    assert [(finding.code, "ceph-inactive-pgs" in finding.fix) for finding in checked(world)] == [
+    assert [(finding.code, "ceph-inactive-pgs" in finding.fix) for finding in ceph_findings(world)] == [
         ("CEP-E-0009", True),
         ("CEP-W-0004", True),
     ]
@@ -141,7 +145,7 @@ def test_placement_groups_are_not_clean_without_a_manager(state: str) -> None:
         ("mon-down", ["pve01"], "only 2 of 3"),
     ],
 )
-def test_a_fault_blocks_the_reboot_unless_the_first_reboot_can_repair_it(
+def test_ceph_fault_blocks_a_reboot_unless_rebooting_the_first_node_can_repair_it(
     state: str, nodes: list[str], obstacle: str
 ) -> None:
     findings = list(ceph_steps.recovery_findings(recorded(state).facts(*ceph_steps.READS), nodes))
@@ -149,7 +153,7 @@ def test_a_fault_blocks_the_reboot_unless_the_first_reboot_can_repair_it(
     assert [obstacle in finding.evidence[0] for finding in findings] == ([True] if obstacle else [])
 
 
-def test_a_flag_that_prevents_recovery_blocks_the_reboot() -> None:
+def test_ceph_norecover_flag_blocks_a_node_reboot() -> None:
     world = edited(recorded("healthy"), "ceph-osds", '"flags":"', '"flags":"norecover,')
 
     (finding,) = ceph_steps.recovery_findings(world.facts(*ceph_steps.READS), ["pve01"])
@@ -157,7 +161,7 @@ def test_a_flag_that_prevents_recovery_blocks_the_reboot() -> None:
     assert finding.evidence == ("the Ceph norecover flag is set",)
 
 
-def test_the_plan_is_refused_with_a_damaged_placement_group_until_the_risk_is_accepted(tmp_path: Path) -> None:
+def test_reboot_is_refused_with_a_damaged_placement_group_until_the_risk_is_accepted(tmp_path: Path) -> None:
     stage = DrainStage(tmp_path, recorded("inconsistent"), does)
 
     (refusal,) = plan(stage, Reboot(("pve02",))).refusals
@@ -167,7 +171,7 @@ def test_the_plan_is_refused_with_a_damaged_placement_group_until_the_risk_is_ac
     assert plan(stage, Reboot(("pve02",)), Accept(code, subject, "the repair is running")).refusals == ()
 
 
-def test_the_plan_names_the_lost_monitor_quorum_instead_of_each_timeout(tmp_path: Path) -> None:
+def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tmp_path: Path) -> None:
     world = without_quorum()
     for node in world.nodes.values():
         node.overrides |= dict.fromkeys(("ceph-stop-osds", "ceph-stop-monitors"), (124, "", ""))
@@ -179,7 +183,7 @@ def test_the_plan_names_the_lost_monitor_quorum_instead_of_each_timeout(tmp_path
     assert planned.refusals == ("DRN-W-0004:pve02",)
 
 
-def test_the_plan_warns_about_a_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
+def test_reboot_plan_warns_about_a_ceph_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
     planned = plan(DrainStage(tmp_path, recorded("size2-min1"), does), Reboot(("pve02",)))
 
     assert [finding.subject for finding in planned.findings if finding.code == "CEP-W-0015"] == ["two"]

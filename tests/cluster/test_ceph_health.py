@@ -1,4 +1,4 @@
-"""Is Ceph well, and can it do without a node? By what each node's ``ceph`` prints."""
+"""Tests for the checks that Ceph is healthy and that a node is safe to stop, based on each node's ``ceph`` output."""
 
 from __future__ import annotations
 
@@ -18,58 +18,60 @@ def ceph(world: DrainWorld) -> Ceph:
     return world.ceph
 
 
-def seen(world: DrainWorld) -> ClusterFacts:
+def collect_facts(world: DrainWorld) -> ClusterFacts:
     return world.facts(CEPH, CEPH_STOP)
 
 
-def states(**counts: int) -> Callable[[DrainWorld], object]:
+def set_pg_states(**counts: int) -> Callable[[DrainWorld], object]:
     return lambda world: ceph(world).states.update({name.replace("_", "+"): count for name, count in counts.items()})
 
 
 @pytest.mark.parametrize(
-    ("happens", "why"),
+    ("fault", "why"),
     [
         (lambda world: ceph(world).flags.append("noout"), ""),
-        (states(active_clean_scrubbing_deep=2, active_clean_remapped=1), ""),
-        (states(stale_active_clean=2), "Ceph has 2 placement groups in state stale+active+clean"),
-        (states(active_clean_inconsistent=1), "Ceph has 1 placement group in state active+clean+inconsistent"),
-        (states(unknown=33), "Ceph has 33 placement groups in state unknown"),
+        (set_pg_states(active_clean_scrubbing_deep=2, active_clean_remapped=1), ""),
+        (set_pg_states(stale_active_clean=2), "Ceph has 2 placement groups in state stale+active+clean"),
+        (set_pg_states(active_clean_inconsistent=1), "Ceph has 1 placement group in state active+clean+inconsistent"),
+        (set_pg_states(unknown=33), "Ceph has 33 placement groups in state unknown"),
         (lambda world: ceph(world).down.append(4), "Ceph OSDs are down: osd.4"),
         (lambda world: world.kill("pve03"), "only 2 of 3 Ceph monitors are in quorum"),
         (lambda world: (world.kill("pve03"), world.kill("pve02")), "could not query Ceph: ceph status timed out"),
     ],
     ids=["noout", "scrubbing", "stale", "inconsistent", "unknown", "an OSD is down", "a monitor away", "no quorum"],
 )
-def test_ceph_is_well_with_all_its_parts_and_whole_data(happens: Callable[[DrainWorld], object], why: str) -> None:
+def test_ceph_is_healthy_only_with_all_monitors_and_osds_up_and_clean_placement_groups(
+    fault: Callable[[DrainWorld], object], why: str
+) -> None:
     world = with_ceph()
-    happens(world)
+    fault(world)
 
-    verdict = ceph_health.is_ceph_healthy(seen(world))
+    verdict = ceph_health.is_ceph_healthy(collect_facts(world))
 
     assert (verdict.met, verdict.why) == (not why, why)
 
 
-def test_an_osd_that_is_out_is_missed_only_where_it_was_in_before() -> None:
+def test_osd_that_is_marked_out_fails_the_osd_check_only_if_it_was_in_before() -> None:
     world = with_ceph()
     ceph(world).down.append(4)
     ceph(world).out.append(4)
-    facts = seen(world)
+    facts = collect_facts(world)
 
     assert ceph_health.are_osds_up(facts).met
     assert ceph_health.active_osd_ids(facts) == (0, 1, 2, 3, 5)
     assert ceph_health.are_osds_up(facts, before=(0, 4)).why == "Ceph OSDs are down: osd.4"
 
     ceph(world).down.clear()
-    assert ceph_health.are_osds_up(seen(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
+    assert ceph_health.are_osds_up(collect_facts(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
 
 
-def removed(world: DrainWorld) -> None:
-    """Its directory is still there, with all in it."""
+def remove_monitor(world: DrainWorld) -> None:
+    """Simulate a monitor that was removed from Ceph, but whose data directory still exists on pve02."""
     world["pve02"].overrides["ceph-stop-monitors"] = (0, "invalid mon(s) specified: [pve02]\n", "")
 
 
 @pytest.mark.parametrize(
-    ("happens", "why"),
+    ("fault", "why"),
     [
         (lambda world: None, ""),
         (
@@ -82,30 +84,32 @@ def removed(world: DrainWorld) -> None:
             "the Ceph monitors would lose quorum without pve02: not enough",
         ),
         (lambda world: world["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")}), "could not query Ceph"),
-        (removed, "could not query Ceph: ceph mon ok-to-stop: unrecognized result"),
+        (remove_monitor, "could not query Ceph: ceph mon ok-to-stop: unrecognized result"),
     ],
     ids=["well", "min_size", "another is away", "two monitors", "no manager", "a removed monitor"],
 )
-def test_a_node_may_go_only_if_ceph_says_so(happens: Callable[[DrainWorld], object], why: str) -> None:
+def test_node_is_safe_to_stop_only_if_ceph_ok_to_stop_confirms_its_osds_and_monitor(
+    fault: Callable[[DrainWorld], object], why: str
+) -> None:
     world = with_ceph()
-    happens(world)
+    fault(world)
 
-    verdict = ceph_health.is_ok_to_stop(seen(world), node="pve02")
+    verdict = ceph_health.is_ok_to_stop(collect_facts(world), node="pve02")
 
     assert verdict.met is not bool(why)
     assert verdict.why.startswith(why), verdict.why
 
 
-def test_states_that_ceph_does_not_know_are_no_yes() -> None:
+def test_node_is_not_safe_to_stop_while_placement_groups_are_in_an_unknown_state() -> None:
     world = with_ceph()
-    told = '{"ok_to_stop":false,"osds":[2,3],"num_ok_pgs":12,"num_not_ok_pgs":0,"unknown_pgs":["4.0"]}'
-    world["pve02"].overrides["ceph-stop-osds"] = (11, f"\n{told}\n", "Error EAGAIN: 1 pgs have unknown state")
+    output = '{"ok_to_stop":false,"osds":[2,3],"num_ok_pgs":12,"num_not_ok_pgs":0,"unknown_pgs":["4.0"]}'
+    world["pve02"].overrides["ceph-stop-osds"] = (11, f"\n{output}\n", "Error EAGAIN: 1 pgs have unknown state")
 
-    assert "in an unknown state" in ceph_health.is_ok_to_stop(seen(world), node="pve02").why
+    assert "in an unknown state" in ceph_health.is_ok_to_stop(collect_facts(world), node="pve02").why
 
 
-def test_without_ceph_every_node_may_go() -> None:
-    facts = seen(inhabited())
+def test_ceph_ok_to_stop_check_passes_for_every_node_of_a_cluster_without_ceph() -> None:
+    facts = collect_facts(inhabited())
 
     assert all(ceph_health.is_ok_to_stop(facts, node=name).met for name in ("pve01", "pve02", "pve03"))
     assert ceph_health.monitor_nodes(facts) == ()

@@ -24,7 +24,7 @@ STATES = {
 }
 
 
-def ask(state: str, command: str) -> Answer:
+def run_ceph(state: str, command: str) -> Answer:
     ceph, alive = STATES[state]
     answer = ceph.run(command.split(), alive)
     assert answer is not None
@@ -40,16 +40,16 @@ def status_fields(text: str) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_status_and_osd_map_match_the_recording(state: str) -> None:
+def test_ceph_model_status_and_osd_map_match_the_recording_of_real_ceph(state: str) -> None:
     status, dump = ((FIXTURES / f"states/{state}.{source}.json").read_text() for source in ("status", "osds"))
 
-    assert status_fields(ask(state, "status --format json").out) == status_fields(status)
-    assert ceph_osd_dump.read(ask(state, "osd dump --format json").out).osds == ceph_osd_dump.read(dump).osds
+    assert status_fields(run_ceph(state, "status --format json").out) == status_fields(status)
+    assert ceph_osd_dump.read(run_ceph(state, "osd dump --format json").out).osds == ceph_osd_dump.read(dump).osds
 
 
 @pytest.mark.parametrize("state", ["healthy", "osd-down", "mon-down"])
-def test_ok_to_stop_matches_the_recording(state: str) -> None:
-    osds, monitors = ask(state, "osd ok-to-stop 0 --format json"), ask(state, "mon ok-to-stop pve01")
+def test_ceph_model_ok_to_stop_output_matches_the_recording_of_real_ceph(state: str) -> None:
+    osds, monitors = run_ceph(state, "osd ok-to-stop 0 --format json"), run_ceph(state, "mon ok-to-stop pve01")
     code, out, err = ok_to_stop(state, "osds")
 
     assert (osds.code, osds.err) == (code, err)
@@ -57,11 +57,11 @@ def test_ok_to_stop_matches_the_recording(state: str) -> None:
     assert (monitors.code, monitors.err, "") == ok_to_stop(state, "monitors")
 
 
-def test_the_model_does_not_answer_without_monitor_quorum() -> None:
+def test_ceph_model_does_not_respond_without_monitor_quorum() -> None:
     assert HEALTHY.run(["status", "--format", "json"], NODES[:1]) is None
 
 
-def test_the_flag_and_its_key_are_set_and_removed_with_the_messages_of_ceph() -> None:
+def test_ceph_model_sets_and_removes_noout_and_a_config_key_with_the_real_messages() -> None:
     ceph = Ceph(list(NODES), {})
     dialog = (
         ("osd set noout", Answer(err="noout is set\n")),

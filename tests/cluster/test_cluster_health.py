@@ -1,4 +1,4 @@
-"""Checks that procedures gate on: what is not seen never counts as well."""
+"""Tests for the health checks that procedures use as gates. A fact that could not be read never counts as healthy."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from pvefleet.facts.ha import HA
 from tests.support.ha_world import HaState, HaWorld
 from tests.support.world import World
 
-GONE = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
-OTHER = (0, "b" * 64 + "  /etc/corosync/authkey\n", "")
-SILENT = (124, "", "")
+KEY_MISSING = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
+OTHER_KEY = (0, "b" * 64 + "  /etc/corosync/authkey\n", "")
+TIMED_OUT = (124, "", "")
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("answers", "why"),
     [
         ({}, ""),
-        ({"pve01": OTHER, "pve02": OTHER, "pve03": OTHER}, ""),
-        ({"pve01": GONE, "pve02": GONE, "pve03": GONE}, ""),
-        ({"pve02": GONE}, "/etc/corosync/authkey is missing on pve02: pve02 could not rejoin the cluster"),
-        ({"pve01": GONE}, "/etc/corosync/authkey is missing on pve01: pve02 could not rejoin the cluster"),
-        ({"pve02": OTHER}, "/etc/corosync/authkey differs between pve02 and pve01: pve02 could not rejoin"),
-        ({"pve03": OTHER}, "/etc/corosync/authkey differs between pve02 and pve03: pve02 could not rejoin"),
-        ({"pve02": SILENT}, "/etc/corosync/authkey on pve02 could not be read"),
-        ({"pve03": SILENT}, "/etc/corosync/authkey on pve03 could not be read"),
+        ({"pve01": OTHER_KEY, "pve02": OTHER_KEY, "pve03": OTHER_KEY}, ""),
+        ({"pve01": KEY_MISSING, "pve02": KEY_MISSING, "pve03": KEY_MISSING}, ""),
+        ({"pve02": KEY_MISSING}, "/etc/corosync/authkey is missing on pve02: pve02 could not rejoin the cluster"),
+        ({"pve01": KEY_MISSING}, "/etc/corosync/authkey is missing on pve01: pve02 could not rejoin the cluster"),
+        ({"pve02": OTHER_KEY}, "/etc/corosync/authkey differs between pve02 and pve01: pve02 could not rejoin"),
+        ({"pve03": OTHER_KEY}, "/etc/corosync/authkey differs between pve02 and pve03: pve02 could not rejoin"),
+        ({"pve02": TIMED_OUT}, "/etc/corosync/authkey on pve02 could not be read"),
+        ({"pve03": TIMED_OUT}, "/etc/corosync/authkey on pve03 could not be read"),
     ],
 )
-def test_a_node_comes_back_only_with_the_key_that_every_node_has(
-    said: dict[str, tuple[int, str, str]], why: str
+def test_authkey_check_fails_if_the_key_differs_between_nodes_or_cannot_be_read(
+    answers: dict[str, tuple[int, str, str]], why: str
 ) -> None:
     world = World(3)
-    for name, answer in said.items():
+    for name, answer in answers.items():
         world[name].overrides["authkey"] = answer
 
     verdict = cluster_health.has_cluster_authkey(world.facts(COROSYNC_START), node="pve02")
@@ -45,7 +45,7 @@ def test_a_node_comes_back_only_with_the_key_that_every_node_has(
     assert verdict.why.startswith(why)
 
 
-def test_a_dead_nodes_key_is_nobodys_obstacle() -> None:
+def test_authkey_check_ignores_a_dead_peer_but_fails_for_the_dead_node_itself() -> None:
     world = World(3)
     world.kill("pve03")
 
@@ -53,13 +53,13 @@ def test_a_dead_nodes_key_is_nobodys_obstacle() -> None:
     assert not cluster_health.has_cluster_authkey(world.facts(COROSYNC_START), node="pve03").met
 
 
-def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
+def test_link_check_for_one_node_ignores_a_link_failure_between_two_other_nodes() -> None:
     world = World(3)
-    for one, other in (("pve01", 2), ("pve02", 1)):
-        first, head, second = str(world.answer(one, "links")[1]).partition("LINK ID 1")
-        row = f"nodeid:{other:11d}:\t"
+    for name, peer_id in (("pve01", 2), ("pve02", 1)):
+        first, head, second = str(world.answer(name, "links")[1]).partition("LINK ID 1")
+        row = f"nodeid:{peer_id:11d}:\t"
         down = second.replace(f"{row}connected", f"{row}disconnected")
-        world[one].overrides["links"] = (0, first + head + down, "")
+        world[name].overrides["links"] = (0, first + head + down, "")
     facts = world.facts()
 
     assert cluster_health.all_links_connected(facts, node="pve03").met
@@ -68,7 +68,7 @@ def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
 
 
 @pytest.mark.parametrize(
-    ("how", "why"),
+    ("fault", "why"),
     [
         (lambda ha: None, ""),
         (lambda ha: ha.manager["node_status"].update(pve02="unknown"), "the HA manager reports pve02 in state unknown"),
@@ -80,10 +80,12 @@ def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
         (lambda ha: setattr(ha, "manager_age", 600), "the HA manager (CRM) is not updating its status"),
     ],
 )
-def test_ha_is_settled_once_everybody_reports(how: Callable[[HaState], object], why: str) -> None:
+def test_ha_is_settled_only_if_the_crm_and_every_lrm_report_a_current_healthy_status(
+    fault: Callable[[HaState], object], why: str
+) -> None:
     world = HaWorld()
     world.add("vm:100", "pve01")
-    how(world.ha)
+    fault(world.ha)
 
     verdict = cluster_health.is_ha_settled(world.facts(HA))
 
@@ -91,12 +93,12 @@ def test_ha_is_settled_once_everybody_reports(how: Callable[[HaState], object], 
     assert verdict.why.startswith(why)
 
 
-def test_where_nothing_is_under_ha_it_is_settled() -> None:
+def test_ha_counts_as_settled_in_a_cluster_without_ha_resources() -> None:
     assert cluster_health.is_ha_settled(HaWorld().facts(HA)).met
 
 
 @pytest.mark.parametrize(
-    ("state", "why", "passes"),
+    ("state", "why", "transient"),
     [
         ("running", "", False),
         ("hung", "reading /etc/pve on pve02 timed out", True),
@@ -104,12 +106,12 @@ def test_where_nothing_is_under_ha_it_is_settled() -> None:
         ("read-only", "/etc/pve on pve02 is read-only", False),
     ],
 )
-def test_where_etc_pve_takes_no_writes_it_says_why_and_whether_that_may_pass(
-    state: str, why: str, passes: bool
+def test_pmxcfs_writable_check_reports_the_cause_and_whether_the_failure_is_transient(
+    state: str, why: str, transient: bool
 ) -> None:
     world = World(3)
     world["pve02"].pmxcfs = state
 
     verdict = cluster_health.is_pmxcfs_writable(world.facts(BASE), node="pve02")
 
-    assert (verdict.met, verdict.why, verdict.transient) == (not why, why, passes)
+    assert (verdict.met, verdict.why, verdict.transient) == (not why, why, transient)

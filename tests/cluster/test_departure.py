@@ -1,4 +1,4 @@
-"""Since when a node is away, and for how long it cannot have had quorum, whatever its survivors did meanwhile."""
+"""Tests for deriving, from the survivors' membership histories, when a node left and how long it has lacked quorum."""
 
 from __future__ import annotations
 
@@ -11,88 +11,98 @@ from pvefleet.facts.memberships import Formation
 
 NOW = 1000.0
 LOST = 3
-THREE = {1: 1, 2: 1, 3: 1}
+THREE_VOTES = {1: 1, 2: 1, 3: 1}
 
 
 def history(*formed: tuple[float, set[int]] | tuple[float, set[int], set[int]]) -> list[Formation]:
-    """Memberships by the seconds since they were formed, the oldest first, with who joined in them."""
-    return [Formation(NOW - one[0], frozenset(one[1]), frozenset(one[2] if len(one) > 2 else ())) for one in formed]
+    """Build a membership history, oldest first, from tuples of age in seconds, members and optionally joined nodes."""
+    return [Formation(NOW - row[0], frozenset(row[1]), frozenset(row[2] if len(row) > 2 else ())) for row in formed]
 
 
-def powerless(*histories: Sequence[Formation], votes: dict[int, int] = THREE) -> float:
-    return seconds_without_quorum([(NOW, one) for one in histories], LOST, votes)
+def time_without_quorum(*histories: Sequence[Formation], votes: dict[int, int] = THREE_VOTES) -> float:
+    return seconds_without_quorum([(NOW, formations) for formations in histories], LOST, votes)
 
 
-WHOLE = (900, {1, 2, 3})
-LEFT = (200, {1, 2})
+ALL_MEMBERS = (900, {1, 2, 3})
+NODE_3_LEFT = (200, {1, 2})
 
 
-class TestAwaySince:
-    def test_the_first_membership_without_it_counts_not_the_last(self) -> None:
-        assert left_peer_at(history(WHOLE, LEFT, (90, {1, 2}), (5, {1})), LOST) == NOW - 200
+class TestLeftPeerAt:
+    def test_departure_time_is_that_of_the_first_membership_without_the_node(self) -> None:
+        assert left_peer_at(history(ALL_MEMBERS, NODE_3_LEFT, (90, {1, 2}), (5, {1})), LOST) == NOW - 200
 
-    def test_a_member_is_not_away(self) -> None:
-        assert left_peer_at(history(LEFT, (5, {1, 2, 3})), LOST) is None
+    def test_current_member_has_no_departure_time(self) -> None:
+        assert left_peer_at(history(NODE_3_LEFT, (5, {1, 2, 3})), LOST) is None
 
-    def test_it_may_have_come_back_in_between(self) -> None:
-        assert left_peer_at(history(LEFT, (90, {1, 2, 3}), (60, {1, 2})), LOST) == NOW - 60
+    def test_departure_time_is_that_of_the_latest_departure_if_the_node_rejoined_in_between(self) -> None:
+        assert left_peer_at(history(NODE_3_LEFT, (90, {1, 2, 3}), (60, {1, 2})), LOST) == NOW - 60
 
 
-class TestMissedSince:
-    def test_the_last_one_to_lose_it_decides(self) -> None:
-        """1 was cut off long before 3 died: what it missed since then says nothing of 3."""
-        cut_off = history(WHOLE, (500, {1}), (100, {1, 2}, {2}))
-        assert left_all_peers_at({1: cut_off, 2: history(WHOLE, (500, {2, 3}), (200, {2}))}, LOST) == NOW - 200
+class TestLeftAllPeersAt:
+    def test_cluster_departure_time_is_when_the_last_peer_lost_the_node(self) -> None:
+        """Node 1 was isolated long before node 3 died, so its history does not show when node 3 died."""
+        cut_off = history(ALL_MEMBERS, (500, {1}), (100, {1, 2}, {2}))
+        assert left_all_peers_at({1: cut_off, 2: history(ALL_MEMBERS, (500, {2, 3}), (200, {2}))}, LOST) == NOW - 200
 
-    def test_a_peer_that_was_restarted_later_does_not_make_the_end_later(self) -> None:
-        assert left_all_peers_at({1: history(WHOLE, LEFT), 2: history((30, {1, 2}))}, LOST) == NOW - 200
+    def test_later_corosync_restart_on_a_peer_does_not_delay_the_departure_time(self) -> None:
+        assert left_all_peers_at({1: history(ALL_MEMBERS, NODE_3_LEFT), 2: history((30, {1, 2}))}, LOST) == NOW - 200
 
-    def test_unless_it_may_have_had_the_node_with_it_until_then(self) -> None:
-        assert left_all_peers_at({1: history(WHOLE, (500, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
+    def test_departure_time_is_the_restart_of_a_peer_that_may_have_been_with_the_node_until_then(self) -> None:
+        assert left_all_peers_at({1: history(ALL_MEMBERS, (500, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
 
-    def test_where_all_were_restarted_the_later_one_is_the_limit(self) -> None:
+    def test_departure_time_is_the_latest_restart_if_corosync_was_restarted_on_all_peers(self) -> None:
         assert left_all_peers_at({1: history((60, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
 
-    def test_where_nobody_misses_it_there_is_no_end(self) -> None:
-        assert left_all_peers_at({1: history(WHOLE)}, LOST) is None
+    def test_cluster_departure_time_is_none_if_no_peer_has_lost_the_node(self) -> None:
+        assert left_all_peers_at({1: history(ALL_MEMBERS)}, LOST) is None
         assert left_all_peers_at({}, LOST) is None
 
 
-class TestWithoutQuorum:
-    def test_since_it_left(self) -> None:
-        assert powerless(history(WHOLE, LEFT)) == 200
+class TestSecondsWithoutQuorum:
+    def test_time_without_quorum_counts_from_when_the_node_left_the_membership(self) -> None:
+        assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT)) == 200
 
-    def test_survivors_that_form_their_membership_anew_do_not_begin_the_time_anew(self) -> None:
-        assert powerless(history(WHOLE, LEFT, (100, {1, 2}), (3, {1, 2}))) == 200
+    def test_time_without_quorum_is_not_reset_when_the_survivors_form_the_same_membership_again(self) -> None:
+        assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT, (100, {1, 2}), (3, {1, 2}))) == 200
 
-    def test_survivors_that_lose_each_other_vouch_for_themselves(self) -> None:
-        """One of them stalls for ten seconds: the other is alone meanwhile, and takes it in again."""
-        one = history(WHOLE, LEFT, (60, {1}), (50, {1, 2}, {2}))
-        other = history(WHOLE, LEFT, (50, {1, 2}, {1}))
-        assert powerless(one, other) == 200
+    def test_time_without_quorum_is_not_reset_by_a_split_if_both_survivors_histories_exclude_the_node(self) -> None:
+        """One survivor stalls for ten seconds. The other survivor is alone until the first one rejoins."""
+        first = history(ALL_MEMBERS, NODE_3_LEFT, (60, {1}), (50, {1, 2}, {2}))
+        second = history(ALL_MEMBERS, NODE_3_LEFT, (50, {1, 2}, {1}))
+        assert time_without_quorum(first, second) == 200
 
-    def test_a_survivor_that_nobody_can_ask_may_have_been_with_it_while_it_was_missed(self) -> None:
-        assert powerless(history(WHOLE, LEFT, (60, {1}), (50, {1, 2}, {2}))) == 50
+    def test_time_without_quorum_restarts_when_a_survivor_with_an_unknown_history_rejoins(self) -> None:
+        assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT, (60, {1}), (50, {1, 2}, {2}))) == 50
 
-    def test_nor_is_one_vouched_for_that_was_missed_and_back_before_anybody_noticed(self) -> None:
-        assert powerless(history(WHOLE, LEFT, (50, {1, 2}, {2}))) == 50
+    def test_time_without_quorum_restarts_when_an_unread_survivor_leaves_and_rejoins_in_one_membership(self) -> None:
+        assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT, (50, {1, 2}, {2}))) == 50
 
-    def test_one_that_was_with_it_says_so_itself(self) -> None:
-        one = history(WHOLE, LEFT, (60, {1}), (50, {1, 2}, {2}))
-        other = history(WHOLE, LEFT, (58, {2, 3}, {3}), (50, {1, 2}, {1}))
-        assert powerless(one, other) == 50
+    def test_time_without_quorum_restarts_if_a_survivor_formed_a_membership_with_the_lost_node(self) -> None:
+        first = history(ALL_MEMBERS, NODE_3_LEFT, (60, {1}), (50, {1, 2}, {2}))
+        second = history(ALL_MEMBERS, NODE_3_LEFT, (58, {2, 3}, {3}), (50, {1, 2}, {1}))
+        assert time_without_quorum(first, second) == 50
 
     @pytest.mark.parametrize("now", [(10, {1}), (10, {1, 2, 3})])
-    def test_it_may_have_quorum_now(self, now: tuple[float, set[int]]) -> None:
-        assert powerless(history(WHOLE, LEFT, now)) == 0
+    def test_time_without_quorum_is_zero_if_the_lost_node_may_be_quorate_now(self, now: tuple[float, set[int]]) -> None:
+        assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT, now)) == 0
 
-    def test_nobody_knows_what_was_before_the_first_membership(self) -> None:
-        assert powerless(history((40, {1, 2}))) == 40
-        assert powerless([]) == 0
+    def test_time_without_quorum_does_not_reach_back_before_the_first_known_membership(self) -> None:
+        assert time_without_quorum(history((40, {1, 2}))) == 40
+        assert time_without_quorum([]) == 0
 
-    def test_a_half_of_the_votes_is_no_quorum(self) -> None:
-        assert powerless(history((300, {1, 2, 3, 4}), (200, {1, 2})), votes=dict.fromkeys(range(1, 5), 1)) == 200
+    def test_time_without_quorum_keeps_counting_if_the_missing_nodes_hold_exactly_half_the_votes(self) -> None:
+        assert (
+            time_without_quorum(history((300, {1, 2, 3, 4}), (200, {1, 2})), votes=dict.fromkeys(range(1, 5), 1)) == 200
+        )
 
-    def test_clocks_that_differ_do_not_matter(self) -> None:
-        slow = [Formation(one.since - 500, one.members, one.joined) for one in history(WHOLE, LEFT, (9, {2}, {2}))]
-        assert seconds_without_quorum([(NOW, history(WHOLE, LEFT, (9, {1}))), (NOW - 500, slow)], LOST, THREE) == 200
+    def test_time_without_quorum_is_not_affected_by_clock_skew_between_the_survivors(self) -> None:
+        slow = [
+            Formation(formation.since - 500, formation.members, formation.joined)
+            for formation in history(ALL_MEMBERS, NODE_3_LEFT, (9, {2}, {2}))
+        ]
+        assert (
+            seconds_without_quorum(
+                [(NOW, history(ALL_MEMBERS, NODE_3_LEFT, (9, {1}))), (NOW - 500, slow)], LOST, THREE_VOTES
+            )
+            == 200
+        )

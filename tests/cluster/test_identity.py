@@ -1,4 +1,4 @@
-"""Is it the cluster that is meant? A node of another one is found, whatever the two are called."""
+"""Tests for detecting a node that belongs to another cluster, even if both clusters have the same name."""
 
 from __future__ import annotations
 
@@ -7,31 +7,33 @@ import pytest
 from pvefleet.cluster.identity import identity_findings
 from tests.support.world import World
 
-KEY, AUTHORITY = "b" * 64, "d" * 64
+OTHER_AUTHKEY, OTHER_CA = "b" * 64, "d" * 64
 
 
 @pytest.mark.parametrize(
-    ("authkey", "authority", "found"),
+    ("authkey", "ca", "codes"),
     [
-        pytest.param(KEY, AUTHORITY, ["CFG-E-0004"], id="from another cluster of that name"),
-        pytest.param(KEY, None, [], id="its key is damaged"),
-        pytest.param(None, AUTHORITY, [], id="it has not seen the new authority"),
+        pytest.param(OTHER_AUTHKEY, OTHER_CA, ["CFG-E-0004"], id="from another cluster of that name"),
+        pytest.param(OTHER_AUTHKEY, None, [], id="its key is damaged"),
+        pytest.param(None, OTHER_CA, [], id="it has not seen the new authority"),
     ],
 )
-def test_a_node_of_another_cluster_of_that_name(authkey: str | None, authority: str | None, found: list[str]) -> None:
+def test_node_belongs_to_another_cluster_only_if_both_its_authkey_and_its_ca_differ(
+    authkey: str | None, ca: str | None, codes: list[str]
+) -> None:
     world = World(3)
     if authkey:
         world["pve02"].overrides["authkey"] = (0, f"{authkey}  /etc/corosync/authkey\n", "")
-    if authority:
-        world["pve02"].authority = authority
+    if ca:
+        world["pve02"].authority = ca
 
-    assert [one.code for one in identity_findings(world.facts())] == found
+    assert [finding.code for finding in identity_findings(world.facts())] == codes
 
 
-def test_which_of_two_nodes_is_the_stranger_quorum_decides() -> None:
+def test_quorum_decides_which_of_two_nodes_is_reported_as_belonging_to_another_cluster() -> None:
     world = World(2)
-    world["pve01"].overrides["authkey"] = (0, f"{KEY}  /etc/corosync/authkey\n", "")
-    world["pve01"].authority, world["pve01"].part, world.expected = AUTHORITY, 1, 1
+    world["pve01"].overrides["authkey"] = (0, f"{OTHER_AUTHKEY}  /etc/corosync/authkey\n", "")
+    world["pve01"].authority, world["pve01"].part, world.expected = OTHER_CA, 1, 1
 
     (finding,) = identity_findings(world.facts())
 

@@ -1,4 +1,4 @@
-"""pmxcfs between the nodes: a node that corosync has and the others' pmxcfs does not is found, once."""
+"""Tests for the finding that a node is a corosync member while its pmxcfs is disconnected from the other nodes."""
 
 from __future__ import annotations
 
@@ -7,27 +7,27 @@ from tests.support.world import World
 
 
 def codes(world: World) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in status_report(world.facts()).findings]
+    return [(finding.code, finding.subject) for finding in status_report(world.facts()).findings]
 
 
-def test_the_node_that_all_others_miss_is_the_one_finding() -> None:
+def test_node_whose_pmxcfs_is_disconnected_from_all_peers_gets_a_single_finding() -> None:
     world = World(4)
     world.apart.add("pve03")
 
-    found = [one for one in status_report(world.facts()).findings if one.code == "PMX-W-0004"]
+    found = [finding for finding in status_report(world.facts()).findings if finding.code == "PMX-W-0004"]
 
-    assert [one.subject for one in found] == ["pve03"]
+    assert [finding.subject for finding in found] == ["pve03"]
     assert found[0].message == "pmxcfs on pve03 is disconnected from pmxcfs on pve01, pve02, pve04"
 
 
-def test_a_stopped_pmxcfs_is_its_own_finding_and_not_the_others() -> None:
+def test_stopped_pmxcfs_is_reported_only_as_stopped_and_not_as_disconnected() -> None:
     world = World(3)
     world["pve02"].pmxcfs = "stopped"
 
     assert codes(world) == [("PMX-E-0001", "pve02")]
 
 
-def test_without_quorum_the_map_is_stale_and_says_nothing() -> None:
+def test_stale_pmxcfs_member_list_of_a_node_without_quorum_causes_no_pmxcfs_finding() -> None:
     world = World(3)
     world["pve03"].part = 1
     world.apart.add("pve03")
@@ -35,7 +35,7 @@ def test_without_quorum_the_map_is_stale_and_says_nothing() -> None:
     assert codes(world) == [("QUO-E-0002", "lab")]
 
 
-def test_a_dead_node_is_offline_for_both() -> None:
+def test_dead_node_is_reported_as_down_without_a_pmxcfs_finding() -> None:
     world = World(3)
     world.kill("pve02")
 

@@ -28,7 +28,9 @@ def test_a_release_outside_the_tested_range_gets_one_note(version: str, codes: l
     ("source", "target", "is_passed"),
     [("9.2.11", "9.3.1", True), ("8.4.14", "9.2.11", False), ("9.2.11", "9.0.10", False)],
 )
-def test_a_live_migration_keeps_connections_where_both_nodes_can(source: str, target: str, is_passed: bool) -> None:
+def test_live_migration_passes_the_conntrack_state_only_if_both_nodes_support_it(
+    source: str, target: str, is_passed: bool
+) -> None:
     world = with_storages(DrainWorld())
     world.vm(100, "pve02", "memory: 512\n", status="running")
     world["pve02"].version, world["pve01"].version = source, target

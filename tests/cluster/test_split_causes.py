@@ -133,7 +133,9 @@ def test_status_names_the_cause_of_a_split_and_advises_its_repair(
     findings = status(world).findings
 
     about_split = [finding for finding in findings if finding.code.startswith(("QUO", "CFG"))]
-    assert all(any(line.startswith("cause: ") and cause in line for line in found.evidence) for found in about_split)
+    assert all(
+        any(line.startswith("cause: ") and cause in line for line in finding.evidence) for finding in about_split
+    )
     assert len({finding.fix for finding in about_split}) == 1
     assert advice in about_split[0].fix or advice in fix_text(next_step(findings))
     assert findings[0].commands[0] in fix_text(next_step(findings))
@@ -150,11 +152,11 @@ def test_status_quotes_the_errors_of_corosync_once() -> None:
 
 
 @pytest.mark.parametrize(("count", "restart"), [(2, RESTART), (3, "fab cluster.refresh-node pve02")])
-def test_the_fix_for_different_keys_works_outside_the_membership(count: int, restart: str) -> None:
+def test_fix_for_different_authkeys_works_on_a_node_outside_the_membership(count: int, restart: str) -> None:
     world = split(count)
     new_key(world)
 
-    (finding,) = (found for found in run_checks(fleet_of(world))[1].findings if found.code == "CFG-E-0008")
+    (finding,) = (finding for finding in run_checks(fleet_of(world))[1].findings if finding.code == "CFG-E-0008")
     del world["pve02"].overrides["authkey"]
 
     assert finding.fix.startswith("Copy the authkey from pve01, on pve02")
@@ -162,14 +164,14 @@ def test_the_fix_for_different_keys_works_outside_the_membership(count: int, res
     assert refusals(world, restart) == ()
 
 
-def test_the_older_key_wins_between_two_nodes() -> None:
+def test_status_advises_copying_the_older_authkey_in_a_split_two_node_cluster() -> None:
     world = split(2)
     new_key(world, "pve01")
 
     assert status(world).findings[0].fix.startswith("Copy the authkey from pve02, on pve01")
 
 
-def test_a_key_that_the_quorate_nodes_have_not_loaded_is_not_copied() -> None:
+def test_status_does_not_advise_copying_an_authkey_that_the_quorate_nodes_have_not_loaded() -> None:
     world = split()
     for node in ("pve01", "pve03"):
         new_key(world, node)
@@ -181,7 +183,7 @@ def test_a_key_that_the_quorate_nodes_have_not_loaded_is_not_copied() -> None:
     assert "the authkey file was changed after corosync had started on pve01, pve03" in finding.evidence
 
 
-def test_the_key_is_not_copied_to_a_node_of_another_cluster() -> None:
+def test_status_does_not_advise_copying_the_authkey_to_a_node_of_another_cluster() -> None:
     world = split()
     new_key(world)
     world["pve02"].authority = "d" * 64
@@ -189,7 +191,7 @@ def test_the_key_is_not_copied_to_a_node_of_another_cluster() -> None:
     assert status(world).findings[0].fix.startswith("Correct hosts.toml")
 
 
-def test_a_broken_network_is_repaired_before_a_key_is_copied_over_it() -> None:
+def test_status_advises_repairing_the_network_before_copying_the_authkey() -> None:
     world = split()
     new_key(world)
     unplugged_switch(world)
@@ -197,7 +199,7 @@ def test_a_broken_network_is_repaired_before_a_key_is_copied_over_it() -> None:
     assert "Repair the cable" in fix_text(next_step(status(world).findings))
 
 
-def test_the_split_has_the_fix_of_the_node_that_is_cut_off() -> None:
+def test_split_finding_has_the_same_fix_as_the_finding_of_the_isolated_node() -> None:
     world = GuestWorld()
     rename_nics(world)
 
@@ -211,7 +213,7 @@ def test_the_split_has_the_fix_of_the_node_that_is_cut_off() -> None:
         (new_key, "cp --backup=numbered /etc/corosync/authkey /root/; scp "),
     ],
 )
-def test_a_stopped_corosync_is_not_started_with_a_wrong_file(fault: Fault, command: str) -> None:
+def test_status_advises_replacing_a_wrong_conf_or_authkey_before_starting_corosync(fault: Fault, command: str) -> None:
     world = split()
     fault(world)
     world["pve02"].corosync = "stopped"
@@ -223,7 +225,7 @@ def test_a_stopped_corosync_is_not_started_with_a_wrong_file(fault: Fault, comma
 
 
 @pytest.mark.parametrize("version", ["500\n", "unreadable"])
-def test_copies_are_compared_before_a_node_rejoins_that_may_overwrite_the_cluster(version: str) -> None:
+def test_status_advises_cluster_compare_before_a_node_rejoins_that_may_overwrite_etc_pve(version: str) -> None:
     world = split()
     new_key(world)
     answer(world, "pve02", "database-version", version)
@@ -273,7 +275,7 @@ def refuses_login(world: World) -> None:
         (lambda world: world.kill("pve02"), "If the missing nodes are confirmed down and cannot be started, lower"),
     ],
 )
-def test_lost_quorum_leads_to_forced_quorum_only_if_the_missing_node_is_silent(fault: Fault, advice: str) -> None:
+def test_status_advises_forced_quorum_only_if_the_missing_node_is_unresponsive(fault: Fault, advice: str) -> None:
     world = split(2)
     fault(world)
 
@@ -284,7 +286,9 @@ def test_lost_quorum_leads_to_forced_quorum_only_if_the_missing_node_is_silent(f
 
 
 @pytest.mark.parametrize(("is_dead", "command"), [(False, "fab cluster.status"), (True, "fab cluster.expected 1")])
-def test_a_refused_start_advises_forced_quorum_only_if_the_missing_node_is_silent(is_dead: bool, command: str) -> None:
+def test_refused_guest_start_advises_forced_quorum_only_if_the_missing_node_is_unresponsive(
+    is_dead: bool, command: str
+) -> None:
     world = PowerWorld()
     world.vm(100, "pve01", status="stopped")
     world.kill("pve03")
@@ -307,28 +311,28 @@ def test_no_follow_up_poll_is_made_unless_a_responding_member_is_absent() -> Non
     assert follow_up_request(world.facts(), has_network=False)[0] == []
 
 
-def test_a_slow_quorum_tool_on_a_member_is_only_an_unread_source() -> None:
+def test_corosync_quorumtool_timeout_on_a_member_is_only_a_warning() -> None:
     world = cluster()
     before = set(status(world).findings)
     world["pve02"].delays["quorum"] = 9
 
     report = status(world)
 
-    assert [(found.code, found.subject) for found in report.findings if found not in before] == [
+    assert [(finding.code, finding.subject) for finding in report.findings if finding not in before] == [
         ("OUT-W-0002", "pve02")
     ]
     assert report.exit_code is ExitCode.WARNING
     assert [row.state for row in report.nodes] == ["online"] * 3
 
 
-def test_a_slow_quorum_tool_outside_the_membership_stays_critical() -> None:
+def test_corosync_quorumtool_timeout_on_a_node_outside_the_membership_is_critical() -> None:
     world = split()
     world["pve02"].delays["quorum"] = 9
 
     assert status(world).exit_code is ExitCode.CRITICAL
 
 
-def test_the_sources_test_each_address_and_keep_other_neighbours_on_the_node(tmp_path: Path) -> None:
+def test_split_probe_pings_each_address_and_returns_only_the_requested_neighbour_entries(tmp_path: Path) -> None:
     programs = {
         "ping": 'case "$*" in *.0.1 | *.0.2) ;; *) exit 1 ;; esac; case "$*" in *-s*.0.2) exit 1 ;; esac',
         "ip": "echo '10.77.0.1 dev eth0 FAILED'; echo '10.77.0.10 dev eth0 lladdr 02:00:00:00:00:01 STALE'",

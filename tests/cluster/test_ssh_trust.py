@@ -1,4 +1,4 @@
-"""Would root of one node get into another without a question?"""
+"""Tests for predicting whether root on one node can log in to another node over SSH without a prompt."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ TARGET = SshKeys("", (HOST,), frozenset({USER}), ())
 @pytest.mark.parametrize(
     "known", [f"10.77.0.4 {HOST}", f"pve04,10.1.1.1 {HOST} comment", f"{hashed('10.77.0.4')} {HOST}", f"PVE04 {HOST}"]
 )
-def test_it_would_where_the_key_is_accepted_and_the_machine_known_under_one_of_its_names(known: str) -> None:
+def test_ssh_login_is_possible_if_the_user_key_is_authorized_and_the_host_key_is_known(known: str) -> None:
     assert may_log_in(source("pve02 ssh-ed25519 AAAAhost", known), TARGET, NAMES)
 
 
-def test_capitals_of_a_name_do_not_count() -> None:
+def test_known_hosts_lookup_ignores_the_case_of_the_host_name() -> None:
     for known in (f"pve04 {HOST}", f"{hashed('pve04')} {HOST}"):
         assert may_log_in(source(known), TARGET, ("PVE04",))
 
@@ -50,11 +50,11 @@ def test_capitals_of_a_name_do_not_count() -> None:
         f"@revoked 10.77.0.4 {HOST}",
     ],
 )
-def test_it_would_not_where_the_machine_is_not_known(known: str) -> None:
+def test_ssh_login_is_not_possible_without_a_matching_known_hosts_entry(known: str) -> None:
     assert not may_log_in(source(known), TARGET, NAMES)
 
 
-def test_it_would_not_without_a_key_that_is_accepted() -> None:
+def test_ssh_login_is_not_possible_without_an_authorized_user_key() -> None:
     known = f"10.77.0.4 {HOST}"
     assert not may_log_in(source(known, user=""), TARGET, NAMES)
     assert not may_log_in(source(known, user="ssh-rsa AAAAsomebody"), TARGET, NAMES)
