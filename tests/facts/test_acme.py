@@ -1,4 +1,4 @@
-"""ACME's files, read without the secrets in them."""
+"""Tests for reading the ACME configuration of a node without its secrets."""
 
 from __future__ import annotations
 
@@ -35,17 +35,17 @@ standalone: standalone
 UPID = "UPID:pve01:0000A1B2:0009FD5B:6B01211B:{}::root@pam: 6B012127 {}\n"
 
 
-def look(node: Path) -> AcmeFacts:
+def read_acme_facts(node: Path) -> AcmeFacts:
     sources = [
-        replace(one, shell=one.shell.replace("/etc/", f"{node}/etc/").replace("/var/", f"{node}/var/"))
-        for one in SOURCES
+        replace(source, shell=source.shell.replace("/etc/", f"{node}/etc/").replace("/var/", f"{node}/var/"))
+        for source in SOURCES
     ]
     answers = run(*sources)
     assert b"secret" not in answers.by_name["acme"].stdout
     assert b"Q0Zf" not in answers.by_name["acme"].stdout
-    found = parse_acme(answers).value
-    assert found is not None
-    return found
+    facts = parse_acme(answers).value
+    assert facts is not None
+    return facts
 
 
 def write(node: Path, path: str, text: str) -> None:
@@ -53,7 +53,7 @@ def write(node: Path, path: str, text: str) -> None:
     (node / path).write_text(text)
 
 
-def test_accounts_plugins_domains_and_the_last_order(tmp_path: Path) -> None:
+def test_acme_facts_contain_accounts_plugins_domains_and_the_status_of_the_last_order(tmp_path: Path) -> None:
     write(tmp_path, "etc/pve/priv/acme/staging", ACCOUNT)
     write(tmp_path, "etc/pve/priv/acme/_deactivated_old_0", ACCOUNT)
     write(tmp_path, "etc/pve/priv/acme/plugins.cfg", PLUGINS)
@@ -66,20 +66,20 @@ def test_accounts_plugins_domains_and_the_last_order(tmp_path: Path) -> None:
     )
     write(tmp_path, "var/log/pve/tasks/index", orders)
 
-    found = look(tmp_path)
+    facts = read_acme_facts(tmp_path)
 
-    assert found.accounts == {"staging": STAGING}
-    assert found.plugins == (AcmePlugin("standalone", "standalone"), AcmePlugin("cloudflare", "dns", "cf"))
-    assert found.account == "staging"
-    assert found.domains == {
+    assert facts.accounts == {"staging": STAGING}
+    assert facts.plugins == (AcmePlugin("standalone", "standalone"), AcmePlugin("cloudflare", "dns", "cf"))
+    assert facts.account == "staging"
+    assert facts.domains == {
         "a.example.com": "standalone",
         "b.example.com": "standalone",
         "c.example.com": "cloudflare",
     }
-    assert found.last_order_status == "OK"
+    assert facts.last_order_status == "OK"
 
 
-def test_a_cluster_that_never_used_it(tmp_path: Path) -> None:
+def test_acme_facts_contain_only_the_standalone_plugin_if_acme_was_never_used(tmp_path: Path) -> None:
     write(tmp_path, "etc/pve/local/lrm_status", "")
 
-    assert look(tmp_path) == AcmeFacts(plugins=(AcmePlugin("standalone", "standalone"),))
+    assert read_acme_facts(tmp_path) == AcmeFacts(plugins=(AcmePlugin("standalone", "standalone"),))

@@ -113,9 +113,9 @@ def answers(node: Path, section: Section, list_seconds: int = 20) -> PollAnswers
 
 
 def listing(node: Path, section: Section = BACKUP_LIST, list_seconds: int = 20) -> BackupList:
-    seen = BACKUP_LIST.parse(answers(node, section, list_seconds))
-    assert seen.value is not None, seen
-    return seen.value
+    parsed = BACKUP_LIST.parse(answers(node, section, list_seconds))
+    assert parsed.value is not None, parsed
+    return parsed.value
 
 
 def add_task(node: Path, number: int, status: str, *log: str, vmid: str = "") -> None:
@@ -127,7 +127,7 @@ def add_task(node: Path, number: int, status: str, *log: str, vmid: str = "") ->
         active.write(f"{upid} 1 6B0000{number:X}9 {status}\n" if status else f"{upid} 0\n")
 
 
-def test_jobs_are_read_from_both_files_and_no_secret_leaves_the_node(node: Path) -> None:
+def test_backup_jobs_are_read_from_jobs_cfg_and_vzdump_cron_without_secrets(node: Path) -> None:
     assert BACKUP_JOBS.parse(answers(node, BACKUP_JOBS)).value == ()
     (node / "pve/jobs.cfg").write_text(JOBS_CFG)
     (node / "pve/vzdump.cron").write_text(VZDUMP_CRON)
@@ -144,7 +144,7 @@ def test_jobs_are_read_from_both_files_and_no_secret_leaves_the_node(node: Path)
     assert "SECRET" not in repr(read)
 
 
-def test_task_logs_give_the_last_result_of_each_guest_and_storage(node: Path) -> None:
+def test_vzdump_task_logs_give_the_last_result_for_each_guest_and_storage(node: Path) -> None:
     start = "INFO: starting new backup job: vzdump --all 1 --mailto SECRET --storage pbs"
     begin, done = "INFO: Starting Backup of VM {} (qemu)".format, "INFO: Finished Backup of VM {} (00:01:00)".format
     failed = "ERROR: Backup of VM {} failed - {}".format
@@ -170,7 +170,9 @@ def test_task_logs_give_the_last_result_of_each_guest_and_storage(node: Path) ->
 @pytest.mark.parametrize(
     ("name", "listed", "delegated"), [("pve01", {"local", "pbs"}, ("nas",)), ("pve02", {"local", "nas"}, ("pbs",))]
 )
-def test_one_node_lists_each_shared_storage(node: Path, name: str, listed: set[str], delegated: tuple[str]) -> None:
+def test_each_shared_backup_storage_is_listed_by_only_one_node(
+    node: Path, name: str, listed: set[str], delegated: tuple[str]
+) -> None:
     (node / "pve/local").unlink()
     (node / "pve/local").symlink_to(f"nodes/{name}")
 
@@ -187,7 +189,7 @@ def test_a_listing_has_only_the_newest_finished_and_undamaged_backup_of_each_gue
     }
 
 
-def test_a_hung_or_failing_storage_does_not_cost_the_other_listings(node: Path) -> None:
+def test_hung_or_failing_backup_storage_does_not_prevent_listing_the_others(node: Path) -> None:
     (node / "pve/storage.cfg").write_text("nfs: hung\n\tcontent backup\n\npbs: down\n\npbs: pbs\n")
     (node / "list-hung").write_text("exec sleep 60")
     (node / "list-down").write_text("echo 'connection refused' >&2; exit 255")
@@ -198,7 +200,7 @@ def test_a_hung_or_failing_storage_does_not_cost_the_other_listings(node: Path) 
     assert (found.backups.unread, set(found.listed_at)) == (("hung", "down"), {"pbs", "local"})
 
 
-def test_periodic_polls_list_a_storage_once_an_hour(node: Path) -> None:
+def test_periodic_polls_list_a_backup_storage_once_an_hour(node: Path) -> None:
     first, second = listing(node, CACHED_BACKUP_LIST), listing(node, CACHED_BACKUP_LIST)
     os.utime(node / "pvefleet-backups/pbs", (time.time() - 3700,) * 2)
     listing(node, CACHED_BACKUP_LIST)

@@ -49,7 +49,7 @@ def test_the_qdevice_is_queried_only_if_it_is_configured(tmp_path: Path, line: s
     assert (corosync.qdevice(answers) is not None) == queried
 
 
-def test_the_version_is_read_from_pvecfg_or_else_from_pveversion(tmp_path: Path) -> None:
+def test_pve_version_is_read_from_pvecfg_with_pveversion_as_the_fallback(tmp_path: Path) -> None:
     paths = {"/usr/share/perl5/PVE": tmp_path, ") pveversion": ") echo fallback"}
     assert run_with(machine.SOURCES, "pveversion", paths).by_name["pveversion"] == Answer(0, b"fallback\n", b"")
 
@@ -72,7 +72,7 @@ def test_the_watchdog_source_prints_the_identity_and_the_configured_module(tmp_p
 
 
 @pytest.mark.parametrize("content", [b"", b"first \\ \n\n second\n", b"first\nunterminated"])
-def test_the_active_tasks_are_copied_unchanged(tmp_path: Path, content: bytes) -> None:
+def test_ha_tasks_source_prints_the_active_task_file_unchanged(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "active").write_bytes(content)
 
     answers = run_with(ha.SOURCES, "ha-tasks", {"/var/log/pve/tasks": tmp_path})
@@ -80,7 +80,7 @@ def test_the_active_tasks_are_copied_unchanged(tmp_path: Path, content: bytes) -
     assert answers.by_name["ha-tasks"] == Answer(0, content, b"")
 
 
-def test_an_unreadable_task_list_is_not_an_empty_one(tmp_path: Path) -> None:
+def test_ha_tasks_source_fails_if_the_active_task_file_is_unreadable(tmp_path: Path) -> None:
     (tmp_path / "active").mkdir()
 
     assert run_with(ha.SOURCES, "ha-tasks", {"/var/log/pve/tasks": tmp_path}).by_name["ha-tasks"].exit == 1

@@ -1,4 +1,4 @@
-"""Ceph is asked only on nodes that run a part of it: the real shell, on a folder in the place of /var/lib/ceph."""
+"""The Ceph sources query Ceph only on nodes with a Ceph daemon. A temporary directory replaces /var/lib/ceph."""
 
 from __future__ import annotations
 
@@ -11,43 +11,46 @@ from pvefleet.facts import ceph
 from pvefleet.facts.sources import Source
 
 CEPH = '#!/bin/sh\necho "$*"\n'
-ALL = {source.name: source for source in (*ceph.SOURCES, *ceph.STOP_SOURCES)}
+SOURCES_BY_NAME = {source.name: source for source in (*ceph.SOURCES, *ceph.STOP_SOURCES)}
 
 
-def asked(source: Source, folder: Path) -> str:
-    """What a source prints where ``ceph`` prints what it was asked."""
-    (folder / "bin").mkdir(exist_ok=True)
-    (folder / "bin" / "ceph").write_text(CEPH)
-    (folder / "bin" / "ceph").chmod(0o755)
-    text = source.shell.replace("/var/lib/ceph", str(folder / "ceph"))
-    environment = {"PATH": f"{folder / 'bin'}:/usr/bin:/bin"}
-    done = subprocess.run(["/bin/sh", "-uc", text], env=environment, capture_output=True, text=True, check=True)
-    assert done.stderr == ""
-    return done.stdout
+def run_source(source: Source, directory: Path) -> str:
+    """Return the output of *source* with a fake ``ceph`` that prints its arguments."""
+    (directory / "bin").mkdir(exist_ok=True)
+    (directory / "bin" / "ceph").write_text(CEPH)
+    (directory / "bin" / "ceph").chmod(0o755)
+    text = source.shell.replace("/var/lib/ceph", str(directory / "ceph"))
+    environment = {"PATH": f"{directory / 'bin'}:/usr/bin:/bin"}
+    result = subprocess.run(["/bin/sh", "-uc", text], env=environment, capture_output=True, text=True, check=True)
+    assert result.stderr == ""
+    return result.stdout
 
 
-def parts(folder: Path, *files: str) -> None:
+def create_daemon_files(directory: Path, *files: str) -> None:
     for file in files:
-        (folder / "ceph" / file).parent.mkdir(parents=True)
-        (folder / "ceph" / file).touch()
+        (directory / "ceph" / file).parent.mkdir(parents=True)
+        (directory / "ceph" / file).touch()
 
 
-@pytest.mark.parametrize("name", ALL)
-def test_without_ceph_nothing_is_run(tmp_path: Path, name: str) -> None:
-    assert asked(ALL[name], tmp_path) == ""
+@pytest.mark.parametrize("name", SOURCES_BY_NAME)
+def test_ceph_sources_run_no_command_on_a_node_without_ceph(tmp_path: Path, name: str) -> None:
+    assert run_source(SOURCES_BY_NAME[name], tmp_path) == ""
 
 
-def test_a_node_is_asked_for_what_it_runs(tmp_path: Path) -> None:
-    parts(tmp_path, "osd/ceph-3/whoami", "osd/ceph-12/whoami", "mon/ceph-pve-01/store.db")
+def test_ceph_sources_query_the_osds_and_the_monitor_of_the_local_node(tmp_path: Path) -> None:
+    create_daemon_files(tmp_path, "osd/ceph-3/whoami", "osd/ceph-12/whoami", "mon/ceph-pve-01/store.db")
     (tmp_path / "ceph/osd/ceph-7").mkdir()
 
-    assert asked(ALL["ceph-daemons"], tmp_path) == "osd 12\nosd 3\nmon pve-01\n"
-    assert asked(ALL["ceph-status"], tmp_path) == "status --format json\n"
-    assert asked(ALL["ceph-stop-osds"], tmp_path) == "osd ok-to-stop 12 3 --format json\n"
-    assert asked(ALL["ceph-stop-monitors"], tmp_path) == "mon ok-to-stop pve-01\n"
+    assert run_source(SOURCES_BY_NAME["ceph-daemons"], tmp_path) == "osd 12\nosd 3\nmon pve-01\n"
+    assert run_source(SOURCES_BY_NAME["ceph-status"], tmp_path) == "status --format json\n"
+    assert run_source(SOURCES_BY_NAME["ceph-stop-osds"], tmp_path) == "osd ok-to-stop 12 3 --format json\n"
+    assert run_source(SOURCES_BY_NAME["ceph-stop-monitors"], tmp_path) == "mon ok-to-stop pve-01\n"
 
 
-def test_a_node_without_monitor_is_not_asked_about_the_whole(tmp_path: Path) -> None:
-    parts(tmp_path, "osd/ceph-3/whoami")
+def test_ceph_cluster_status_is_not_queried_on_a_node_without_a_monitor(tmp_path: Path) -> None:
+    create_daemon_files(tmp_path, "osd/ceph-3/whoami")
 
-    assert {name for name in ALL if asked(ALL[name], tmp_path)} == {"ceph-daemons", "ceph-stop-osds"}
+    assert {name for name in SOURCES_BY_NAME if run_source(SOURCES_BY_NAME[name], tmp_path)} == {
+        "ceph-daemons",
+        "ceph-stop-osds",
+    }

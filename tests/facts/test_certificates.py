@@ -1,4 +1,4 @@
-"""Certificates as a real openssl shows them, from files and from a server."""
+"""Tests for reading certificates from files and from a TLS server with a real openssl."""
 
 from __future__ import annotations
 
@@ -23,24 +23,25 @@ pytestmark = pytest.mark.clocked
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:
-    """A node's /etc, whose own certificate is its authority's at the same time."""
+    """Return the root directory of a node whose certificate is also its CA certificate."""
     (tmp_path / "etc/pve/local").mkdir(parents=True)
-    made = write_self_signed(tmp_path / "etc/pve/pve-root-ca.pem")
-    shutil.copy(made, tmp_path / "etc/pve/local/pve-ssl.pem")
+    certificate = write_self_signed(tmp_path / "etc/pve/pve-root-ca.pem")
+    shutil.copy(certificate, tmp_path / "etc/pve/local/pve-ssl.pem")
     return tmp_path
 
 
-def look(node: Path, port: int = 1) -> CertificateFacts:
-    """Read that node, its pveproxy at another port."""
-    here = [
-        replace(one, shell=one.shell.replace("/etc/", f"{node}/etc/").replace(":8006", f":{port}")) for one in SOURCES
+def read_certificates(node: Path, port: int = 1) -> CertificateFacts:
+    """Collect the certificate facts of *node*, with pveproxy expected on *port*."""
+    sources = [
+        replace(source, shell=source.shell.replace("/etc/", f"{node}/etc/").replace(":8006", f":{port}"))
+        for source in SOURCES
     ]
-    return parse_certificates(run(*here))
+    return parse_certificates(run(*sources))
 
 
 @contextmanager
 def serving(chain: Path) -> Iterator[int]:
-    """A server that shows that certificate; gives its port."""
+    """Serve the certificate *chain* over TLS on loopback, and yield the port."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(chain)
     server = HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler)
@@ -56,44 +57,50 @@ def serving(chain: Path) -> Iterator[int]:
             server.server_close()
 
 
-def test_a_file_is_read_with_its_names_and_its_end(node: Path) -> None:
-    found = look(node)
+def test_certificate_file_is_read_with_its_subject_issuer_names_and_expiry(node: Path) -> None:
+    facts = read_certificates(node)
 
-    one = next(one for one in found.files.value or () if one.path == f"{node}{NODE_CERTIFICATE}")
-    assert (one.subject, one.issuer, one.names) == ("CN=BMC", "CN=BMC", ("127.0.0.1",))
-    assert one.expires_at
-    assert found.signed.value is True
+    certificate = next(
+        certificate for certificate in facts.files.value or () if certificate.path == f"{node}{NODE_CERTIFICATE}"
+    )
+    assert (certificate.subject, certificate.issuer, certificate.names) == ("CN=BMC", "CN=BMC", ("127.0.0.1",))
+    assert certificate.expires_at
+    assert facts.signed.value is True
 
 
-def test_what_is_served_is_asked_of_the_server(node: Path) -> None:
+def test_served_certificate_is_fetched_from_the_tls_port_of_pveproxy(node: Path) -> None:
     with serving(node / "etc/pve/pve-root-ca.pem") as port:
-        found = look(node, port)
+        facts = read_certificates(node, port)
 
-    assert found.files.value
-    assert found.served.value
-    assert found.served.value.fingerprint == found.files.value[0].fingerprint != ""
+    assert facts.files.value
+    assert facts.served.value
+    assert facts.served.value.fingerprint == facts.files.value[0].fingerprint != ""
 
 
-def test_nothing_that_answers_is_said(node: Path) -> None:
-    served = look(node).served
+def test_served_certificate_is_reported_as_failed_if_the_port_is_closed(node: Path) -> None:
+    served = read_certificates(node).served
 
     assert served.kind is ProblemKind.FAILED
     assert "127.0.0.1:1 shows no certificate" in (served.problem.message if served.problem else "")
 
 
-def test_one_that_another_authority_has_signed(node: Path, tmp_path: Path) -> None:
+def test_node_certificate_from_another_ca_is_reported_as_not_signed_by_the_cluster_ca(
+    node: Path, tmp_path: Path
+) -> None:
     write_self_signed(tmp_path / "etc/pve/pve-root-ca.pem")
 
-    assert look(node).signed.value is False
+    assert read_certificates(node).signed.value is False
 
 
-def test_one_that_is_missing(node: Path) -> None:
+def test_missing_node_certificate_has_no_expiry_and_no_signature_check(node: Path) -> None:
     (node / "etc/pve/local/pve-ssl.pem").unlink()
 
-    found = look(node)
+    facts = read_certificates(node)
 
-    assert [(Path(one.path).name, one.expires_at is None) for one in found.files.value or ()] == [
+    assert [
+        (Path(certificate.path).name, certificate.expires_at is None) for certificate in facts.files.value or ()
+    ] == [
         ("pve-ssl.pem", True),
         ("pve-root-ca.pem", False),
     ]
-    assert found.signed.kind is ProblemKind.ABSENT
+    assert facts.signed.kind is ProblemKind.ABSENT

@@ -1,4 +1,7 @@
-"""A node's copy of /etc/pve is read from its disk, running or not, and nothing but names and times leaves the node."""
+"""Tests for reading a node's pmxcfs database from disk, whether or not pmxcfs is running.
+
+Only file names and metadata leave the node, never file contents.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +19,21 @@ from tests.support.sources import run
 pytestmark = pytest.mark.clocked
 
 
-def look(root: Path) -> tuple[Seen[Database], bytes]:
+def read_database(root: Path) -> tuple[Seen[Database], bytes]:
     (source,) = SOURCES
     answers = run(replace(source, shell=source.shell.replace("/var/lib/pve-cluster", f"{root}/var/lib/pve-cluster")))
     return parse_database(answers, ParseCache()), answers.by_name["database"].stdout
 
 
-def test_the_version_of_the_whole_and_of_each_file(tmp_path: Path) -> None:
+def test_pmxcfs_database_facts_have_the_overall_and_per_file_versions_but_no_contents(tmp_path: Path) -> None:
     store = fill(tmp_path)
 
-    (seen, said) = look(tmp_path)
+    (database, stdout) = read_database(tmp_path)
     store.close()
 
-    assert seen.value is not None, seen.problem
-    assert seen.value.last == LastWrite(18, 0)
-    assert set(seen.value.files) == {
+    assert database.value is not None, database.problem
+    assert database.value.last == LastWrite(18, 0)
+    assert set(database.value.files) == {
         "storage.cfg",
         "nodes/pve01/config",
         "nodes/pve01/pve-ssl.key",
@@ -39,18 +42,18 @@ def test_the_version_of_the_whole_and_of_each_file(tmp_path: Path) -> None:
         "priv/shadow.cfg",
         "pve-root-ca.pem",
     }
-    assert seen.value.files["priv/shadow.cfg"].version == 16
-    assert SECRET not in said
-    assert look(tmp_path)[0] == seen, "the same while pmxcfs does not run"
+    assert database.value.files["priv/shadow.cfg"].version == 16
+    assert SECRET not in stdout
+    assert read_database(tmp_path)[0] == database, "the result is the same while pmxcfs is stopped"
 
 
-def test_a_node_without_a_database_has_none(tmp_path: Path) -> None:
+def test_missing_pmxcfs_database_is_reported_as_absent(tmp_path: Path) -> None:
     (tmp_path / "var/lib/pve-cluster").mkdir(parents=True)
 
-    assert look(tmp_path)[0].kind is ProblemKind.ABSENT
+    assert read_database(tmp_path)[0].kind is ProblemKind.ABSENT
 
 
-def test_an_answer_that_is_not_whole_is_not_understood() -> None:
+def test_incomplete_pmxcfs_database_listing_is_reported_as_unparsable() -> None:
     for text in (
         "",
         "1 0 3 9 8 f\n",
@@ -58,5 +61,5 @@ def test_an_answer_that_is_not_whole_is_not_understood() -> None:
         "0 0 3 9 8 __version__\n1 1 3 9 8 f\n",
         "x",
     ):
-        seen = parse_database(Answers({"database": Answer(0, text.encode(), b"")}, 0.0, 0.0), ParseCache())
-        assert seen.kind is ProblemKind.NOT_UNDERSTOOD, text
+        database = parse_database(Answers({"database": Answer(0, text.encode(), b"")}, 0.0, 0.0), ParseCache())
+        assert database.kind is ProblemKind.NOT_UNDERSTOOD, text

@@ -109,7 +109,7 @@ def test_a_multipath_nvme_namespace_has_the_states_of_its_controllers(host: Fake
 
 
 @pytest.mark.clocked
-def test_an_idle_hard_disk_is_not_queried_again_until_it_has_io(host: FakeHost) -> None:
+def test_smartctl_does_not_query_an_idle_hard_disk_again_until_it_has_io(host: FakeHost) -> None:
     add_disk(host, "sda", "ata1/host0", "ATA")
     host.write("/sys/block/sda/queue/rotational", "1\n")
     polls = []
@@ -123,7 +123,7 @@ def test_an_idle_hard_disk_is_not_queried_again_until_it_has_io(host: FakeHost) 
 
 
 @pytest.mark.clocked
-def test_a_stuck_probe_does_not_hide_the_others(host: FakeHost) -> None:
+def test_stuck_probe_in_a_source_does_not_hide_the_output_of_other_probes(host: FakeHost) -> None:
     source = Source("test", with_probes("test", 2, f"probe stuck sleep {HANGS}\nprobe well echo answer"), HANGS)
 
     probes = split_probes(host.run(source).by_name["test"].stdout.decode())
@@ -149,8 +149,8 @@ def test_a_command_is_not_started_while_the_last_one_has_outlived_its_timeout(
     assert host.run(later).by_name["zfs"].exit == 0
 
 
-def test_the_output_of_a_real_kernel_is_understood() -> None:
-    """Captured from these sources in a VM with Linux 6.1, LVM 2.03.16 and open-iscsi 2.1.8."""
+def test_mdstat_thin_pool_and_iscsi_output_of_a_real_kernel_is_parsed() -> None:
+    """The output was captured from these sources in a VM with Linux 6.1, LVM 2.03.16 and open-iscsi 2.1.8."""
     captured = {
         "mdstat": "Personalities : [raid1] \nmd0 : active raid1 loop1[1](F) loop0[0]\n"
         "      8192 blocks super 1.2 [2/1] [U_]\n      \nunused devices: <none>\n",

@@ -42,20 +42,20 @@ def refused(reason: str) -> Iterator[None]:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def recording_dir(tmp_path: Path) -> Path:
     recording.save(GuestWorld(1).look(GUEST_CONFIGS), tmp_path / "rec")
     return tmp_path / "rec"
 
 
-def zipped(folder: Path, first: str = "look.json", method: int = zipfile.ZIP_DEFLATED) -> Path:
-    names = {str(file.relative_to(folder)) for file in folder.rglob("*") if file.is_file()}
-    with zipfile.ZipFile(box := folder.with_suffix(".zip"), "w", method, compresslevel=1) as archive:
+def zipped(directory: Path, first: str = "look.json", method: int = zipfile.ZIP_DEFLATED) -> Path:
+    names = {str(file.relative_to(directory)) for file in directory.rglob("*") if file.is_file()}
+    with zipfile.ZipFile(box := directory.with_suffix(".zip"), "w", method, compresslevel=1) as archive:
         for name in (first, *(names - {first})):
-            archive.write(folder / name, name)
+            archive.write(directory / name, name)
     return box
 
 
-def state_size_of_first_file(box: Path, size: int) -> None:
+def forge_size_of_first_file(box: Path, size: int) -> None:
     data = bytearray(box.read_bytes())
     directory = struct.unpack("<I", data[-6:-2])[0]
     data[directory + 24 : directory + 28] = struct.pack("<I", size)
@@ -71,7 +71,7 @@ def state_size_of_first_file(box: Path, size: int) -> None:
         ("x/name", 200 * MB, tarfile.GNUTYPE_LONGNAME, "not a black box or the configuration backup"),
     ],
 )
-def test_a_backup_is_refused_by_the_size_in_its_header(
+def test_config_backup_is_refused_if_a_tar_header_declares_an_oversized_member(
     tmp_path: Path, name: str, size: int, kind: bytes, reason: str
 ) -> None:
     member = tarfile.TarInfo(name)
@@ -90,77 +90,77 @@ def test_a_backup_with_too_many_files_is_refused(tmp_path: Path) -> None:
         offline.load(tmp_path / "many.tar.gz")
 
 
-def test_a_black_box_is_refused_by_the_size_in_its_directory(folder: Path) -> None:
-    state_size_of_first_file(box := zipped(folder), 1200 * MB)
+def test_black_box_is_refused_if_its_zip_directory_declares_an_oversized_file(recording_dir: Path) -> None:
+    forge_size_of_first_file(box := zipped(recording_dir), 1200 * MB)
 
     with refused("limit of 300 MB"):
         offline.load(box)
 
 
-def test_a_black_box_that_understates_a_size_is_not_unpacked(folder: Path) -> None:
-    os.truncate(folder / "pve01/members.out", 40 * MB)
-    state_size_of_first_file(box := zipped(folder, "pve01/members.out"), 100)
+def test_a_black_box_that_understates_a_size_is_not_unpacked(recording_dir: Path) -> None:
+    os.truncate(recording_dir / "pve01/members.out", 40 * MB)
+    forge_size_of_first_file(box := zipped(recording_dir, "pve01/members.out"), 100)
 
     with refused("not a black box or the configuration backup"):
         offline.load(box)
 
 
-def test_a_black_box_whose_compression_cannot_be_bounded_is_refused(folder: Path) -> None:
+def test_a_black_box_whose_compression_cannot_be_bounded_is_refused(recording_dir: Path) -> None:
     with refused("unsupported compression"):
-        offline.load(zipped(folder, method=zipfile.ZIP_BZIP2))
+        offline.load(zipped(recording_dir, method=zipfile.ZIP_BZIP2))
 
 
-def nest_frame(folder: Path) -> None:
-    (folder / "look.json").write_text(NESTED)
+def nest_frame(directory: Path) -> None:
+    (directory / "look.json").write_text(NESTED)
 
 
-def repeat_node(folder: Path) -> None:
-    frame = json.loads((folder / "look.json").read_text())
-    (folder / "look.json").write_text(json.dumps(frame | {"nodes": frame["nodes"] * 300}))
+def repeat_node(directory: Path) -> None:
+    frame = json.loads((directory / "look.json").read_text())
+    (directory / "look.json").write_text(json.dumps(frame | {"nodes": frame["nodes"] * 300}))
 
 
-def name_another_file(folder: Path) -> None:
-    (folder / "look.json").write_text((folder / "look.json").read_text().replace('"members"', '"../../members"'))
+def name_another_file(directory: Path) -> None:
+    (directory / "look.json").write_text((directory / "look.json").read_text().replace('"members"', '"../../members"'))
 
 
 @pytest.mark.parametrize(
-    ("spoil", "reason"),
+    ("corrupt", "reason"),
     [
         (nest_frame, "nested too deeply"),
         (repeat_node, "limit of 256 nodes"),
         (name_another_file, "not a valid node and source name"),
-        (lambda folder: os.truncate(folder / "look.json", 3 * MB), "limit of 2 MB"),
-        (lambda folder: (folder / "look.json").write_text("[]"), "expected a JSON object"),
+        (lambda directory: os.truncate(directory / "look.json", 3 * MB), "limit of 2 MB"),
+        (lambda directory: (directory / "look.json").write_text("[]"), "expected a JSON object"),
     ],
 )
-def test_a_bad_frame_is_refused_by_replay_and_offline(
-    folder: Path, spoil: Callable[[Path], object], reason: str
+def test_invalid_look_json_is_refused_in_a_recording_and_in_a_black_box(
+    recording_dir: Path, corrupt: Callable[[Path], object], reason: str
 ) -> None:
-    spoil(folder)
-    box = zipped(folder)
+    corrupt(recording_dir)
+    box = zipped(recording_dir)
 
     with refused(reason):
-        recording.load(folder, frozenset())
+        recording.load(recording_dir, frozenset())
     with refused(reason):
         offline.load(box)
 
 
-def test_an_oversized_recording_is_refused(folder: Path) -> None:
-    os.truncate(folder / "pve01/members.out", 301 * MB)
+def test_an_oversized_recording_is_refused(recording_dir: Path) -> None:
+    os.truncate(recording_dir / "pve01/members.out", 301 * MB)
 
     with refused("limit of 300 MB"):
-        recording.load(folder, frozenset())
+        recording.load(recording_dir, frozenset())
 
 
-def test_compressed_guest_configurations_count_at_their_unpacked_size(folder: Path) -> None:
-    os.truncate(folder / "pve01/members.out", 290 * MB)
-    (folder / "pve01/guest-configs.out").write_bytes(b"own pve01\n" + gzip.compress(bytes(11 * MB), 1))
+def test_compressed_guest_configurations_count_at_their_unpacked_size(recording_dir: Path) -> None:
+    os.truncate(recording_dir / "pve01/members.out", 290 * MB)
+    (recording_dir / "pve01/guest-configs.out").write_bytes(b"own pve01\n" + gzip.compress(bytes(11 * MB), 1))
 
     with refused("unpacked size of .* exceeds the limit of 300 MB"):
-        recording.load(folder, frozenset())
+        recording.load(recording_dir, frozenset())
 
 
-def test_a_nested_recording_of_journals_is_refused(tmp_path: Path) -> None:
+def test_log_recording_with_deeply_nested_json_is_refused(tmp_path: Path) -> None:
     (tmp_path / "logs.json").write_text(NESTED)
 
     with refused("nested too deeply"):
@@ -172,7 +172,7 @@ def pipe(monkeypatch: pytest.MonkeyPatch, data: bytes) -> io.BytesIO:
     return stream
 
 
-def test_parse_stops_reading_at_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parse_command_stops_reading_stdin_at_its_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = pipe(monkeypatch, bytes(21 * MB))
 
     with pytest.raises(UsageError, match="limit of 20 MB"):

@@ -1,4 +1,7 @@
-"""What a node's script reads of the guests: the real shell text, run on a folder that stands for /etc/pve."""
+"""Tests for the sources that read guest configurations, run by a real shell on a directory that replaces /etc/pve.
+
+The two online members with the lowest node IDs are the *speakers*: they read the guests of all nodes.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,12 @@ from pvefleet.facts.sources import Answers, Source, compose_script, decode_answe
 from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
-WELL = Source("probe", "true", 2)
+PASSING_PROBE = Source("probe", "true", 2)
 
 
 @dataclass
-class Machine:
-    """A folder with what a node's /etc/pve and /var/log/pve hold."""
+class FakeNode:
+    """A directory with the contents of a node's /etc/pve and /var/log/pve."""
 
     root: Path
 
@@ -37,7 +40,7 @@ class Machine:
         return path
 
     def members(self, **online: int) -> None:
-        """The file as pmxcfs writes it."""
+        """Write /etc/pve/.members in the format of pmxcfs."""
         rows = ",\n".join(
             f'  "{name}": {{ "id": {number}, "online": {up}, "ip": "192.0.2.{number}"}}'
             for number, (name, up) in enumerate(online.items(), 1)
@@ -47,84 +50,86 @@ class Machine:
         json.loads(text)
         (self.pve / ".members").write_text(text)
 
-    def stand_on(self, node: str) -> None:
+    def set_local_node(self, node: str) -> None:
         (self.pve / "local").unlink(missing_ok=True)
         (self.pve / "local").symlink_to(f"nodes/{node}")
 
     def answers(self, *sources: Source) -> Answers:
         placed = [
             Source(
-                one.name,
-                one.shell.replace("/etc/pve", str(self.pve)).replace("/var/log", str(self.root / "log")),
+                source.name,
+                source.shell.replace("/etc/pve", str(self.pve)).replace("/var/log", str(self.root / "log")),
                 5,
             )
-            for one in sources
+            for source in sources
         ]
-        done = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-s", "--", NONCE],
-            input=compose_script(placed, WELL).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
+            input=compose_script(placed, PASSING_PROBE).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
             capture_output=True,
             timeout=HANGS,
             check=True,
         )
-        return decode_answers(done.stdout, NONCE)
+        return decode_answers(result.stdout, NONCE)
 
-    def facts(self, *instead: Source) -> GuestFacts:
-        sources = {one.name: one for one in (*guest_configs.SOURCES, *instead)}
+    def facts(self, *replacements: Source) -> GuestFacts:
+        sources = {source.name: source for source in (*guest_configs.SOURCES, *replacements)}
         return guest_configs.parse_guest_facts(self.answers(*sources.values()))
 
-    def files(self, *instead: Source) -> ConfigFiles:
-        found = self.facts(*instead).files
+    def files(self, *replacements: Source) -> ConfigFiles:
+        found = self.facts(*replacements).files
         assert found.value is not None, found.problem
         return found.value
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    made = Machine(tmp_path)
+def host(tmp_path: Path) -> FakeNode:
+    host = FakeNode(tmp_path)
     for node in ("pve01", "pve02", "pve03", "pve04"):
         for kind in ("qemu-server", "lxc"):
-            (made.pve / "nodes" / node / kind).mkdir(parents=True)
+            (host.pve / "nodes" / node / kind).mkdir(parents=True)
     (tmp_path / "log" / "pve" / "tasks").mkdir(parents=True)
-    made.guest("pve01", "qemu-server", 100)
-    made.guest("pve02", "lxc", 101, "hostname: dns\n")
-    made.guest("pve03", "qemu-server", 102)
-    made.guest("pve04", "qemu-server", 103)
-    made.members(pve01=1, pve02=1, pve03=1, pve04=1)
-    return made
+    host.guest("pve01", "qemu-server", 100)
+    host.guest("pve02", "lxc", 101, "hostname: dns\n")
+    host.guest("pve03", "qemu-server", 102)
+    host.guest("pve04", "qemu-server", 103)
+    host.members(pve01=1, pve02=1, pve03=1, pve04=1)
+    return host
 
 
-def read(files: ConfigFiles) -> list[tuple[int, str, str]]:
+def guest_rows(files: ConfigFiles) -> list[tuple[int, str, str]]:
     return sorted((file.vmid, file.node, file.type) for file in files.files)
 
 
-EVERYTHING = [(100, "pve01", "qemu"), (101, "pve02", "lxc"), (102, "pve03", "qemu"), (103, "pve04", "qemu")]
+ALL_GUESTS = [(100, "pve01", "qemu"), (101, "pve02", "lxc"), (102, "pve03", "qemu"), (103, "pve04", "qemu")]
 
 
 @pytest.mark.parametrize("node", ["pve01", "pve02"])
-def test_the_two_online_members_of_lowest_id_read_every_nodes_guests(machine: Machine, node: str) -> None:
-    machine.stand_on(node)
+def test_two_online_members_with_the_lowest_ids_read_the_guest_configs_of_all_nodes(host: FakeNode, node: str) -> None:
+    host.set_local_node(node)
 
-    files = machine.files()
+    files = host.files()
 
     assert files.everything
-    assert read(files) == EVERYTHING
+    assert guest_rows(files) == ALL_GUESTS
 
 
-@pytest.mark.parametrize(("node", "own"), [("pve03", EVERYTHING[2]), ("pve04", EVERYTHING[3])])
-def test_every_other_node_reads_its_own(machine: Machine, node: str, own: tuple[int, str, str]) -> None:
-    machine.stand_on(node)
+@pytest.mark.parametrize(("node", "own"), [("pve03", ALL_GUESTS[2]), ("pve04", ALL_GUESTS[3])])
+def test_members_with_higher_ids_read_only_their_own_guest_configs(
+    host: FakeNode, node: str, own: tuple[int, str, str]
+) -> None:
+    host.set_local_node(node)
 
-    files = machine.files()
+    files = host.files()
 
     assert not files.everything
-    assert read(files) == [own]
+    assert guest_rows(files) == [own]
 
 
 @pytest.fixture
-def fleeting(machine: Machine) -> Machine:
-    """A machine on which find meets a file that has just been renamed, as lrm_status.tmp is every five seconds."""
-    bin_ = machine.root / "bin"
+def host_with_vanishing_file(host: FakeNode) -> FakeNode:
+    """Return a node on which find reports a file that has just been renamed, as lrm_status.tmp is every 5 seconds."""
+    bin_ = host.root / "bin"
     bin_.mkdir()
     (bin_ / "find").write_text(
         """#!/bin/sh
@@ -134,30 +139,32 @@ exit 1
 """
     )
     (bin_ / "find").chmod(0o755)
-    return machine
+    return host
 
 
 @pytest.mark.parametrize(
     "source", [guest_configs.SOURCES[0], guest_configs.NO_DUPLICATES_SOURCE, guest_configs.ALL_NODES_SOURCE]
 )
-def test_a_file_that_was_just_renamed_is_no_fault(fleeting: Machine, source: Source) -> None:
-    fleeting.stand_on("pve01")
+def test_guest_sources_tolerate_a_file_that_is_renamed_while_find_runs(
+    host_with_vanishing_file: FakeNode, source: Source
+) -> None:
+    host_with_vanishing_file.set_local_node("pve01")
 
-    assert fleeting.answers(source).by_name[source.name].exit == 0
-    here = guests.guests_here(fleeting.answers(*guests.SOURCES)).value
+    assert host_with_vanishing_file.answers(source).by_name[source.name].exit == 0
+    here = guests.guests_here(host_with_vanishing_file.answers(*guests.SOURCES)).value
     assert here is not None
     assert [guest.vmid for guest in here.vms] == [100]
 
 
-def test_where_a_speaker_is_down_the_next_member_speaks(machine: Machine) -> None:
-    machine.members(pve01=0, pve02=1, pve03=1, pve04=1)
-    machine.stand_on("pve03")
+def test_next_member_reads_all_guest_configs_if_the_member_with_the_lowest_id_is_offline(host: FakeNode) -> None:
+    host.members(pve01=0, pve02=1, pve03=1, pve04=1)
+    host.set_local_node("pve03")
 
-    assert read(machine.files()) == EVERYTHING
+    assert guest_rows(host.files()) == ALL_GUESTS
 
 
-def test_the_lowest_id_counts_as_a_number_and_not_the_order_of_the_file(machine: Machine) -> None:
-    (machine.pve / ".members").write_text(
+def test_readers_of_all_guest_configs_are_chosen_by_numeric_node_id_not_by_file_order(host: FakeNode) -> None:
+    (host.pve / ".members").write_text(
         '{\n"nodelist": {\n'
         '  "pve03": { "id": 10, "online": 1, "ip": "192.0.2.1"},\n'
         '  "pve04": { "id": 9, "online": 1},\n'
@@ -165,129 +172,129 @@ def test_the_lowest_id_counts_as_a_number_and_not_the_order_of_the_file(machine:
     )
     everything = {}
     for node in ("pve02", "pve03", "pve04"):
-        machine.stand_on(node)
-        everything[node] = machine.files().everything
+        host.set_local_node(node)
+        everything[node] = host.files().everything
 
     assert everything == {"pve02": True, "pve03": False, "pve04": True}
 
 
 @pytest.mark.parametrize("text", ['{\n"nodename": "pve04",\n"version": 3\n}\n', "", "something else\n", None])
-def test_where_members_names_nobody_everything_is_read(machine: Machine, text: str | None) -> None:
-    (machine.pve / ".members").unlink()
+def test_node_reads_all_guest_configs_if_the_members_file_lists_no_nodes(host: FakeNode, text: str | None) -> None:
+    (host.pve / ".members").unlink()
     if text is not None:
-        (machine.pve / ".members").write_text(text)
-    machine.stand_on("pve04")
+        (host.pve / ".members").write_text(text)
+    host.set_local_node("pve04")
 
-    assert read(machine.files()) == EVERYTHING
+    assert guest_rows(host.files()) == ALL_GUESTS
 
 
-@pytest.mark.parametrize(("node", "theirs"), [("pve01", [0, 2]), ("pve02", [1, 2]), ("pve04", [3])])
-def test_read_once_the_speakers_read_their_own_and_what_no_member_does(
-    machine: Machine, node: str, theirs: list[int]
+@pytest.mark.parametrize(("node", "indexes"), [("pve01", [0, 2]), ("pve02", [1, 2]), ("pve04", [3])])
+def test_no_duplicates_source_limits_designated_readers_to_their_own_and_offline_nodes_guests(
+    host: FakeNode, node: str, indexes: list[int]
 ) -> None:
-    machine.members(pve01=1, pve02=1, pve03=0, pve04=1)
-    machine.stand_on(node)
+    host.members(pve01=1, pve02=1, pve03=0, pve04=1)
+    host.set_local_node(node)
 
-    assert read(machine.files(guest_configs.NO_DUPLICATES_SOURCE)) == [EVERYTHING[one] for one in theirs]
+    assert guest_rows(host.files(guest_configs.NO_DUPLICATES_SOURCE)) == [ALL_GUESTS[index] for index in indexes]
 
 
-def test_the_second_look_reads_everything_from_any_node(machine: Machine) -> None:
-    machine.stand_on("pve04")
+def test_all_nodes_source_reads_every_guest_config_on_any_node(host: FakeNode) -> None:
+    host.set_local_node("pve04")
 
-    answers = machine.answers(guest_configs.ALL_NODES_SOURCE)
+    answers = host.answers(guest_configs.ALL_NODES_SOURCE)
     moved = Answers({"guest-configs": answers.by_name["guest-configs-all"]}, 0.0, 0.0)
 
     found = guest_configs.files(moved).value
     assert found is not None
-    assert read(found) == EVERYTHING
+    assert guest_rows(found) == ALL_GUESTS
 
 
-def test_a_node_without_guests_and_one_without_directories_read_as_none(machine: Machine) -> None:
-    (machine.pve / "nodes" / "pve05").mkdir()
+def test_node_with_empty_or_missing_guest_directories_has_no_guest_configs(host: FakeNode) -> None:
+    (host.pve / "nodes" / "pve05").mkdir()
     for node in ("pve03", "pve05"):
-        machine.stand_on(node)
-        for path in machine.pve.glob("nodes/pve03/*/*.conf"):
+        host.set_local_node(node)
+        for path in host.pve.glob("nodes/pve03/*/*.conf"):
             path.unlink()
-        assert read(machine.files()) == []
+        assert guest_rows(host.files()) == []
 
 
-def test_a_directory_that_cannot_be_listed_is_no_directory_without_guests(machine: Machine) -> None:
-    machine.stand_on("pve03")
-    (machine.pve / "nodes").rename(machine.pve / "gone")
+def test_guest_config_source_fails_if_the_nodes_directory_cannot_be_listed(host: FakeNode) -> None:
+    host.set_local_node("pve03")
+    (host.pve / "nodes").rename(host.pve / "gone")
 
-    assert machine.facts().files.kind is ProblemKind.FAILED
-
-
-def test_a_node_without_a_name_of_its_own_fails(machine: Machine) -> None:
-    assert machine.facts().files.kind is ProblemKind.FAILED
+    assert host.facts().files.kind is ProblemKind.FAILED
 
 
-def test_temporary_files_and_strange_names_are_no_guests(machine: Machine) -> None:
-    machine.stand_on("pve03")
-    folder = machine.pve / "nodes" / "pve03" / "qemu-server"
+def test_guest_config_source_fails_without_the_etc_pve_local_symlink(host: FakeNode) -> None:
+    assert host.facts().files.kind is ProblemKind.FAILED
+
+
+def test_guest_config_source_ignores_temporary_files_symlinks_and_invalid_vmids(host: FakeNode) -> None:
+    host.set_local_node("pve03")
+    directory = host.pve / "nodes" / "pve03" / "qemu-server"
     for name in ("102.conf.tmp.4711", "007.conf", "abc.conf", "99.conf", "102.conf~"):
-        (folder / name).write_text("name: no\n")
-    (folder / "200.conf").symlink_to("102.conf")
+        (directory / name).write_text("name: no\n")
+    (directory / "200.conf").symlink_to("102.conf")
 
-    assert read(machine.files()) == [EVERYTHING[2]]
+    assert guest_rows(host.files()) == [ALL_GUESTS[2]]
 
 
-def test_a_file_that_is_not_understood_says_why_and_where_and_the_others_are_read(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    machine.guest("pve01", "qemu-server", 104, "what is this\n")
+def test_unparsable_guest_config_reports_the_line_and_does_not_affect_other_guests(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    host.guest("pve01", "qemu-server", 104, "what is this\n")
 
-    files = {file.vmid: file for file in machine.files().files}
+    files = {file.vmid: file for file in host.files().files}
 
     assert files[104].conf is None
     assert files[104].problem == "line 1: expected an option, a section or a comment: 'what is this'"
     assert files[100].conf is not None
 
 
-def test_a_file_that_tar_had_to_fill_up_with_zeros_is_not_taken_for_whole(machine: Machine) -> None:
-    machine.stand_on("pve03")
-    (machine.pve / "nodes/pve03/qemu-server/102.conf").write_bytes(b"name: web\n\0\0\0\0")
+def test_guest_config_that_tar_padded_with_zeros_is_reported_as_replaced_during_the_read(host: FakeNode) -> None:
+    host.set_local_node("pve03")
+    (host.pve / "nodes/pve03/qemu-server/102.conf").write_bytes(b"name: web\n\0\0\0\0")
 
-    assert machine.files().files[0].problem == "the file was replaced while it was being read"
+    assert host.files().files[0].problem == "the file was replaced while it was being read"
 
 
 @pytest.mark.parametrize("cut", [1, 20, 200])
-def test_an_archive_that_broke_off_is_not_understood(machine: Machine, cut: int) -> None:
-    machine.stand_on("pve01")
-    answers = machine.answers(guest_configs.SOURCES[0])
-    whole = answers.by_name["guest-configs"]
-    broken = Answers({"guest-configs": replace(whole, stdout=whole.stdout[:-cut])}, 0.0, 0.0)
+def test_truncated_archive_of_guest_configs_is_reported_as_unparsable(host: FakeNode, cut: int) -> None:
+    host.set_local_node("pve01")
+    answers = host.answers(guest_configs.SOURCES[0])
+    complete = answers.by_name["guest-configs"]
+    broken = Answers({"guest-configs": replace(complete, stdout=complete.stdout[:-cut])}, 0.0, 0.0)
 
     assert guest_configs.files(broken).kind is ProblemKind.NOT_UNDERSTOOD
 
 
-def test_pools_and_guests_under_ha(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    (machine.pve / "user.cfg").write_text("user:root@pam:1:0:::::\npool:prod:all of it:100,101::\n")
-    (machine.pve / "ha").mkdir()
-    (machine.pve / "ha" / "resources.cfg").write_text("vm: 100\n\tstate started\n\nct: 101\n\n")
+def test_guest_facts_include_pools_and_ha_resources(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    (host.pve / "user.cfg").write_text("user:root@pam:1:0:::::\npool:prod:all of it:100,101::\n")
+    (host.pve / "ha").mkdir()
+    (host.pve / "ha" / "resources.cfg").write_text("vm: 100\n\tstate started\n\nct: 101\n\n")
 
-    facts = machine.facts()
+    facts = host.facts()
 
     assert [(pool.name, pool.vmids) for pool in facts.pools.value or ()] == [("prod", (100, 101))]
-    assert [one.sid for one in facts.ha.value or ()] == ["vm:100", "ct:101"]
+    assert [resource.sid for resource in facts.ha.value or ()] == ["vm:100", "ct:101"]
 
 
-def test_without_the_files_there_are_no_pools_and_no_ha(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    assert (machine.facts().pools.value, machine.facts().ha.value) == ((), ())
+def test_guest_facts_have_no_pools_or_ha_resources_if_none_are_configured(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    assert (host.facts().pools.value, host.facts().ha.value) == ((), ())
 
-    (machine.pve / "user.cfg").write_text("user:root@pam:1:0:::::\n")
-    (machine.pve / "ha").mkdir()
-    assert (machine.facts().pools.value, machine.facts().ha.value) == ((), ())
+    (host.pve / "user.cfg").write_text("user:root@pam:1:0:::::\n")
+    (host.pve / "ha").mkdir()
+    assert (host.facts().pools.value, host.facts().ha.value) == ((), ())
 
 
-def test_files_that_are_there_and_cannot_be_read_are_problems(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    (machine.pve / "user.cfg").symlink_to("nowhere")
-    (machine.pve / "ha").mkdir()
-    (machine.pve / "ha" / "resources.cfg").symlink_to("nowhere")
+def test_unreadable_user_cfg_and_ha_resources_cfg_are_reported_as_failures(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    (host.pve / "user.cfg").symlink_to("nowhere")
+    (host.pve / "ha").mkdir()
+    (host.pve / "ha" / "resources.cfg").symlink_to("nowhere")
 
-    facts = machine.facts()
+    facts = host.facts()
 
     assert (facts.pools.kind, facts.ha.kind) == (ProblemKind.FAILED, ProblemKind.FAILED)
 
@@ -300,37 +307,37 @@ def start_of(pid: int) -> int:
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19])
 
 
-def test_tasks_are_those_that_live(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    mine, start = os.getpid(), start_of(os.getpid())
-    (machine.root / "log" / "pve" / "tasks" / "active").write_text(
-        f"{upid(mine, start)} 0\n"
-        f"{upid(mine, start + 1, vmid='101')} 0\n"
+def test_guest_facts_list_only_unfinished_tasks_whose_process_is_still_running(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    pid, start = os.getpid(), start_of(os.getpid())
+    (host.root / "log" / "pve" / "tasks" / "active").write_text(
+        f"{upid(pid, start)} 0\n"
+        f"{upid(pid, start + 1, vmid='101')} 0\n"
         f"{upid(2**22 + 5, 7, vmid='102')} 0\n"
-        f"{upid(mine, start, vmid='103')} 1 6B000001 OK\n"
+        f"{upid(pid, start, vmid='103')} 1 6B000001 OK\n"
     )
 
-    tasks = machine.facts().tasks
+    tasks = host.facts().tasks
 
     assert tasks.value is not None, tasks.problem
-    assert [(task.upid.type, task.upid.id, task.upid.pid) for task in tasks.value] == [("qmsnapshot", "100", mine)]
+    assert [(task.upid.type, task.upid.id, task.upid.pid) for task in tasks.value] == [("qmsnapshot", "100", pid)]
 
 
-def test_a_node_that_never_ran_a_task_has_none(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    assert machine.facts().tasks.value == ()
-    for folder in ("log/pve/tasks", "log/pve"):
-        (machine.root / folder).rmdir()
-        assert machine.facts().tasks.value == ()
-    (machine.root / "log").rmdir()
-    assert machine.facts().tasks.kind is ProblemKind.FAILED
+def test_missing_task_directory_means_no_tasks_unless_var_log_is_missing_too(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    assert host.facts().tasks.value == ()
+    for directory in ("log/pve/tasks", "log/pve"):
+        (host.root / directory).rmdir()
+        assert host.facts().tasks.value == ()
+    (host.root / "log").rmdir()
+    assert host.facts().tasks.kind is ProblemKind.FAILED
 
 
-def test_tasks_of_an_unknown_form_are_a_problem(machine: Machine) -> None:
-    machine.stand_on("pve01")
-    (machine.root / "log" / "pve" / "tasks" / "active").write_text("UPID:pve01:nonsense\n")
+def test_malformed_upid_in_the_active_task_file_is_reported_as_a_failure(host: FakeNode) -> None:
+    host.set_local_node("pve01")
+    (host.root / "log" / "pve" / "tasks" / "active").write_text("UPID:pve01:nonsense\n")
 
-    assert machine.facts().tasks.kind is ProblemKind.FAILED
+    assert host.facts().tasks.kind is ProblemKind.FAILED
 
 
 MIXED = """\
@@ -346,47 +353,49 @@ snapstate: prepare
 """
 
 
-def told(marks: GuestMarks) -> dict[tuple[str, int], object]:
-    """What those who wait for a guest look at."""
+def summarize_marks(marks: GuestMarks) -> dict[tuple[str, int], object]:
+    """Return the lock, template flag, parent and snapshots of each guest, which steps poll while they wait."""
     return {
-        (one.type, one.vmid): one.conf
+        (guest.type, guest.vmid): guest.conf
         and (
-            [one.conf.get(key) for key in ("lock", "template", "parent")],
-            [(each.name, each.snapstate, each.vmstate) for each in one.conf.snapshots],
+            [guest.conf.get(key) for key in ("lock", "template", "parent")],
+            [(snapshot.name, snapshot.snapstate, snapshot.vmstate) for snapshot in guest.conf.snapshots],
         )
-        for one in marks.guests.value or ()
+        for guest in marks.guests.value or ()
     }
 
 
 @pytest.mark.parametrize("node", ["pve01", "pve03", "pve04"])
-def test_what_is_taken_from_the_files_is_what_a_node_says_when_it_is_asked_for_that_alone(
-    machine: Machine, node: str
+def test_locks_and_snapshots_from_full_guest_configs_match_those_from_the_dedicated_sources(
+    host: FakeNode, node: str
 ) -> None:
-    """A speaker, one that reads its own guests, and one without any."""
-    (machine.pve / "nodes/pve04/qemu-server/103.conf").unlink()
-    for one in ("pve01", "pve03"):
-        machine.guest(one, "qemu-server", 200, MIXED)
-        machine.guest(one, "lxc", 300, "hostname: dns\nmp0: tank:subvol-300-disk-1,mp=/name: x\nlock: backup")
-        machine.guest(one, "qemu-server", 400, "")
-        machine.guest(one, "qemu-server", 500, f"{MIXED}what is this\n")
-        (machine.pve / "nodes" / one / "qemu-server" / "200.conf.tmp.77").write_text("name: half\n")
-    machine.stand_on(node)
+    """pve01 is a speaker, pve03 reads only its own guests, and pve04 has no guests."""
+    (host.pve / "nodes/pve04/qemu-server/103.conf").unlink()
+    for owner in ("pve01", "pve03"):
+        host.guest(owner, "qemu-server", 200, MIXED)
+        host.guest(owner, "lxc", 300, "hostname: dns\nmp0: tank:subvol-300-disk-1,mp=/name: x\nlock: backup")
+        host.guest(owner, "qemu-server", 400, "")
+        host.guest(owner, "qemu-server", 500, f"{MIXED}what is this\n")
+        (host.pve / "nodes" / owner / "qemu-server" / "200.conf.tmp.77").write_text("name: half\n")
+    host.set_local_node(node)
 
-    alone = machine.answers(*guest_marks.SOURCES, *guests.SOURCES)
-    whole = machine.answers(*guest_configs.SOURCES, guests.SOURCES[0])
+    dedicated = host.answers(*guest_marks.SOURCES, *guests.SOURCES)
+    complete = host.answers(*guest_configs.SOURCES, guests.SOURCES[0])
 
-    marked, here = guest_marks.parse_guest_marks(alone).guests.value, guests.guests_here(alone).value
+    marked, here = guest_marks.parse_guest_marks(dedicated).guests.value, guests.guests_here(dedicated).value
     assert marked is not None
     assert here is not None
-    assert told(guest_marks.parse_guest_marks(whole)) == told(guest_marks.parse_guest_marks(alone))
-    assert guests.guests_here(whole).value == here
+    assert summarize_marks(guest_marks.parse_guest_marks(complete)) == summarize_marks(
+        guest_marks.parse_guest_marks(dedicated)
+    )
+    assert guests.guests_here(complete).value == here
 
 
-def test_locks_are_unread_where_a_file_was_replaced_while_it_was_read(machine: Machine) -> None:
-    """Without its lines it would pass for one that nobody works on."""
-    machine.guest("pve01", "qemu-server", 100, "name: web\n\0\0\0\0")
-    machine.stand_on("pve01")
+def test_guest_locks_are_unknown_if_a_config_was_replaced_while_it_was_read(host: FakeNode) -> None:
+    """The missing lines could contain a lock, so the guest would wrongly appear to be unlocked."""
+    host.guest("pve01", "qemu-server", 100, "name: web\n\0\0\0\0")
+    host.set_local_node("pve01")
 
-    answers = machine.answers(*guest_configs.SOURCES)
+    answers = host.answers(*guest_configs.SOURCES)
 
     assert guest_marks.parse_guest_marks(answers).guests.value is None

@@ -1,4 +1,4 @@
-"""Locks and snapshots of a node's own guests: the fragments run for real, over folders made up for it."""
+"""Tests for the sources that read the locks and snapshots of a node's guests, run on temporary directories."""
 
 from __future__ import annotations
 
@@ -48,21 +48,21 @@ def node(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def marks(node: Path) -> GuestMarks:
-    found = {}
+def read_marks(node: Path) -> GuestMarks:
+    answers = {}
     for source in guest_marks.SOURCES:
         shell = source.shell.replace("/etc/pve/local", str(node / "local")).replace(STATE, str(node / "state"))
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
-        found[source.name] = Answer(done.returncode, done.stdout, done.stderr)
-    return guest_marks.parse_guest_marks(Answers(found, 0.0, 0.0))
+        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+        answers[source.name] = Answer(result.returncode, result.stdout, result.stderr)
+    return guest_marks.parse_guest_marks(Answers(answers, 0.0, 0.0))
 
 
-def test_a_guest_is_known_by_its_lock_and_its_snapshots(node: Path) -> None:
+def test_guest_marks_contain_the_lock_and_snapshots_but_not_the_hardware_options(node: Path) -> None:
     (node / "local/qemu-server/100.conf").write_text(LOCKED)
     (node / "local/lxc/200.conf").write_text("hostname: bare\n")
     (node / "local/lxc/200.conf.tmp.77").write_text("hostname: half\n")
 
-    guests = marks(node).guests.value
+    guests = read_marks(node).guests.value
 
     assert guests is not None
     by_vmid = {guest.vmid: guest for guest in guests}
@@ -70,48 +70,48 @@ def test_a_guest_is_known_by_its_lock_and_its_snapshots(node: Path) -> None:
     conf = by_vmid[100].conf
     assert conf is not None
     assert (by_vmid[100].type, conf.get("lock"), conf.get("memory")) == ("qemu", "snapshot", None)
-    assert [(one.name, one.get("snapstate"), one.vmstate) for one in conf.snapshots] == [
+    assert [(snapshot.name, snapshot.get("snapstate"), snapshot.vmstate) for snapshot in conf.snapshots] == [
         ("first", None, False),
         ("second", "prepare", True),
     ]
 
 
-def test_a_node_without_guests_has_none(node: Path) -> None:
-    assert marks(node).guests.value == ()
+def test_guest_marks_are_empty_on_a_node_without_guests(node: Path) -> None:
+    assert read_marks(node).guests.value == ()
 
 
-def test_a_guest_is_replicated_as_long_as_the_process_lives_that_the_state_names(node: Path) -> None:
-    assert marks(node).syncing.value == frozenset()
+def test_guest_counts_as_syncing_only_while_the_process_in_its_replication_state_runs(node: Path) -> None:
+    assert read_marks(node).syncing.value == frozenset()
     ticks = int(Path(f"/proc/{os.getpid()}/stat").read_text().rpartition(")")[2].split()[19])
     job = {"last_sync": 1, "last_try": 1, "last_iteration": 1, "fail_count": 0}
-    runs, died = job | {"pid": os.getpid(), "ptime": ticks}, job | {"pid": os.getpid(), "ptime": ticks - 1}
-    state = {"100": {"local/pve02": runs}, "101": {"local/pve02": died}, "102": {"local/pve02": job}}
+    running, died = job | {"pid": os.getpid(), "ptime": ticks}, job | {"pid": os.getpid(), "ptime": ticks - 1}
+    state = {"100": {"local/pve02": running}, "101": {"local/pve02": died}, "102": {"local/pve02": job}}
     (node / "state").write_text(json.dumps(state))
 
-    assert marks(node).syncing.value == frozenset({100})
+    assert read_marks(node).syncing.value == frozenset({100})
 
 
-def test_read_alone_it_does_without_what_every_command_reads() -> None:
+def test_poll_of_only_guest_marks_and_tasks_omits_the_base_section() -> None:
     assert cluster.script_for_sections(GUEST_MARKS, TASKS).sections == {GUEST_MARKS, TASKS}
     assert BASE in cluster.script_for_sections(GUEST_MARKS, HA).sections
     assert BASE in cluster.script_for_sections(TASKS).sections
 
 
-def test_what_changes_guests_asks_corosync_for_quorum_alone() -> None:
-    asked = cluster.script_for_sections(QUORUM, GUEST_CONFIGS)
+def test_quorum_section_replaces_the_base_section_and_runs_only_corosync_quorumtool() -> None:
+    request = cluster.script_for_sections(QUORUM, GUEST_CONFIGS)
 
-    assert asked.sections == {QUORUM, GUEST_CONFIGS}
-    assert "corosync-quorumtool" in asked.script
-    assert "corosync-c" not in asked.script
+    assert request.sections == {QUORUM, GUEST_CONFIGS}
+    assert "corosync-quorumtool" in request.script
+    assert "corosync-c" not in request.script
     assert "corosync-cfgtool" in cluster.script_for_sections(GUEST_CONFIGS).script
 
     world = GuestWorld(2)
     world.vm(100, "pve01", "lock: backup\n")
-    (one, two) = world.facts(GUEST_MARKS).nodes
+    (first, second) = world.facts(GUEST_MARKS).nodes
 
-    assert one.pmxcfs.value is not None
-    assert one.machine.value is None
-    assert one.marks is not None
-    assert two.marks is not None
-    assert [guest.vmid for guest in one.marks.guests.value or ()] == [100]
-    assert two.marks.guests.value == ()
+    assert first.pmxcfs.value is not None
+    assert first.machine.value is None
+    assert first.marks is not None
+    assert second.marks is not None
+    assert [guest.vmid for guest in first.marks.guests.value or ()] == [100]
+    assert second.marks.guests.value == ()

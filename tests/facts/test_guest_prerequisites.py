@@ -96,7 +96,7 @@ def test_the_sources_of_raw_mount_entries_of_all_nodes_are_checked(tmp_path: Pat
     assert prerequisites.read_host_paths(run(prerequisites.HOST_PATHS, tmp_path)) == {present: True, absent: False}
 
 
-def test_unexpected_output_is_not_read_as_an_empty_answer() -> None:
+def test_guest_prerequisite_parsers_raise_a_parse_error_on_unexpected_output() -> None:
     for read in (prerequisites.read_qemu, prerequisites.read_files, prerequisites.read_host_paths):
         with pytest.raises(ParseError):
             read("Segmentation fault\n")

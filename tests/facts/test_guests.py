@@ -1,4 +1,4 @@
-"""What a node says of the guests that run there: the fragments run for real, over folders made up for it."""
+"""Tests for the sources that list a node's guests and their processes, run on temporary directories."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ Num       RefCount Protocol Flags    Type St Inode Path
 
 
 class Node:
-    """Folders that stand for those of a node."""
+    """Temporary files that replace a node's PID files, socket table and /etc/pve/local."""
 
-    def __init__(self, folder: Path) -> None:
-        self.pids, self.sockets, self.local = folder / "qemu-server", folder / "unix", folder / "local"
+    def __init__(self, directory: Path) -> None:
+        self.pids, self.sockets, self.local = directory / "qemu-server", directory / "unix", directory / "local"
         self.pids.mkdir()
         for name in ("qemu-server", "lxc"):
             (self.local / name).mkdir(parents=True)
         self.sockets.write_text(SOCKETS.splitlines(keepends=True)[0])
 
     def answers(self) -> Answers:
-        found = {}
+        answers = {}
         for source in guests.SOURCES:
             shell = source.shell.replace("/run/qemu-server", str(self.pids)).replace(
                 "/proc/net/unix", str(self.sockets)
             )
             shell = shell.replace("/etc/pve/local", str(self.local))
-            done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
-            text = done.stdout.replace(str(self.pids).encode(), b"/run/qemu-server")
+            result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+            text = result.stdout.replace(str(self.pids).encode(), b"/run/qemu-server")
             text = text.replace(str(self.sockets).encode(), b"/proc/net/unix")
-            found[source.name] = Answer(done.returncode, text, done.stderr)
-        return Answers(found, 0.0, 0.0)
+            answers[source.name] = Answer(result.returncode, text, result.stderr)
+        return Answers(answers, 0.0, 0.0)
 
     def running(self) -> GuestProcesses:
         value = guests.processes(self.answers()).value
@@ -65,20 +65,20 @@ def node(tmp_path: Path) -> Node:
 
 @pytest.fixture
 def process() -> Iterator[Callable[..., int]]:
-    """Starts processes with the words given behind their name; returns the pid."""
+    """Yield a function that starts a process with the given arguments and returns its PID."""
     started = []
 
-    def start(*words: str) -> int:
-        one = subprocess.Popen([sys.executable, "-c", "input()", *words], stdin=subprocess.PIPE)
-        started.append(one)
-        return one.pid
+    def start(*arguments: str) -> int:
+        child = subprocess.Popen([sys.executable, "-c", "input()", *arguments], stdin=subprocess.PIPE)
+        started.append(child)
+        return child.pid
 
     yield start
-    for one in started:
-        one.communicate(b"\n", timeout=HANGS)
+    for child in started:
+        child.communicate(b"\n", timeout=HANGS)
 
 
-def test_a_virtual_machine_runs_where_its_pid_files_process_bears_its_number(
+def test_vm_counts_as_running_if_the_process_in_its_pid_file_has_its_vmid(
     node: Node, process: Callable[..., int]
 ) -> None:
     (node.pids / "100.pid").write_text(f"{process('-id', '100', '-name', 'web,debug-threads=on')}\n")
@@ -87,7 +87,7 @@ def test_a_virtual_machine_runs_where_its_pid_files_process_bears_its_number(
     assert node.running() == GuestProcesses(frozenset({100, 102}), frozenset())
 
 
-def test_a_pid_file_left_behind_is_no_guest_that_runs(node: Node, process: Callable[..., int]) -> None:
+def test_vm_with_a_stale_pid_file_does_not_count_as_running(node: Node, process: Callable[..., int]) -> None:
     (node.pids / "100.pid").write_text(f"{process('-id', '200')}\n")
     (node.pids / "101.pid").write_text(f"{process('100')}\n")
     (node.pids / "103.pid").write_text("4194304\n")
@@ -96,20 +96,20 @@ def test_a_pid_file_left_behind_is_no_guest_that_runs(node: Node, process: Calla
     assert node.running().vms == frozenset()
 
 
-def test_a_container_runs_where_its_command_socket_is(node: Node) -> None:
+def test_container_counts_as_running_if_its_lxc_command_socket_exists(node: Node) -> None:
     node.sockets.write_text(SOCKETS)
 
     assert node.running().containers == frozenset({101})
 
 
-def test_an_unreadable_socket_table_is_not_a_node_without_containers(node: Node, process: Callable[..., int]) -> None:
+def test_guest_process_source_fails_if_the_socket_table_is_unreadable(node: Node, process: Callable[..., int]) -> None:
     (node.pids / "100.pid").write_text(f"{process('-id', '100')}\n")
     node.sockets.unlink()
 
     assert guests.processes(node.answers()).kind is ProblemKind.FAILED
 
 
-def test_a_guest_directory_that_cannot_be_listed_is_not_empty(node: Node) -> None:
+def test_local_guest_source_tolerates_a_missing_directory_but_fails_on_a_dangling_symlink(node: Node) -> None:
     (node.local / "lxc").rmdir()
     assert node.own() == LocalGuests((), ())
 
@@ -117,17 +117,19 @@ def test_a_guest_directory_that_cannot_be_listed_is_not_empty(node: Node) -> Non
     assert guests.guests_here(node.answers()).kind is ProblemKind.FAILED
 
 
-def test_a_node_without_guests(node: Node) -> None:
+def test_node_without_guests_reports_no_guest_processes_and_no_local_guests(node: Node) -> None:
     assert node.running() == GuestProcesses(frozenset(), frozenset())
     assert node.own() == LocalGuests((), ())
 
 
-def test_names_are_those_outside_of_snapshots(node: Node, process: Callable[..., int]) -> None:
-    folder = node.local / "qemu-server"
-    (folder / "100.conf").write_text("#name: not this\nmemory: 64\nname: web\n\n[old]\nname: before\n")
-    (folder / "102.conf").write_text("memory: 64\n[old]\nname: before\n")
-    (folder / "103.conf").write_text("")
-    (folder / "103.conf.tmp.77").write_text("name: half\n")
+def test_guest_name_is_read_from_the_current_config_and_not_from_a_snapshot(
+    node: Node, process: Callable[..., int]
+) -> None:
+    directory = node.local / "qemu-server"
+    (directory / "100.conf").write_text("#name: not this\nmemory: 64\nname: web\n\n[old]\nname: before\n")
+    (directory / "102.conf").write_text("memory: 64\n[old]\nname: before\n")
+    (directory / "103.conf").write_text("")
+    (directory / "103.conf.tmp.77").write_text("name: half\n")
     (node.local / "lxc/105.conf").write_text("hostname: mail\nname: nothing\n")
     (node.pids / "100.pid").write_text(f"{process('-id', '100')}\n")
 
@@ -138,9 +140,9 @@ def test_names_are_those_outside_of_snapshots(node: Node, process: Callable[...,
 
 
 def test_a_locked_guest_comes_with_the_options_that_its_finding_needs(node: Node) -> None:
-    folder = node.local / "qemu-server"
-    (folder / "100.conf").write_text("lock: snapshot\nmemory: 64\nonboot: 1\n\n[half]\nsnapstate: prepare\n")
-    (folder / "101.conf").write_text("#lock: no\nonboot: 1\n\n[old]\nlock: backup\n")
+    directory = node.local / "qemu-server"
+    (directory / "100.conf").write_text("lock: snapshot\nmemory: 64\nonboot: 1\n\n[half]\nsnapstate: prepare\n")
+    (directory / "101.conf").write_text("#lock: no\nonboot: 1\n\n[old]\nlock: backup\n")
 
     (locked,) = node.own().locked
 
@@ -148,7 +150,7 @@ def test_a_locked_guest_comes_with_the_options_that_its_finding_needs(node: Node
     assert [(snapshot.name, snapshot.snapstate) for snapshot in locked.conf.snapshots] == [("half", "prepare")]
 
 
-def test_a_cluster_file_system_that_is_not_there_is_no_node_without_guests(node: Node) -> None:
+def test_local_guest_source_fails_without_pmxcfs_but_guest_processes_are_still_read(node: Node) -> None:
     node.local = node.local.with_name("gone")
 
     assert guests.guests_here(node.answers()).kind is ProblemKind.FAILED
@@ -156,7 +158,7 @@ def test_a_cluster_file_system_that_is_not_there_is_no_node_without_guests(node:
 
 
 @pytest.mark.parametrize("text", ["garbage\n", "/run/qemu-server/x.pid:1\n", "./qemu-server/100.conf\n"])
-def test_other_text_is_not_understood(text: str) -> None:
+def test_unexpected_output_of_the_guest_process_source_is_reported_as_unparsable(text: str) -> None:
     answers = Answers({"guest-processes": Answer(0, text.encode(), b"")}, 0.0, 0.0)
 
     assert guests.processes(answers).kind is ProblemKind.NOT_UNDERSTOOD

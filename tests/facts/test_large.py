@@ -1,4 +1,4 @@
-"""Large clusters: what all nodes hold alike is parsed once, and a status of 32 nodes stays small."""
+"""Tests for large clusters: identical output is parsed once, and the status of 32 nodes needs little memory."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.world import World, WorldNode
 
 ROOT = Path(__file__).resolve().parents[2]
 CMAP = ROOT / "docs/recordings/healthy/pve01/cmap.out"
-MOST_MIB = 120
+MAX_MIB = 120
 MEASURE = """
 import resource, subprocess, sys
 done = subprocess.run(sys.argv[1:], stdout=subprocess.PIPE)
@@ -29,7 +29,7 @@ print(done.returncode, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss, f
 
 
 class LargeWorld(ReplicationWorld):
-    """A cluster whose corosync says as much of itself as a genuine one does."""
+    """A cluster model whose cmap output is as large as that of a real corosync."""
 
     def _cmap(self, node: WorldNode) -> tuple[int, str, str]:
         common = "".join(
@@ -37,7 +37,7 @@ class LargeWorld(ReplicationWorld):
             for line in CMAP.read_text().splitlines(keepends=True)
             if not line.startswith(("nodelist.", "runtime.members.", "totem.config_version", "totem.cluster_name"))
         )
-        each = "".join(
+        per_node = "".join(
             f"nodelist.node.{n.nodeid - 1}.name (str) = {n.name}\n"
             f"nodelist.node.{n.nodeid - 1}.nodeid (u32) = {n.nodeid}\n"
             f"nodelist.node.{n.nodeid - 1}.ring0_addr (str) = 10.77.0.{n.nodeid}\n"
@@ -47,19 +47,19 @@ class LargeWorld(ReplicationWorld):
             f"runtime.members.{n.nodeid}.join_count (u32) = 1\nruntime.members.{n.nodeid}.status (str) = joined\n"
             for n in self.nodes.values()
         )
-        return 0, super()._cmap(node)[1] + common + each, ""
+        return 0, super()._cmap(node)[1] + common + per_node, ""
 
 
-def large(nodes: int, guests: int) -> LargeWorld:
+def make_large_world(nodes: int, guests: int) -> LargeWorld:
     world = LargeWorld(nodes)
     names = list(world.nodes)
-    for at in range(guests):
-        world.vm(100 + at, names[at % nodes], "memory: 64\n")
+    for index in range(guests):
+        world.vm(100 + index, names[index % nodes], "memory: 64\n")
     return world
 
 
-def test_copies_of_the_guest_list_are_parsed_once_and_one_that_differs_by_itself() -> None:
-    world = large(4, 400)
+def test_identical_vmlist_files_are_parsed_once_and_a_different_one_separately() -> None:
+    world = make_large_world(4, 400)
     world["pve03"].overrides["vmlist"] = (0, '{\n"version": 1,\n"ids": {}\n}\n', "")
 
     lists = [node.guests_owned.value for node in world.facts().nodes]
@@ -70,22 +70,22 @@ def test_copies_of_the_guest_list_are_parsed_once_and_one_that_differs_by_itself
     assert lists[2].guests == ()
 
 
-def test_copies_of_corosync_conf_are_parsed_once() -> None:
+def test_identical_corosync_conf_files_of_all_nodes_are_parsed_once() -> None:
     facts = World(3).facts()
 
-    files = {id(seen.value) for node in facts.nodes for seen in (node.conf_running_file, node.conf_cluster_file)}
+    files = {id(conf.value) for node in facts.nodes for conf in (node.conf_running_file, node.conf_cluster_file)}
 
     assert len(files) == 1
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="ru_maxrss is in KiB on Linux alone")
-def test_a_status_of_32_nodes_takes_little_memory(tmp_path: Path) -> None:
-    world = large(32, 1280)
+def test_status_of_32_nodes_and_1280_guests_stays_below_the_memory_limit(tmp_path: Path) -> None:
+    world = make_large_world(32, 1280)
     recording.save(world.look(GUESTS, HA, REPLICATION), tmp_path / "rec")
     fab = Path(sys.executable).with_name("fab")
 
-    ran = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", MEASURE, fab, "cluster.status", "--json", "--replay", tmp_path / "rec"],
         cwd=ROOT,
         capture_output=True,
@@ -93,7 +93,7 @@ def test_a_status_of_32_nodes_takes_little_memory(tmp_path: Path) -> None:
         check=True,
     )
 
-    status, kib = map(int, ran.stderr.split()[-2:])
-    report = json.loads(ran.stdout)
+    status, kib = map(int, result.stderr.split()[-2:])
+    report = json.loads(result.stdout)
     assert (status, report["nodes_read"], len(report["guests"])) == (0, 32, 1280)
-    assert kib / 1024 < MOST_MIB
+    assert kib / 1024 < MAX_MIB

@@ -16,7 +16,7 @@ from tests.support.waiting import HANGS
 pytestmark = pytest.mark.clocked
 
 
-def kernel(
+def write_kernel_files(
     root: Path, *, online: str = "0-1", loadavg: str = "0.10 0.2 0.3 1/99 7", cpu: str = "", memory: str = ""
 ) -> None:
     files = {"online": online, "loadavg": loadavg}
@@ -29,7 +29,7 @@ def kernel(
         (root / name).write_text(text + "\n")
 
 
-def under(root: Path, script: str) -> str:
+def redirect_kernel_paths(root: Path, script: str) -> str:
     for directory in ("/sys/devices/system/cpu/", "/proc/pressure/"):
         script = script.replace(directory, f"{root}/")
     return script.replace("/proc/loadavg", f"{root}/loadavg")
@@ -37,9 +37,11 @@ def under(root: Path, script: str) -> str:
 
 def run(root: Path, script: str) -> Answers:
     argv = ["/bin/sh", "-s", "--", NONCE]
-    done = subprocess.run(argv, input=under(root, script).encode(), capture_output=True, timeout=HANGS, check=True)
-    assert done.stderr == b""
-    return decode_answers(done.stdout, NONCE)
+    result = subprocess.run(
+        argv, input=redirect_kernel_paths(root, script).encode(), capture_output=True, timeout=HANGS, check=True
+    )
+    assert result.stderr == b""
+    return decode_answers(result.stdout, NONCE)
 
 
 @pytest.mark.parametrize(
@@ -51,13 +53,13 @@ def run(root: Path, script: str) -> Answers:
         ({"cpu": "98.50", "memory": "0.25"}, Load(2, 0.1, 0, 98.5, 0.25)),
     ],
 )
-def test_the_sample_needs_no_program(tmp_path: Path, files: dict[str, str], expected: Load) -> None:
-    kernel(tmp_path, **files)
-    script = under(tmp_path, f'set -u\nPATH=/nonexistent\n{load.SAMPLE}sample_load\nprintf %s "$load"')
+def test_load_sample_is_taken_with_shell_builtins_only(tmp_path: Path, files: dict[str, str], expected: Load) -> None:
+    write_kernel_files(tmp_path, **files)
+    script = redirect_kernel_paths(tmp_path, f'set -u\nPATH=/nonexistent\n{load.SAMPLE}sample_load\nprintf %s "$load"')
 
-    done = subprocess.run(["/bin/sh", "-c", script], capture_output=True, check=True)
+    result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, check=True)
 
-    assert (load.highest(done.stdout), done.stderr) == (expected, b"")
+    assert (load.highest(result.stdout), result.stderr) == (expected, b"")
 
 
 @pytest.mark.parametrize(
@@ -71,7 +73,7 @@ def test_the_sample_needs_no_program(tmp_path: Path, files: dict[str, str], expe
 def test_a_busy_node_reports_its_load_without_starting_a_source(
     tmp_path: Path, files: dict[str, str], deferred: bool
 ) -> None:
-    kernel(tmp_path, **files)
+    write_kernel_files(tmp_path, **files)
     script = compose_script(
         [Source("touch", f"touch {tmp_path}/ran", 60)], Source("probe", "true", 60), defer_if_busy=True
     )
@@ -83,13 +85,13 @@ def test_a_busy_node_reports_its_load_without_starting_a_source(
 
 
 def test_the_load_is_sampled_again_after_the_sources(tmp_path: Path) -> None:
-    kernel(tmp_path)
+    write_kernel_files(tmp_path)
     rising = Source("rising", f"echo '30.00 9 3 31/900 7' >{tmp_path}/loadavg", 60)
 
     assert load.highest(run(tmp_path, compose_script([rising], WELL)).load_samples) == Load(2, 30.0, 30)
 
 
-def test_the_sources_run_if_the_load_cannot_be_read(tmp_path: Path) -> None:
+def test_fact_sources_still_run_if_the_load_cannot_be_read(tmp_path: Path) -> None:
     answers = run(
         tmp_path,
         compose_script([Source("inner", f"echo {scaled_timeout(3)}", 60)], WELL, defer_if_busy=True, slowdown=4),
@@ -116,7 +118,7 @@ def test_only_competition_for_cpus_or_memory_slows_a_node_down(sample: Load, slo
 
 
 @pytest.mark.parametrize("text", [b"", b"\xff\n", b"0 1.0 4 - -\n", b"2 1.0 4\n", b"2 x 4 - -\n", b"2 nan 4 50 inf\n"])
-def test_a_damaged_sample_leaves_the_load_unknown(text: bytes) -> None:
+def test_malformed_load_sample_leaves_the_load_unknown(text: bytes) -> None:
     assert load.highest(text) is None
 
 

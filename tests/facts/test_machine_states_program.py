@@ -1,4 +1,4 @@
-"""The program that asks QEMU, run against the lab's VM processes in a temporary directory."""
+"""Tests for the program that queries QEMU, run against the lab's VM processes in a temporary directory."""
 
 from __future__ import annotations
 
@@ -71,9 +71,9 @@ class Node:
     def states(self, slowdown: float = 5) -> MachineStates:
         text = json.dumps(program.Probe(slowdown, "/probe", str(self.root)).report())
         assert "secret" not in text
-        seen = parse_machine_states(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
-        assert seen.value is not None
-        return seen.value
+        parsed = parse_machine_states(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
+        assert parsed.value is not None
+        return parsed.value
 
     def statuses(self, slowdown: float = 5) -> dict[int, str]:
         return {vmid: vm.status for vmid, vm in self.states(slowdown).vms.items()}
@@ -92,7 +92,7 @@ def node() -> Iterator[Node]:
                 process.wait()
 
 
-def test_io_error_has_its_disk_and_needs_pmxcfs_only_for_the_volume(node: Node) -> None:
+def test_vm_in_io_error_reports_its_failed_disk_and_needs_pmxcfs_only_for_the_volume_id(node: Node) -> None:
     node.start(100, full_disk="virtio0")
     node.write("run/qemu-server/101.pid", "4194305\n")
 
@@ -105,7 +105,7 @@ def test_io_error_has_its_disk_and_needs_pmxcfs_only_for_the_volume(node: Node) 
     assert (vm.status, vm.volumes) == ("io-error", {})
 
 
-def test_a_freeze_is_a_fault_only_without_a_job_that_will_thaw(node: Node) -> None:
+def test_frozen_guest_file_system_is_reported_only_if_no_running_job_will_thaw_it(node: Node) -> None:
     for vmid in (100, 101, 102):
         node.start(vmid, agent="frozen")
     node.start(103, "lock: backup\n", agent="frozen")
@@ -120,7 +120,9 @@ def test_a_freeze_is_a_fault_only_without_a_job_that_will_thaw(node: Node) -> No
         assert node.statuses() == {100: "frozen", 101: "running", 102: "running", 103: "running", 104: "running"}
 
 
-def test_a_freeze_is_found_although_qemu_answered_at_its_deadline(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_frozen_guest_file_system_is_detected_even_if_qemu_responds_at_its_deadline(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node.start(100, agent="frozen")
     ask_qemu = program.Probe.ask_qemu
 
@@ -133,13 +135,14 @@ def test_a_freeze_is_found_although_qemu_answered_at_its_deadline(node: Node, mo
     assert node.statuses() == {100: "frozen"}
 
 
-def test_a_socket_in_use_differs_from_a_wedged_one_and_all_vms_share_one_timeout(
+def test_busy_qmp_socket_is_distinguished_from_a_hung_qemu_within_one_shared_timeout(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node.start(100, agent="hung")
     for vmid in (101, 102, 103):
         node.start(vmid)
-    # VM 103 hangs with a connection whose client has left. Only that may show it, not the state of its process.
+    # VM 103 hangs with a connection whose client has left. The probe must detect the hang from that connection, not
+    # from the process state.
     with node.connect(101), node.connect(103) as departed:
         for vmid in (102, 103):
             node.processes[vmid].send_signal(signal.SIGSTOP)
@@ -150,7 +153,7 @@ def test_a_socket_in_use_differs_from_a_wedged_one_and_all_vms_share_one_timeout
         assert node.statuses(1) == {100: "running", 101: "busy", 102: "unresponsive", 103: "unresponsive"}
 
 
-def test_only_a_failed_start_that_is_the_last_change_of_this_boot_counts(node: Node) -> None:
+def test_failed_guest_start_is_reported_only_if_it_is_the_last_state_change_since_boot(node: Node) -> None:
     for vmid in range(100, 106):
         node.configure(vmid)
     node.task("qmstart", 100, "start failed: QEMU exited with code 1", "bridge 'vmbr9' does not exist\n")
@@ -205,7 +208,7 @@ def join_after_boot(node: Node, *vmids: int) -> None:
     node.write("etc/corosync/authkey", "")
 
 
-def test_a_join_after_the_boot_misses_only_the_onboot_guests_that_nothing_has_touched(node: Node) -> None:
+def test_cluster_join_after_boot_reports_only_untouched_onboot_guests_as_missed(node: Node) -> None:
     join_after_boot(node, 100, 101, 102, 103)
     node.task("qmshutdown", 101, "OK")
     # VM 102 was powered off from inside. VM 103 was created, restored, moved here or set to onboot after the boot.
@@ -221,7 +224,9 @@ def test_a_join_after_the_boot_misses_only_the_onboot_guests_that_nothing_has_to
     assert (states.missed_guests, states.joined_after_boot, states.failed_starts) == ((100,), True, ())
 
 
-def test_a_normal_boot_reads_no_configuration(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missed_onboot_check_reads_no_guest_config_after_a_normal_boot(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     join_after_boot(node, 100)
     os.utime(node.root / "etc/corosync/authkey", (0, 0))
     monkeypatch.delattr(program.Probe, "local_guests")
@@ -230,7 +235,7 @@ def test_a_normal_boot_reads_no_configuration(node: Node, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("log", ["waiting for quorum ...\n", "Starting VM 101\n"])
-def test_no_guest_is_missed_while_startall_waits_or_runs(node: Node, log: str) -> None:
+def test_no_onboot_guest_is_reported_as_missed_while_startall_waits_or_runs(node: Node, log: str) -> None:
     join_after_boot(node, 100)
     node.task("startall", "", None, log)
 
@@ -238,7 +243,9 @@ def test_no_guest_is_missed_while_startall_waits_or_runs(node: Node, log: str) -
 
 
 @pytest.mark.parametrize("reaches_the_boot", [True, False])
-def test_a_rotated_index_proves_nothing_unless_it_reaches_the_boot(node: Node, reaches_the_boot: bool) -> None:
+def test_missed_onboot_guests_are_reported_only_if_the_rotated_task_index_covers_the_boot(
+    node: Node, reaches_the_boot: bool
+) -> None:
     node.task("stopall" if reaches_the_boot else "vzdump", "", "OK", at=1 if reaches_the_boot else 0)
     index = node.root / "var/log/pve/tasks/index"
     index.rename(index.with_suffix(".1"))
@@ -257,7 +264,9 @@ def test_a_rotated_index_proves_nothing_unless_it_reaches_the_boot(node: Node, r
         ("LoadState=masked ActiveState=inactive Job=", False),
     ],
 )
-def test_guests_are_missed_if_pve_guests_is_neither_queued_nor_masked(node: Node, unit: str, is_missed: bool) -> None:
+def test_onboot_guests_are_missed_if_the_pve_guests_unit_is_neither_queued_nor_masked(
+    node: Node, unit: str, is_missed: bool
+) -> None:
     node.configure(100)
     node.write("etc/systemd/system/multi-user.target.wants/pve-guests.service", "")
     node.write("run/systemd/units/invocation:pveproxy.service", "")
@@ -281,8 +290,8 @@ def test_running_tasks_are_listed_and_the_latest_task_of_a_guest_even_if_it_has_
 def test_lab_vm_answers_as_real_qemu_does() -> None:
     capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp/io-error.qmp"
     _, _, status, disks = (json.loads(line).get("return") for line in capture.read_text().splitlines())
-    machine = guest_process.Machine()
-    machine.monitor("x-lab-set", {"full_disk": "virtio0"})
+    vm = guest_process.Machine()
+    vm.monitor("x-lab-set", {"full_disk": "virtio0"})
 
-    assert machine.monitor("query-status", {}) == status
-    assert machine.monitor("query-block", {})[0].items() <= disks[0].items()
+    assert vm.monitor("query-status", {}) == status
+    assert vm.monitor("query-block", {})[0].items() <= disks[0].items()

@@ -1,4 +1,4 @@
-"""What names resolve to on a node: the fragment runs for real, with a ``getent`` that knows some names."""
+"""Tests for the source that resolves node names, run by a real shell with a fake ``getent``."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from pvefleet.facts.health import NAMES
 from tests.support.waiting import HANGS
 
-# As the genuine one prints it: three lines for an address, the first of a name's with what the name stands for.
+# Like the real getent, this script prints three lines per address, and the canonical name on the first line.
 _GETENT = """\
 #!/bin/sh
 shift
@@ -32,7 +32,7 @@ exit "$code"
 
 
 @pytest.mark.parametrize(
-    ("listed", "said"),
+    ("listed", "expected"),
     [
         ((), "pve01 10.0.0.1\n"),
         (("pve01", "pve02"), "pve01 10.0.0.1\npve01 10.0.0.1\npve02 10.0.0.2 fd00::2\n"),
@@ -40,8 +40,8 @@ exit "$code"
     ],
 )
 @pytest.mark.parametrize("host_name", ["pve01", "pve01.example.net"])
-def test_each_name_is_told_with_its_addresses_or_without_any(
-    tmp_path: Path, listed: tuple[str, ...], said: str, host_name: str
+def test_name_resolution_source_prints_each_node_name_with_its_addresses_if_any(
+    tmp_path: Path, listed: tuple[str, ...], expected: str, host_name: str
 ) -> None:
     getent, conf, hostname = tmp_path / "getent", tmp_path / "corosync.conf", tmp_path / "hostname"
     getent.write_text(_GETENT)
@@ -52,6 +52,8 @@ def test_each_name_is_told_with_its_addresses_or_without_any(
     shell = shell.replace("/proc/sys/kernel/hostname", str(hostname))
 
     path = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
-    done = subprocess.run(["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=HANGS)
+    result = subprocess.run(
+        ["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=HANGS
+    )
 
-    assert done.stdout == said
+    assert result.stdout == expected

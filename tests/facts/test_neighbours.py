@@ -1,4 +1,4 @@
-"""What a node knows of the others: the fragments run for real, over folders and a program made up for it."""
+"""Tests for the sources that read the host keys of a node's peers and its BMC address, run on temporary files."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tests.support.world import World
 pytestmark = pytest.mark.clocked
 
 
-def said(name: str, folder: Path) -> str:
-    source = next(one for one in SOURCES if one.name == name)
-    shell = source.shell.replace("/etc/", f"{folder}/etc/").replace("ipmitool", f"{folder}/ipmitool")
+def run_source(name: str, directory: Path) -> str:
+    source = next(source for source in SOURCES if source.name == name)
+    shell = source.shell.replace("/etc/", f"{directory}/etc/").replace("ipmitool", f"{directory}/ipmitool")
     return run(replace(source, shell=shell, seconds=20, needs_pmxcfs=False)).by_name[name].stdout.decode()
 
 
-def test_the_host_keys_of_every_node(tmp_path: Path) -> None:
+def test_host_keys_source_prints_the_ssh_host_keys_of_every_node_directory(tmp_path: Path) -> None:
     for name, lines in {
         "pve01": "# ours\npve01 ssh-rsa AAAA1\npve01 ssh-ed25519 AAAA2\n",
         "pve02": "x ssh-rsa AAAA3",
@@ -31,11 +31,13 @@ def test_the_host_keys_of_every_node(tmp_path: Path) -> None:
         file.write_text(lines)
     (tmp_path / "etc/pve/nodes/pve03").mkdir()
 
-    assert said("host-keys", tmp_path) == "pve01 ssh-rsa AAAA1\npve01 ssh-ed25519 AAAA2\npve02 ssh-rsa AAAA3\n"
+    assert run_source("host-keys", tmp_path) == "pve01 ssh-rsa AAAA1\npve01 ssh-ed25519 AAAA2\npve02 ssh-rsa AAAA3\n"
 
 
-@pytest.mark.parametrize(("installed", "told"), [(True, "10.0.9.12\n"), (False, "")])
-def test_the_controller_only_where_the_program_is_there(tmp_path: Path, installed: bool, told: str) -> None:
+@pytest.mark.parametrize(("installed", "expected"), [(True, "10.0.9.12\n"), (False, "")])
+def test_bmc_source_prints_the_bmc_address_only_if_ipmitool_is_installed(
+    tmp_path: Path, installed: bool, expected: str
+) -> None:
     if installed:
         program = tmp_path / "ipmitool"
         program.write_text(
@@ -44,7 +46,7 @@ def test_the_controller_only_where_the_program_is_there(tmp_path: Path, installe
         )
         program.chmod(0o755)
 
-    assert said("bmc", tmp_path) == told
+    assert run_source("bmc", tmp_path) == expected
 
 
 @pytest.mark.parametrize("sources", [("conf-local", "conf-cluster"), ("machine",)])

@@ -39,8 +39,8 @@ REPORTS: dict[str, Callable[[Fleet], Any]] = {
 }
 
 
-def replay(folder: Path) -> Fleet:
-    return replay_fleet(Environment({}, interactive=False), folder)
+def replay(directory: Path) -> Fleet:
+    return replay_fleet(Environment({}, interactive=False), directory)
 
 
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""What a node brings into a cluster: the fragments run for real, over folders made up for it."""
+"""Tests for the sources that inspect a node before it joins a cluster, run on temporary directories."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from pvefleet.facts.preflight import ClusterFiles, PreflightFacts, SshKeys
 from pvefleet.facts.sources import Answer, Answers, Source
 from tests.support.waiting import HANGS
 
-OWN = ("ssh-keys", "cluster-files", "api-fingerprint", "free")
-"""The fragments that read nothing but files; the others are native commands."""
+FILE_SOURCES = ("ssh-keys", "cluster-files", "api-fingerprint", "free")
+"""The sources that only read files. The other sources run native commands."""
 
 
-class Machine:
-    """Folders that stand for those of a node."""
+class FakeNode:
+    """A temporary directory that replaces the root file system of a node."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.write("etc/ssh/ssh_host_ed25519_key.pub", "ssh-ed25519 AAAAhost root@pve04\n")
-        for folder in ("etc/pve/nodes/pve04", "etc/pve/priv", "root/.ssh", "var/lib/pve-cluster"):
-            (root / folder).mkdir(parents=True)
+        for directory in ("etc/pve/nodes/pve04", "etc/pve/priv", "root/.ssh", "var/lib/pve-cluster"):
+            (root / directory).mkdir(parents=True)
 
     def write(self, path: str, text: str) -> None:
         file = self.root / path
@@ -32,15 +32,15 @@ class Machine:
         file.write_text(text)
 
     def answer(self, source: Source) -> Answer:
-        if source.name not in OWN:
+        if source.name not in FILE_SOURCES:
             return Answer(1, b"", b"not tried here")
         shell = source.shell
         for top in ("/etc/", "/root/", "/var/"):
             shell = shell.replace(top, f"{self.root}{top}")
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
-        return Answer(done.returncode, done.stdout, done.stderr)
+        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+        return Answer(result.returncode, result.stdout, result.stderr)
 
-    def said(self, name: str) -> str:
+    def source_output(self, name: str) -> str:
         return next(self.answer(source) for source in preflight.SOURCES if source.name == name).stdout.decode()
 
     def facts(self) -> PreflightFacts:
@@ -49,63 +49,63 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    return Machine(tmp_path)
+def node(tmp_path: Path) -> FakeNode:
+    return FakeNode(tmp_path)
 
 
-def test_a_new_node_has_a_host_key_and_its_own_directory(machine: Machine) -> None:
-    facts = machine.facts()
+def test_preflight_facts_of_a_new_node_have_only_a_host_key_and_its_own_node_directory(node: FakeNode) -> None:
+    facts = node.facts()
     assert facts.keys.value == SshKeys("", ("ssh-ed25519 AAAAhost",), frozenset(), ())
     assert facts.files.value == ClusterFiles(("pve04",), (), locked=False)
     assert facts.fingerprint.kind is ProblemKind.ABSENT
 
 
-def test_keys_are_told_apart_whatever_options_and_comments_stand_around_them(machine: Machine) -> None:
-    machine.write("root/.ssh/id_rsa.pub", "ssh-rsa AAAAown root@pve04\n")
-    machine.write(
+def test_preflight_extracts_authorized_ssh_keys_without_their_options_and_comments(node: FakeNode) -> None:
+    node.write("root/.ssh/id_rsa.pub", "ssh-rsa AAAAown root@pve04\n")
+    node.write(
         "root/.ssh/authorized_keys",
         '# operators\n\nssh-rsa AAAAone root@pve01\nfrom="10.0.0.0/8",no-pty ssh-ed25519 AAAAtwo anna\n',
     )
-    machine.write("root/.ssh/known_hosts", "pve01 ssh-ed25519 AAAAfirst\n")
-    machine.write("etc/pve/nodes/pve02/ssh_known_hosts", "pve02 ssh-ed25519 AAAAsecond\n")
-    keys = machine.facts().keys.value
+    node.write("root/.ssh/known_hosts", "pve01 ssh-ed25519 AAAAfirst\n")
+    node.write("etc/pve/nodes/pve02/ssh_known_hosts", "pve02 ssh-ed25519 AAAAsecond\n")
+    keys = node.facts().keys.value
     assert keys is not None
     assert keys.user == "ssh-rsa AAAAown root@pve04"
     assert keys.accepted == {"ssh-rsa AAAAone", "ssh-ed25519 AAAAtwo"}
     assert keys.known == ("pve01 ssh-ed25519 AAAAfirst", "pve02 ssh-ed25519 AAAAsecond")
 
 
-def test_configuration_of_somebodys_own_is_found_and_what_every_node_has_is_not(machine: Machine) -> None:
-    machine.write("etc/pve/user.cfg", "user:root@pam:1:0:::root@example.com::\n")
-    machine.write("etc/pve/jobs.cfg", "")
-    assert machine.facts().files.value == ClusterFiles(("pve04",), (), locked=False)
+def test_preflight_lists_customized_config_files_but_not_those_with_default_content(node: FakeNode) -> None:
+    node.write("etc/pve/user.cfg", "user:root@pam:1:0:::root@example.com::\n")
+    node.write("etc/pve/jobs.cfg", "")
+    assert node.facts().files.value == ClusterFiles(("pve04",), (), locked=False)
 
-    machine.write("etc/pve/user.cfg", "user:root@pam:1:0:::root@example.com::\nuser:anna@pve:1:0:::::\n")
-    machine.write("etc/pve/ha/resources.cfg", "vm: 100\n")
-    files = machine.facts().files.value
+    node.write("etc/pve/user.cfg", "user:root@pam:1:0:::root@example.com::\nuser:anna@pve:1:0:::::\n")
+    node.write("etc/pve/ha/resources.cfg", "vm: 100\n")
+    files = node.facts().files.value
     assert files is not None
     assert files.configured == ("ha/resources.cfg", "user.cfg")
 
 
-def test_the_lock_of_pvecm_and_directories_of_other_nodes_are_seen(machine: Machine) -> None:
-    (machine.root / "etc/pve" / preflight.LOCK).mkdir(parents=True)
-    (machine.root / "etc/pve/nodes/pve01").mkdir()
-    assert machine.facts().files.value == ClusterFiles(("pve01", "pve04"), (), locked=True)
+def test_preflight_detects_the_pvecm_lock_and_the_directories_of_other_nodes(node: FakeNode) -> None:
+    (node.root / "etc/pve" / preflight.LOCK).mkdir(parents=True)
+    (node.root / "etc/pve/nodes/pve01").mkdir()
+    assert node.facts().files.value == ClusterFiles(("pve01", "pve04"), (), locked=True)
 
 
-def test_a_database_that_is_still_empty_is_an_answer(machine: Machine) -> None:
-    (machine.root / "etc/pve/nodes/pve04").rmdir()
-    (machine.root / "etc/pve/nodes").rmdir()
-    assert machine.facts().files.value == ClusterFiles((), (), locked=False)
+def test_preflight_reads_an_empty_etc_pve_as_empty_and_a_missing_one_as_unknown(node: FakeNode) -> None:
+    (node.root / "etc/pve/nodes/pve04").rmdir()
+    (node.root / "etc/pve/nodes").rmdir()
+    assert node.facts().files.value == ClusterFiles((), (), locked=False)
 
-    (machine.root / "etc/pve/priv").rmdir()
-    (machine.root / "etc/pve").rmdir()
-    assert machine.facts().files.value is None
+    (node.root / "etc/pve/priv").rmdir()
+    (node.root / "etc/pve").rmdir()
+    assert node.facts().files.value is None
 
 
-def test_the_certificate_that_pveproxy_serves_has_a_fingerprint(machine: Machine) -> None:
+def test_preflight_fingerprint_is_that_of_the_certificate_that_pveproxy_serves(node: FakeNode) -> None:
     def certificate(name: str) -> str:
-        path = machine.root / "etc/pve/local" / name
+        path = node.root / "etc/pve/local" / name
         path.parent.mkdir(exist_ok=True)
         argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
         argv += ["-subj", f"/CN={name}", "-keyout", "/dev/null", "-out", str(path)]
@@ -114,21 +114,21 @@ def test_the_certificate_that_pveproxy_serves_has_a_fingerprint(machine: Machine
         return subprocess.run(argv, check=True, capture_output=True, text=True, timeout=HANGS).stdout.strip()
 
     own = certificate("pve-ssl.pem")
-    assert own == f"sha256 Fingerprint={machine.facts().fingerprint.value}"
+    assert own == f"sha256 Fingerprint={node.facts().fingerprint.value}"
     another = certificate("pveproxy-ssl.pem")
-    assert another == f"sha256 Fingerprint={machine.facts().fingerprint.value}"
+    assert another == f"sha256 Fingerprint={node.facts().fingerprint.value}"
     assert own != another
 
 
-def test_a_private_key_beside_the_certificate_does_not_leave_the_node(machine: Machine) -> None:
+def test_a_private_key_beside_the_certificate_does_not_leave_the_node(node: FakeNode) -> None:
     certificate = "-----BEGIN CERTIFICATE-----\nQUJD\n-----END CERTIFICATE-----\n"
     key = "-----BEGIN PRIVATE KEY-----\nU0VDUkVU\n-----END PRIVATE KEY-----\n"
-    machine.write("etc/pve/local/pve-ssl.pem", key + certificate + certificate + key)
+    node.write("etc/pve/local/pve-ssl.pem", key + certificate + certificate + key)
 
-    assert machine.said("api-fingerprint") == certificate
+    assert node.source_output("api-fingerprint") == certificate
 
 
-def test_the_room_that_is_left_is_a_number_of_bytes(machine: Machine) -> None:
-    free = machine.facts().free.value
+def test_preflight_reports_the_free_disk_space_as_a_positive_number(node: FakeNode) -> None:
+    free = node.facts().free.value
     assert free is not None
     assert free > 0

@@ -1,4 +1,4 @@
-"""QNETD: the script as a node's shell runs it, with an ssh that ends up on this very machine."""
+"""Tests for the script that probes the QNetd server from a node, with a fake ssh that runs the command locally."""
 
 from __future__ import annotations
 
@@ -16,33 +16,35 @@ LISTING = (Path(__file__).resolve().parents[1] / "fixtures/pve-9.2/corosync_qnet
 
 
 class Shell:
-    """A node whose commands are scripts in a folder."""
+    """A node whose commands are scripts in a directory."""
 
     name, via = "pve01", ""
 
-    def __init__(self, folder: Path, **commands: str) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, **commands: str) -> None:
+        self.directory = directory
         for name, text in commands.items():
-            path = folder / name.replace("_", "-")
+            path = directory / name.replace("_", "-")
             path.write_text(f"#!/bin/sh\n{text}\n")
             path.chmod(0o755)
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        environment = os.environ | {"PATH": f"{self.folder}:{os.environ['PATH']}"}
-        done = subprocess.run([*argv], input=stdin, capture_output=True, timeout=timeout, check=False, env=environment)
-        return CommandResult(done.returncode, done.stdout, done.stderr)
+        environment = os.environ | {"PATH": f"{self.directory}:{os.environ['PATH']}"}
+        result = subprocess.run(
+            [*argv], input=stdin, capture_output=True, timeout=timeout, check=False, env=environment
+        )
+        return CommandResult(result.returncode, result.stdout, result.stderr)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because this node has no connection."""
 
 
-def look(node: Shell, address: str = "192.0.2.100") -> QnetdFacts:
+def probe(node: Shell, address: str = "192.0.2.100") -> QnetdFacts:
     return qnetd.probe_qnetd(address, lambda work: [Outcome(node.name, work(node), None, 0.1)])
 
 
-def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) -> None:
+def test_qnetd_probe_reports_the_state_of_the_node_and_the_clusters_on_the_server(tmp_path: Path) -> None:
     (tmp_path / "listing").write_text(LISTING)
-    seen = look(
+    facts = probe(
         Shell(
             tmp_path,
             ssh='echo "Debian GNU/Linux: authorised people only" >&2; shift $(($# - 2)); exec "$@"',
@@ -55,7 +57,7 @@ def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) 
         )
     )
 
-    (side,) = seen.sides
+    (side,) = facts.sides
     assert (side.installed, side.runs, side.is_server, side.can_connect, side.login_error) == (
         True,
         False,
@@ -63,26 +65,28 @@ def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) 
         False,
         "",
     )
-    assert seen.server is not None
-    assert (seen.server.installed, seen.server.runs) == (True, True)
-    assert [(one.name, [client.nodeid for client in one.clients]) for one in seen.server.clusters] == [
+    assert facts.server is not None
+    assert (facts.server.installed, facts.server.runs) == (True, True)
+    assert [(cluster.name, [client.nodeid for client in cluster.clients]) for cluster in facts.server.clusters] == [
         ("gxtest", [1, 2, 3])
     ]
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("ssh_script", "why"),
     [("echo 'root@192.0.2.100: Permission denied (publickey).' >&2", "Permission denied"), ("", "no response")],
 )
-def test_a_login_that_is_refused_is_told_with_its_reason(tmp_path: Path, said: str, why: str) -> None:
-    seen = look(Shell(tmp_path, ssh=f"{said}\nexit 255", timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"'))
+def test_qnetd_probe_reports_the_reason_for_a_failed_ssh_login(tmp_path: Path, ssh_script: str, why: str) -> None:
+    facts = probe(
+        Shell(tmp_path, ssh=f"{ssh_script}\nexit 255", timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"')
+    )
 
-    assert seen.server is None
-    assert why in seen.sides[0].login_error
+    assert facts.server is None
+    assert why in facts.sides[0].login_error
 
 
-def test_without_an_address_nobody_is_asked(tmp_path: Path) -> None:
-    seen = look(Shell(tmp_path, ssh=f"touch {tmp_path}/asked"), address="")
+def test_qnetd_probe_does_not_run_ssh_without_a_server_address(tmp_path: Path) -> None:
+    facts = probe(Shell(tmp_path, ssh=f"touch {tmp_path}/asked"), address="")
 
     assert not (tmp_path / "asked").exists()
-    assert seen.server is None
+    assert facts.server is None

@@ -79,10 +79,10 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
     world = cluster_with_secrets()
     world.ct(102, "pve02", "lxc.mount.entry: //nas/a mnt cifs password=PLANTED 0 0\n\n[s]\n#password%3A PLANTED\n")
     world["pve01"].overrides["ssh-keys"] = (0, 'accepts environment="A=PLANTED" ssh-rsa AAAAB3 root@pve02\n', "")
-    look = world.look(*all_sections().values())
+    raw_facts = world.look(*all_sections().values())
 
-    recording.save(look, tmp_path / "rec")
-    box = zipfile.ZipFile(io.BytesIO(recording.as_zip(look, rpo_seconds=None)))
+    recording.save(raw_facts, tmp_path / "rec")
+    box = zipfile.ZipFile(io.BytesIO(recording.as_zip(raw_facts, rpo_seconds=None)))
 
     files = {str(file): file.read_bytes() for file in tmp_path.rglob("*") if file.is_file()}
     files |= {name: box.read(name) for name in box.namelist()}
@@ -91,16 +91,16 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
 
 
 def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
-    look = cluster_with_secrets().look(*all_sections().values())
-    recording.save(look, tmp_path / "rec")
+    raw_facts = cluster_with_secrets().look(*all_sections().values())
+    recording.save(raw_facts, tmp_path / "rec")
 
-    live, replayed = cluster.assemble(look), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
+    live, replayed = cluster.assemble(raw_facts), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
 
     for report in (*REPORTS.values(), ha_status_report):
         assert printed(report(replayed)) == printed(report(live))
 
 
-def test_snapshot_config_still_tells_which_redacted_values_differ(tmp_path: Path) -> None:
+def test_snapshot_config_diff_still_shows_which_redacted_values_differ(tmp_path: Path) -> None:
     recording.save(cluster_with_secrets().look(GUEST_CONFIGS), tmp_path / "rec")
 
     facts = cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
@@ -112,12 +112,12 @@ def test_snapshot_config_still_tells_which_redacted_values_differ(tmp_path: Path
 
 @pytest.mark.parametrize("exists", [False, True])
 def test_only_the_owner_can_read_a_recording(tmp_path: Path, exists: bool) -> None:
-    folder = tmp_path / "rec"
+    directory = tmp_path / "rec"
     if exists:
-        folder.mkdir(mode=0o755)
+        directory.mkdir(mode=0o755)
 
-    recording.save(Cluster(2).look(), folder)
-    recording.add_output(folder, "pve01", "replication-log-100-0", b"log\n")
+    recording.save(Cluster(2).look(), directory)
+    recording.add_output(directory, "pve01", "replication-log-100-0", b"log\n")
 
-    modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (folder, *folder.rglob("*"))}
+    modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (directory, *directory.rglob("*"))}
     assert modes == {(True, 0o700), (False, 0o600)}

@@ -43,7 +43,7 @@ def scan(node: Path, slowdown: int = 100) -> FileScan | None:
     return parse_replica_files(Answers({source.name: Answer(0, result.stdout, b"")}, 0.0, 0.0)).get(DATASET)
 
 
-def test_a_read_is_no_change_but_a_backdated_write_is(node: Path) -> None:
+def test_replica_scan_ignores_a_read_but_detects_a_write_with_a_backdated_mtime(node: Path) -> None:
     time.sleep(1.1)
     orders = node / "replica/etc/orders"
     orders.read_text()
@@ -54,7 +54,7 @@ def test_a_read_is_no_change_but_a_backdated_write_is(node: Path) -> None:
     assert scan(node) == FileScan(7, 57344, changed=True)
 
 
-def test_a_scan_that_runs_out_of_time_has_no_result(node: Path) -> None:
+def test_replica_scan_has_no_result_if_it_times_out(node: Path) -> None:
     assert scan(node, slowdown=0) is None
 
 
@@ -64,6 +64,6 @@ def test_a_replica_that_is_unmounted_or_hidden_by_another_mount_has_no_result(no
         assert scan(node) is None
 
 
-def test_a_running_container_is_not_scanned(node: Path) -> None:
+def test_replica_scan_skips_the_dataset_of_a_running_container(node: Path) -> None:
     (node / "sockets").write_text("@/var/lib/lxc/100/command\n")
     assert scan(node) is None

@@ -83,10 +83,10 @@ def answers(node: Path, source: Source, timeouts: dict[int, int]) -> PollAnswers
 
 
 def listings(node: Path, seconds: int = 40, section: Section = RESTORE_POINTS) -> dict[str, StorageListing]:
-    seen = RESTORE_POINTS.parse(answers(node, section.sources[0], {40: seconds, SERVER_LIST_SECONDS: seconds}))
-    assert seen.value is not None, seen
-    assert seen.value.disabled == ("usb",)
-    return {listing.storage: listing for listing in seen.value.listings}
+    parsed = RESTORE_POINTS.parse(answers(node, section.sources[0], {40: seconds, SERVER_LIST_SECONDS: seconds}))
+    assert parsed.value is not None, parsed
+    assert parsed.value.disabled == ("usb",)
+    return {listing.storage: listing for listing in parsed.value.listings}
 
 
 def configs(node: Path, *volids: str, seconds: int = 20) -> dict[str, Seen[ArchiveConfig]]:
@@ -95,7 +95,7 @@ def configs(node: Path, *volids: str, seconds: int = 20) -> dict[str, Seen[Archi
     return parse_archive_configs(read, dict.fromkeys(volids, "qemu"))
 
 
-def test_a_genuine_listing_gives_times_notes_and_protection(node: Path) -> None:
+def test_real_pvesh_backup_listing_gives_times_notes_and_protection(node: Path) -> None:
     found = listings(node)
 
     assert list(found) == ["local", "vault"]
@@ -131,7 +131,9 @@ def test_a_backup_server_gives_verification_and_keys_but_no_secret(node: Path) -
         ("echo '{}'", "the output of pvesh could not be parsed"),
     ],
 )
-def test_a_storage_that_does_not_answer_is_unknown_and_costs_no_other(node: Path, script: str, error: str) -> None:
+def test_backup_storage_that_cannot_be_listed_is_unknown_and_does_not_affect_the_others(
+    node: Path, script: str, error: str
+) -> None:
     (node / "list-vault").write_text(script)
 
     found = listings(node, seconds=3 if "sleep" in script else 40)
@@ -153,7 +155,9 @@ def test_a_backup_server_lists_only_the_named_guests(node: Path) -> None:
 
 
 @pytest.mark.parametrize(("first_member", "arguments"), [("pve01", ""), ("pve02", "--vmid 999999999")])
-def test_only_the_first_member_lists_a_whole_backup_server(node: Path, first_member: str, arguments: str) -> None:
+def test_only_the_first_member_lists_all_snapshots_of_a_backup_server(
+    node: Path, first_member: str, arguments: str
+) -> None:
     (node / "pve/.members").write_text(f'  "{first_member}": {{ "id": 1, "online": 1 }}\n')
     (node / "list-vault").write_text('echo "$7 $8" >arguments; echo "[]"')
 
@@ -164,11 +168,11 @@ def test_only_the_first_member_lists_a_whole_backup_server(node: Path, first_mem
     assert SERVERS_LISTED_ONCE.sources[0] in script_for_sections(RESTORE_POINTS, SERVERS_LISTED_ONCE).sources
 
 
-def test_a_backup_server_gets_longer_than_proxmox_waits_for_it() -> None:
+def test_backup_server_listing_timeout_exceeds_the_120_seconds_that_proxmox_ve_waits() -> None:
     assert RESTORE_POINTS.sources[0].seconds > SERVER_LIST_SECONDS > 120
 
 
-def test_the_storage_library_is_loaded_once_and_a_hung_archive_costs_no_other(node: Path) -> None:
+def test_archive_config_source_loads_the_storage_library_once_and_isolates_a_hung_archive(node: Path) -> None:
     (node / "lib/PVE/Storage.pm").write_text(
         f"""package PVE::Storage; system("echo loaded >>{node}/loads");
         sub PVE::Cluster::cfs_update {{}} sub config {{ {{}} }}
@@ -186,7 +190,7 @@ def test_the_storage_library_is_loaded_once_and_a_hung_archive_costs_no_other(no
     assert (node / "loads").read_text() == "loaded\n"
 
 
-def test_pvesm_is_used_if_the_storage_library_is_not(node: Path) -> None:
+def test_archive_config_source_falls_back_to_pvesm_if_the_storage_library_is_unusable(node: Path) -> None:
     (node / "lib/PVE/Storage.pm").write_text("1;")
     (node / "good").write_text(VM_WITH_DISKS)
 
@@ -196,7 +200,7 @@ def test_pvesm_is_used_if_the_storage_library_is_not(node: Path) -> None:
     assert found["nas:missing"].kind is ProblemKind.FAILED
 
 
-def test_the_disks_of_a_vm_are_classified_by_the_map_lines() -> None:
+def test_disks_in_a_vm_backup_are_classified_by_the_qmdump_map_lines() -> None:
     config = parse_archive_config("qemu", VM_WITH_DISKS)
 
     assert [(disk.key, disk.storage, disk.content) for disk in config.disks] == [
@@ -213,7 +217,7 @@ def test_the_disks_of_a_vm_are_classified_by_the_map_lines() -> None:
     ("guest_type", "case", "name", "included", "lacking"),
     [("qemu", "vm", "shop", [], ["scsi0"]), ("lxc", "ct", "files", ["rootfs", "mp0"], ["mp1", "mp2"])],
 )
-def test_genuine_configurations_show_what_a_backup_lacks(
+def test_real_backup_configs_show_which_disks_the_backup_includes_and_lacks(
     guest_type: str, case: str, name: str, included: list[str], lacking: list[str]
 ) -> None:
     config = parse_archive_config(guest_type, (CAPTURES / f"extractconfig-{case}.out").read_text())

@@ -35,13 +35,15 @@ sub storage_info {
 """
 
 
-def states(folder: Path, library: str) -> dict[str, tuple[str, int]]:
-    (folder / "PVE").mkdir()
-    (folder / "PVE/Storage.pm").write_text(library)
-    (folder / "pvesm").write_text("#!/bin/sh\necho 'Name Type Status Total Used Available %\nall dir active 9 1 8 1%'")
-    (folder / "pvesm").chmod(0o755)
+def states(directory: Path, library: str) -> dict[str, tuple[str, int]]:
+    (directory / "PVE").mkdir()
+    (directory / "PVE/Storage.pm").write_text(library)
+    (directory / "pvesm").write_text(
+        "#!/bin/sh\necho 'Name Type Status Total Used Available %\nall dir active 9 1 8 1%'"
+    )
+    (directory / "pvesm").chmod(0o755)
     (source,) = SEPARATE_STORAGES.sources
-    shell = f"export PATH={folder}:$PATH PERL5LIB={folder}\n{source.shell.replace(scaled_timeout(20), '3')}"
+    shell = f"export PATH={directory}:$PATH PERL5LIB={directory}\n{source.shell.replace(scaled_timeout(20), '3')}"
     rows = parse_storage_states(run(replace(source, shell=shell))).value
     return {row.name: (row.status, row.available) for row in rows}
 
@@ -56,7 +58,7 @@ def test_a_storage_that_hangs_does_not_hide_the_others(tmp_path: Path) -> None:
     }
 
 
-def test_a_runbook_condition_reads_its_storage_beside_one_that_hangs(tmp_path: Path) -> None:
+def test_runbook_condition_reads_the_status_of_its_storage_while_another_storage_hangs(tmp_path: Path) -> None:
     (tmp_path / "PVE").mkdir()
     (tmp_path / "PVE/Storage.pm").write_text(LIBRARY)
     line = _storage_status("san").replace("' 20 |", "' 2 |")
@@ -72,5 +74,5 @@ def test_pvesm_is_used_if_the_storage_library_has_changed(tmp_path: Path, librar
 
 
 @pytest.mark.parametrize("section", [ROOM, STORAGES])
-def test_the_section_replaces_pvesm_status(section) -> None:
+def test_separate_storages_section_replaces_the_pvesm_status_source(section) -> None:
     assert set(SEPARATE_STORAGES.sources) <= set(script_for_sections(section, SEPARATE_STORAGES).sources)

@@ -1,4 +1,4 @@
-"""The facts script runs every source side by side under its own limit, and frames the answers unmistakably."""
+"""The facts script runs its sources in parallel, each with a timeout, and delimits their output unambiguously."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_each_source_keeps_its_bytes_streams_and_exit_status() -> None:
     assert answers.by_name["quiet"].stdout == b""
 
 
-def test_a_source_over_its_limit_costs_that_limit_once_and_no_other_answer() -> None:
+def test_slow_sources_time_out_in_parallel_without_affecting_other_sources() -> None:
     started = time.monotonic()
     answers = run(Source("slow", "sleep 20", 1), Source("slower", "sleep 20", 1), Source("quick", "echo yes", 2))
 
@@ -53,12 +53,12 @@ def test_a_source_over_its_limit_costs_that_limit_once_and_no_other_answer() -> 
     assert answers.by_name["quick"].stdout == b"yes\n"
 
 
-def test_a_source_that_prints_without_end_is_stopped_and_costs_no_other_answer() -> None:
+def test_source_with_endless_output_is_stopped_without_affecting_other_sources() -> None:
     answers = run(Source("flood", "yes", 20), Source("piped", "yes | cat", 20), Source("other", "echo yes", 2))
 
     for name in ("flood", "piped"):
-        seen = answers.read(name, "journalctl", str)
-        assert seen.problem == Problem(ProblemKind.FAILED, "journalctl exceeded the output size limit")
+        parsed = answers.read(name, "journalctl", str)
+        assert parsed.problem == Problem(ProblemKind.FAILED, "journalctl exceeded the output size limit")
         assert answers.by_name[name].stdout == b""
     assert answers.by_name["other"].stdout == b"yes\n"
 
@@ -67,7 +67,7 @@ def test_a_source_that_ignores_sigterm_is_killed() -> None:
     assert run(Source("stubborn", "trap '' TERM; sleep 20 & wait; sleep 20", 1)).by_name["stubborn"].timed_out
 
 
-def test_a_source_that_not_even_sigkill_ends_is_left_behind(tmp_path: Path) -> None:
+def test_facts_script_does_not_wait_for_a_source_that_survives_sigkill(tmp_path: Path) -> None:
     """A process in its own session is out of reach of every signal, like one in uninterruptible sleep."""
     stuck = Source("stuck", f"exec setsid sh -c 'echo $$ >{tmp_path}/pid; exec sleep 60'", 1)
 
@@ -101,7 +101,7 @@ def test_a_timeout_ends_the_children_of_a_source_but_no_source_with_a_longer_tim
     assert answers.by_name["patient"].stdout == b"released\n"
 
 
-def test_sources_that_answer_at_once_take_turns_in_one_shell_and_stay_apart() -> None:
+def test_quick_sources_share_one_shell_without_sharing_variables_or_arguments() -> None:
     answers = run(
         Source("first", "cd /; set -- a b; name=first; echo $#; exit 3", 2, quick=True),
         Source("second", 'echo "${name-unset} $#"; echo said >&2', 2, quick=True),
@@ -116,7 +116,7 @@ def test_sources_that_answer_at_once_take_turns_in_one_shell_and_stay_apart() ->
     assert answers.by_name["aside"].stdout == b"beside\n"
 
 
-def test_one_that_hangs_after_all_costs_the_limit_once_and_those_whose_turn_had_come_have_answered() -> None:
+def test_hung_quick_source_times_out_with_the_later_quick_sources_but_not_the_earlier_ones() -> None:
     started = time.monotonic()
     answers = run(
         Source("before", "echo yes", 1, quick=True),
@@ -126,7 +126,7 @@ def test_one_that_hangs_after_all_costs_the_limit_once_and_those_whose_turn_had_
     )
 
     assert time.monotonic() - started < 15
-    assert {name for name, one in answers.by_name.items() if one.timed_out} == {"hangs", "after"}
+    assert {name for name, answer in answers.by_name.items() if answer.timed_out} == {"hangs", "after"}
 
 
 def test_an_inline_source_has_its_own_arguments_streams_and_exit_status() -> None:
@@ -160,41 +160,41 @@ def test_the_clock_that_is_derived_from_the_uptime_agrees_with_date() -> None:
     assert derived <= answers.ended <= time.time() + 0.02
 
 
-def test_what_needs_pmxcfs_waits_for_the_probe_and_is_skipped_where_it_fails() -> None:
+def test_source_that_needs_pmxcfs_is_skipped_if_the_pmxcfs_probe_fails_or_times_out() -> None:
     needy = Source("needy", "echo yes", 2, needs_pmxcfs=True)
 
     assert run(needy).by_name["needy"].stdout == b"yes\n"
     for probe in (Source("probe", "exit 3", 2), Source("probe", "sleep 9", 1)):
-        for one in (needy, replace(needy, quick=True)):
-            skipped = run(one, probe=probe).by_name["needy"]
+        for source in (needy, replace(needy, quick=True)):
+            skipped = run(source, probe=probe).by_name["needy"]
             assert skipped.skipped
             assert not skipped.timed_out
 
 
-def test_nothing_is_left_on_the_node(tmp_path: Path) -> None:
+def test_facts_script_leaves_no_temporary_files_on_the_node(tmp_path: Path) -> None:
     script = compose_script([Source("a", "echo a", 1), Source("slow", "sleep 9", 1)], WELL)
     script = script.replace("/run/pvefleet.", f"{tmp_path}/pvefleet.")
 
-    done = subprocess.run(
+    result = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=30, check=True
     )
 
-    assert decode_answers(done.stdout, NONCE).by_name["a"].stdout == b"a\n"
+    assert decode_answers(result.stdout, NONCE).by_name["a"].stdout == b"a\n"
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_truncated_answer_is_never_taken_for_a_whole_one() -> None:
+def test_facts_script_output_truncated_at_any_length_is_rejected() -> None:
     script = compose_script([Source("a", "echo a", 1)], WELL)
-    whole = subprocess.run(
+    complete = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, check=True
     ).stdout
-    decode_answers(whole, NONCE)
-    for length in range(len(whole)):
+    decode_answers(complete, NONCE)
+    for length in range(len(complete)):
         with pytest.raises(BrokenOff):
-            decode_answers(whole[:length], NONCE)
+            decode_answers(complete[:length], NONCE)
 
 
-def test_names_that_could_break_the_script_are_refused() -> None:
+def test_invalid_or_duplicate_source_names_are_refused() -> None:
     for bad in ("", "A", "a b", "a;b", "-a", "a\n"):
         with pytest.raises(ValueError, match="names"):
             compose_script([Source(bad, "true", 1)], WELL)
@@ -208,7 +208,7 @@ def parse(text: str) -> str:
     return text
 
 
-def test_an_answer_becomes_a_value_or_the_reason_why_there_is_none() -> None:
+def test_source_output_is_read_as_a_value_or_as_the_matching_problem_kind() -> None:
     answers = run(
         Source("good", "echo good", 1),
         Source("bad", "echo bad", 1),
@@ -236,59 +236,59 @@ def test_an_answer_becomes_a_value_or_the_reason_why_there_is_none() -> None:
     assert problem.message == "why"
 
 
-def test_texts_that_are_alike_are_parsed_once_and_others_each() -> None:
+def test_parse_cache_parses_each_distinct_text_only_once() -> None:
     parsed: list[str] = []
 
     def parse(text: str) -> list[str]:
         parsed.append(text)
         return text.split()
 
-    alike = ParseCache()
-    first, again, other = (alike.cached(parse)(text) for text in ("a b", "a b", "a c"))
+    cache = ParseCache()
+    first, again, other = (cache.cached(parse)(text) for text in ("a b", "a b", "a c"))
 
     assert first is again
     assert other == ["a", "c"]
     assert parsed == ["a b", "a c"]
 
 
-def test_the_same_text_means_something_else_to_another_parser() -> None:
-    alike = ParseCache()
+def test_parse_cache_keeps_separate_results_for_different_parsers() -> None:
+    cache = ParseCache()
 
-    assert (alike.cached(len)("abc"), alike.cached(str.upper)("abc")) == (3, "ABC")
+    assert (cache.cached(len)("abc"), cache.cached(str.upper)("abc")) == (3, "ABC")
 
 
-def test_nothing_is_left_of_a_look_whose_asker_is_gone(tmp_path: Path) -> None:
+def test_facts_script_removes_its_temporary_files_if_the_client_disconnects(tmp_path: Path) -> None:
     text = compose_script([Source("slow", "sleep 0.3; seq 99999", 5)], WELL).replace(
         "/run/pvefleet.", f"{tmp_path}/pvefleet."
     )
-    with subprocess.Popen(["/bin/sh", "-s", "--", NONCE], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as look:
-        assert look.stdin
-        assert look.stdout
-        look.stdin.write(text.encode())
-        look.stdin.close()
-        look.stdout.close()
-        look.wait(10)
+    with subprocess.Popen(["/bin/sh", "-s", "--", NONCE], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdin
+        assert process.stdout
+        process.stdin.write(text.encode())
+        process.stdin.close()
+        process.stdout.close()
+        process.wait(10)
 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_generated_file_that_was_cut_off_is_read_anew(tmp_path: Path) -> None:
+def test_truncated_generated_pmxcfs_file_is_read_again(tmp_path: Path) -> None:
     (tmp_path / "cut").write_text('{\n"ids": {\n"100": { "no')
     (tmp_path / "whole").write_text('{\n"ids": {\n}\n\n}\n')
     grows = f"cd {tmp_path}; dd() {{ cat vmlist; mv whole vmlist 2>/dev/null || true; }}; mv cut vmlist\n"
 
-    done = subprocess.run(
+    result = subprocess.run(
         ["/bin/sh", "-c", grows + read_generated("vmlist")], capture_output=True, text=True, check=True
     )
 
-    assert done.stdout == '{\n"ids": {\n}\n\n}\n'
+    assert result.stdout == '{\n"ids": {\n}\n\n}\n'
 
 
-def test_a_generated_file_that_is_not_there_is_a_failure(tmp_path: Path) -> None:
-    done = subprocess.run(["/bin/sh", "-c", read_generated(f"{tmp_path}/none")], capture_output=True, check=False)
+def test_reading_a_missing_generated_pmxcfs_file_fails(tmp_path: Path) -> None:
+    result = subprocess.run(["/bin/sh", "-c", read_generated(f"{tmp_path}/none")], capture_output=True, check=False)
 
-    assert done.returncode != 0
-    assert b"No such file" in done.stderr
+    assert result.returncode != 0
+    assert b"No such file" in result.stderr
 
 
 def count_processes(sources: list[Source]) -> int:
@@ -296,9 +296,9 @@ def count_processes(sources: list[Source]) -> int:
     unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork"]
     next_pid = f"/bin/sh -s -- {NONCE}; /bin/sh -c 'echo $$' >&2; true"
     script = compose_script(sources, replace(WELL, seconds=HANGS)).encode()
-    done = subprocess.run([*unshare, "/bin/sh", "-c", next_pid], input=script, capture_output=True, check=True)
-    assert all(answer.exit == 0 for answer in decode_answers(done.stdout, NONCE).by_name.values())
-    return int(done.stderr) - len(["outer shell", "script", "echo"])
+    result = subprocess.run([*unshare, "/bin/sh", "-c", next_pid], input=script, capture_output=True, check=True)
+    assert all(answer.exit == 0 for answer in decode_answers(result.stdout, NONCE).by_name.values())
+    return int(result.stderr) - len(["outer shell", "script", "echo"])
 
 
 def test_the_script_starts_one_process_per_source_unless_inline_and_a_fixed_number_besides() -> None:

@@ -1,4 +1,4 @@
-"""What a node's script reads of its pools: the real shell text, on the lab's ZFS below a folder of ours."""
+"""Tests for the ZFS sources, run by a real shell against the lab's emulated ZFS in a temporary directory."""
 
 from __future__ import annotations
 
@@ -29,116 +29,118 @@ sys.exit(main.run(Store(Path({pool!r})), sys.argv[1:]))
 """
 
 
-class Machine:
-    """A machine whose ``zfs`` is whatever a script says."""
+class FakeNode:
+    """A node whose ``zfs`` command is a replaceable script."""
 
     def __init__(self, root: Path) -> None:
         self.store = Store(root / "node")
         self.command = root / "bin" / "zfs"
         self.command.parent.mkdir()
-        self.says(COMMAND.format(python=sys.executable, root=str(ROOT), pool=str(root / "node")))
+        self.set_zfs_script(COMMAND.format(python=sys.executable, root=str(ROOT), pool=str(root / "node")))
 
-    def says(self, script: str) -> None:
+    def set_zfs_script(self, script: str) -> None:
         self.command.write_text(script)
         self.command.chmod(0o755)
 
     def answers(self, sources: Iterable[Source]) -> Answers:
         path = f"{self.command.parent}:/usr/bin:/bin"
-        found = {}
-        for one in sources:
-            done = subprocess.run(["/bin/sh", "-c", one.shell], capture_output=True, env={"PATH": path}, check=False)
-            found[one.name] = Answer(done.returncode, done.stdout, done.stderr)
-        return Answers(found, 0.0, 0.0)
+        answers = {}
+        for source in sources:
+            result = subprocess.run(
+                ["/bin/sh", "-c", source.shell], capture_output=True, env={"PATH": path}, check=False
+            )
+            answers[source.name] = Answer(result.returncode, result.stdout, result.stderr)
+        return Answers(answers, 0.0, 0.0)
 
     def facts(self) -> ZfsFacts:
         return zfs.parse_zfs(self.answers(zfs.SOURCES))
 
     def held(self) -> Seen[tuple[HeldSnapshot, ...]]:
-        """What the section of replication reads of the pools."""
+        """Return the replication snapshots, as the replication section reads them."""
         return replication.held_snapshots(
-            self.answers(one for one in replication.SOURCES if one.name == "replication-held")
+            self.answers(source for source in replication.SOURCES if source.name == "replication-held")
         )
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    return Machine(tmp_path)
+def node(tmp_path: Path) -> FakeNode:
+    return FakeNode(tmp_path)
 
 
-def test_datasets_have_their_sizes_and_only_guests_volumes_have_their_snapshots(machine: Machine) -> None:
+def test_zfs_facts_have_the_sizes_of_all_datasets_but_only_the_snapshots_of_guest_volumes(node: FakeNode) -> None:
     disk = f"{DATA}/vm-100-disk-0"
-    machine.store.create(disk, VOLUME, {"volsize": str(4 * GIB), "refreservation": str(4 * GIB)})
+    node.store.create(disk, VOLUME, {"volsize": str(4 * GIB), "refreservation": str(4 * GIB)})
     for name in ("base", "__replicate_100-0_1795000000__"):
-        machine.store.take_snapshot(disk, name)
-    machine.store.take_snapshot(DATA, "autosnap_2026-11-21_hourly")
+        node.store.take_snapshot(disk, name)
+    node.store.take_snapshot(DATA, "autosnap_2026-11-21_hourly")
 
-    facts = machine.facts()
+    facts = node.facts()
 
     assert facts.datasets.value is not None, facts.datasets.problem
     assert facts.snapshots.value is not None, facts.snapshots.problem
-    found = {one.name: one for one in facts.datasets.value}
-    assert (found[disk].volume, found[disk].volsize) == (True, 4 * GIB)
-    assert found[disk].used >= 4 * GIB
-    assert (found[DATA].volume, found[DATA].volsize) == (False, None)
-    assert found[DATA].available > 0
-    assert [one.name for one in facts.snapshots.value] == ["base", "__replicate_100-0_1795000000__"]
-    assert {one.dataset for one in facts.snapshots.value} == {disk}
-    assert len({one.guid for one in facts.snapshots.value}) == 2
-    assert machine.held().value == (HeldSnapshot(disk, "__replicate_100-0_1795000000__"),)
+    datasets = {dataset.name: dataset for dataset in facts.datasets.value}
+    assert (datasets[disk].volume, datasets[disk].volsize) == (True, 4 * GIB)
+    assert datasets[disk].used >= 4 * GIB
+    assert (datasets[DATA].volume, datasets[DATA].volsize) == (False, None)
+    assert datasets[DATA].available > 0
+    assert [snapshot.name for snapshot in facts.snapshots.value] == ["base", "__replicate_100-0_1795000000__"]
+    assert {snapshot.dataset for snapshot in facts.snapshots.value} == {disk}
+    assert len({snapshot.guid for snapshot in facts.snapshots.value}) == 2
+    assert node.held().value == (HeldSnapshot(disk, "__replicate_100-0_1795000000__"),)
 
 
-def test_an_encrypted_dataset_is_known_and_an_older_recording_does_without(machine: Machine) -> None:
-    machine.store.create(f"{DATA}/vm-100-disk-0", VOLUME, {"volsize": str(GIB), "encryption": "aes-256-gcm"})
-    answers = machine.answers(zfs.SOURCES)
-    found = zfs.parse_zfs(answers).datasets.value
-    assert found is not None
-    assert {one.name for one in found if one.encrypted} == {f"{DATA}/vm-100-disk-0"}
+def test_zfs_encryption_is_detected_and_defaults_to_false_in_an_older_recording(node: FakeNode) -> None:
+    node.store.create(f"{DATA}/vm-100-disk-0", VOLUME, {"volsize": str(GIB), "encryption": "aes-256-gcm"})
+    answers = node.answers(zfs.SOURCES)
+    datasets = zfs.parse_zfs(answers).datasets.value
+    assert datasets is not None
+    assert {dataset.name for dataset in datasets if dataset.encrypted} == {f"{DATA}/vm-100-disk-0"}
 
     lines = answers.by_name["zfs-datasets"].stdout.decode().splitlines()
     older = "".join("\t".join(line.split("\t")[:7]) + "\n" for line in lines).encode()
-    found = zfs.parse_zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
-    assert found is not None
-    assert [one.encrypted for one in found] == [False] * 3
+    datasets = zfs.parse_zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
+    assert datasets is not None
+    assert [dataset.encrypted for dataset in datasets] == [False] * 3
 
 
-def test_what_snapshots_and_saved_memory_take(machine: Machine) -> None:
+def test_zfs_size_source_reports_guest_snapshots_and_vmstate_volumes(node: FakeNode) -> None:
     disk, memory = f"{DATA}/vm-100-disk-0", f"{DATA}/vm-100-state-base"
     for name in (disk, memory):
-        machine.store.create(name, VOLUME, {"volsize": str(GIB), "refreservation": str(GIB)})
-    machine.store.take_snapshot(disk, "base")
-    machine.store.take_snapshot(DATA, "autosnap_2026-11-21_hourly")
+        node.store.create(name, VOLUME, {"volsize": str(GIB), "refreservation": str(GIB)})
+    node.store.take_snapshot(disk, "base")
+    node.store.take_snapshot(DATA, "autosnap_2026-11-21_hourly")
 
-    found = zfs.parse_snapshot_sizes(machine.answers(zfs.SIZE_SOURCES)).value
+    sizes = zfs.parse_snapshot_sizes(node.answers(zfs.SIZE_SOURCES)).value
 
-    assert found is not None
-    assert found.keys() == {f"{disk}@base", memory}
-    assert found[memory] >= GIB
-
-
-def test_a_pool_without_snapshots_has_none(machine: Machine) -> None:
-    assert machine.facts().snapshots.value == ()
-    assert machine.held().value == ()
+    assert sizes is not None
+    assert sizes.keys() == {f"{disk}@base", memory}
+    assert sizes[memory] >= GIB
 
 
-@pytest.mark.parametrize("said", ["The ZFS modules are not loaded.", "/dev/zfs and /proc/self/mounts are required."])
-def test_a_machine_without_zfs_is_no_problem_of_its_own(machine: Machine, said: str) -> None:
-    machine.says(f"#!/bin/sh\necho '{said}' >&2\nexit 1\n")
-    assert machine.facts().datasets.kind is ProblemKind.ABSENT
-
-    machine.command.unlink()
-    assert machine.facts().snapshots.kind is ProblemKind.ABSENT
-    assert machine.held().kind is ProblemKind.ABSENT
+def test_zfs_snapshot_lists_are_empty_for_a_pool_without_snapshots(node: FakeNode) -> None:
+    assert node.facts().snapshots.value == ()
+    assert node.held().value == ()
 
 
-def test_a_list_that_broke_off_is_not_a_pool_without_snapshots(machine: Machine) -> None:
-    machine.says("#!/bin/sh\nprintf 'rpool/data/vm-100-disk-0@a\\t1\\t2\\t3\\n'\necho 'I/O error' >&2\nexit 1\n")
+@pytest.mark.parametrize("error", ["The ZFS modules are not loaded.", "/dev/zfs and /proc/self/mounts are required."])
+def test_zfs_facts_are_absent_and_not_failed_on_a_node_without_zfs(node: FakeNode, error: str) -> None:
+    node.set_zfs_script(f"#!/bin/sh\necho '{error}' >&2\nexit 1\n")
+    assert node.facts().datasets.kind is ProblemKind.ABSENT
 
-    facts = machine.facts()
+    node.command.unlink()
+    assert node.facts().snapshots.kind is ProblemKind.ABSENT
+    assert node.held().kind is ProblemKind.ABSENT
+
+
+def test_zfs_snapshot_listing_that_fails_midway_is_reported_as_a_failure(node: FakeNode) -> None:
+    node.set_zfs_script("#!/bin/sh\nprintf 'rpool/data/vm-100-disk-0@a\\t1\\t2\\t3\\n'\necho 'I/O error' >&2\nexit 1\n")
+
+    facts = node.facts()
 
     assert (facts.snapshots.value, facts.snapshots.kind) == (None, ProblemKind.FAILED)
 
 
-def test_what_is_no_snapshot_is_named_and_no_traceback() -> None:
+def test_zfs_snapshot_line_without_a_snapshot_name_is_quoted_in_the_parse_problem() -> None:
     answers = Answers({"replication-held": Answer(0, b"rpool/data/vm-100-disk-0\n", b"")}, 0.0, 0.0)
 
     problem = replication.held_snapshots(answers).problem
