@@ -1,4 +1,4 @@
-"""What holds for every test: hypothesis, a clean environment, interrupts, and no lab test left out in CI."""
+"""Set up every test run: Hypothesis profiles, a clean environment, SIGINT handling and the rules for lab tests."""
 
 from __future__ import annotations
 
@@ -21,40 +21,41 @@ from pvefleet.core import program
 # Lab tests run `fab`, so code that runs inside pytest prints the same name. This precedes all other product imports.
 program.PROGRAM = "fab"
 
-# As in the command line: with Python's default thresholds, tests of large clusters spend their time in the collector.
+# Use the thresholds of the command line. With Python's defaults, tests of large clusters spend most of their time in
+# the garbage collector.
 gc.set_threshold(250_000, 10, 50)
 
-# Screens show times in the local zone.
+# Reports show times in the local time zone.
 os.environ["TZ"] = "UTC"
 time.tzset()
 
-# What they find has to be seen where they fail.
+# These modules contain assertions, whose failure messages must show the compared values.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
 
 pytest_plugins = ["tests.runner.plugin", "tests.support.real_time"]
 
 IN_CI = bool(os.environ.get("CI"))
 
-_MEMORY = "/dev/shm"
-"""Stages write and replace thousands of small files: on a disk that takes a good part of their time."""
+_RAM_DIRECTORY = "/dev/shm"
+"""In-memory clusters write and replace thousands of small files, which takes much of their time on a disk."""
 
-_failed_in: dict[str, str] = {}
-"""The first test of each file that has failed in this run."""
+_first_failure_by_file: dict[str, str] = {}
+"""The name of the first test that failed in each file during this run."""
 
-_KILLED = {
-    "SWEPT": "procedures, killed in memory and taken up by another process",
+_KILL_SUMMARY_TITLES = {
+    "SWEPT": "procedures, killed in memory and resumed by another process",
     "KILLED": "fab processes, killed by SIGKILL on a lab",
 }
 
-# A deadline per example only measures how busy the machine is. CI looks at the same examples every time; elsewhere new
-# ones are tried and failures kept, and HYPOTHESIS_PROFILE=thorough is for a quiet night.
+# A deadline per example would only measure the load of the machine. CI runs the same examples every time. Other runs
+# try new examples and store the failures. HYPOTHESIS_PROFILE=thorough is meant for an overnight run.
 _UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("here", _UNTIMED)
 settings.register_profile("ci", _UNTIMED, derandomize=True, print_blob=True)
 settings.register_profile("thorough", _UNTIMED, max_examples=5000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if IN_CI else "here"))
 
-# A job in the background of a shell is started with interrupts ignored; here they count as at a terminal.
+# A shell starts a background job with SIGINT ignored. Restore the handler that a foreground job has.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
@@ -64,7 +65,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_cmdline_main() -> Generator[None, int, int]:
-    """End with pytest's own exit code: even if a test has started the command line in this process."""
+    """Exit with pytest's own exit code, even if a test has run the command line in this process."""
     code = int(pytest.ExitCode.INTERNAL_ERROR)
     try:
         code = yield
@@ -77,46 +78,48 @@ def pytest_cmdline_main() -> Generator[None, int, int]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Forget what steers the tool or Python: whoever runs the tests may have set it, and the tests must not notice.
+    """Remove the environment variables that configure pvefleet or Python, so that they cannot affect the tests.
 
-    The lab's cache may stay; and a suite for real nodes (--hosts) is about the very inventory that is named there.
+    PVEFLEET_LAB_CACHE is kept. A run against real nodes (--hosts) keeps all PVEFLEET_ variables, because they belong to
+    the inventory under test.
     """
     if not config.getoption("hosts", None):
         for name in [name for name in os.environ if name.startswith("PVEFLEET_") and name != "PVEFLEET_LAB_CACHE"]:
             del os.environ[name]
-        sys.addaudithook(stay_here)
+        sys.addaudithook(block_remote_connections)
     os.environ.pop("PYTHONUNBUFFERED", None)
-    if "TMPDIR" not in os.environ and has_room(_MEMORY):
-        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", _MEMORY)
+    if "TMPDIR" not in os.environ and can_hold_test_files(_RAM_DIRECTORY):
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", _RAM_DIRECTORY)
 
 
-def has_room(folder: str) -> bool:
-    """Can the tests' files lie there? Some of them are programs."""
-    if not os.access(folder, os.W_OK):
+def can_hold_test_files(directory: str) -> bool:
+    """Check that *directory* is writable, allows programs to run, and has more than 4 GiB free."""
+    if not os.access(directory, os.W_OK):
         return False
-    found = os.statvfs(folder)
-    return not found.f_flag & os.ST_NOEXEC and found.f_bavail * found.f_frsize > 4 * 2**30
+    file_system = os.statvfs(directory)
+    return not file_system.f_flag & os.ST_NOEXEC and file_system.f_bavail * file_system.f_frsize > 4 * 2**30
 
 
-def stay_here(event: str, arguments: tuple[Any, ...]) -> None:
-    """Let no test reach another machine: the addresses of made-up clusters may be somebody's."""
+def block_remote_connections(event: str, arguments: tuple[Any, ...]) -> None:
+    """Block traffic to other hosts, because the addresses of a simulated cluster may belong to real hosts."""
     if event in ("socket.connect", "socket.sendto"):
         address = arguments[1]
         if isinstance(address, tuple) and not str(address[0]).startswith(("127.", "::1", "localhost")):
-            raise OSError(errno.ENETUNREACH, f"no test talks to {address[0]}")
+            raise OSError(errno.ENETUNREACH, f"tests must not connect to {address[0]}")
     elif event == "subprocess.Popen" and "ping" in map(str, arguments[1][:1]):
-        raise FileNotFoundError(errno.ENOENT, "no test asks another machine for a sign of life")
+        raise FileNotFoundError(errno.ENOENT, "tests must not run ping")
 
 
 def pytest_collection_finish() -> None:
-    """Keep ten thousand collected tests out of every search for garbage, and search rarely."""
-    # With its first example an old hypothesis asks the collector who holds its generator, and that sees nothing frozen.
+    """Exclude the collected tests from garbage collection, and make collections infrequent."""
+    # On its first example, an old Hypothesis version asks the garbage collector for the referrers of its random
+    # generator. The collector ignores frozen objects, so run one example before the freeze.
     settings(database=None)(given(st.none())(lambda _: None))()
     gc.freeze()
     gc.set_threshold(20_000)
 
 
-def _file(nodeid: str) -> str:
+def _test_file_of(nodeid: str) -> str:
     return nodeid.partition("::")[0]
 
 
@@ -127,58 +130,67 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
         if reason := why_no_lab():
             pytest.skip(reason)
-    if item.get_closest_marker("chained") and (broken := _failed_in.get(_file(item.nodeid))):
-        pytest.fail(f"this test continues from {broken}, which has failed", pytrace=False)
+    if item.get_closest_marker("chained") and (failed_test := _first_failure_by_file.get(_test_file_of(item.nodeid))):
+        pytest.fail(f"this test continues from {failed_test}, which has failed", pytrace=False)
 
 
-def killed(where: str) -> Counter[str]:
-    """How many processes were killed in the middle of a change so far; empty where there were none.
+def kill_counts(counter_name: str) -> Counter[str]:
+    """Return how many processes have been killed during a change so far, by procedure or command.
 
     Args:
-        where: ``SWEPT`` for those in memory, ``KILLED`` for those on a lab.
+        counter_name: ``SWEPT`` for kills in memory, ``KILLED`` for kills on a lab.
     """
     module = sys.modules.get("tests.support.swept")
-    return getattr(module, where) if module else Counter()
+    return getattr(module, counter_name) if module else Counter()
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """End the processes that tests have shared, where any did; a worker hands over how many it has killed."""
-    for name in ("labs", "forked"):
-        if (module := sys.modules.get(f"tests.support.{name}")) is not None:
-            module.end()
+    """Stop the labs and processes that tests have shared. An xdist worker also reports its kill counts."""
+    if "tests.support.labs" in sys.modules:
+        from tests.support import labs
+
+        labs.end()
+    if "tests.support.forked" in sys.modules:
+        from tests.support import forked
+
+        forked.stop_idle_processes()
     if hasattr(session.config, "workeroutput"):
-        session.config.workeroutput["killed"] = {where: dict(killed(where)) for where in _KILLED}
+        session.config.workeroutput["killed"] = {
+            counter_name: dict(kill_counts(counter_name)) for counter_name in _KILL_SUMMARY_TITLES
+        }
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """Add up how many the workers have killed."""
-    theirs = getattr(node, "workeroutput", {}).get("killed", {})
-    if any(theirs.values()):
+    """Add the kill counts of an xdist worker to the totals."""
+    worker_counts = getattr(node, "workeroutput", {}).get("killed", {})
+    if any(worker_counts.values()):
         import tests.support.swept as ours
 
-        for where, counts in theirs.items():
-            getattr(ours, where).update(counts)
+        for counter_name, counts in worker_counts.items():
+            getattr(ours, counter_name).update(counts)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print how many processes were killed in the middle of a change."""
-    for where, title in _KILLED.items():
-        if counts := killed(where):
+    for counter_name, title in _KILL_SUMMARY_TITLES.items():
+        if counts := kill_counts(counter_name):
             terminalreporter.section(title)
             for name, count in sorted(counts.items()):
                 terminalreporter.line(f"{count:5d}  {name}")
             if not terminalreporter.config.getoption("--every-moment"):
-                terminalreporter.line("a sample: `make test-all` takes every moment and every step")
+                terminalreporter.line("This is a sample. `make test-all` tests every kill point and every step.")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Replace a lab on which a test has failed. In CI one that was skipped has failed: there has to be a lab."""
+    """Mark the shared lab for replacement after a failure. In CI, report a skipped lab test as failed."""
     report = yield
     if report.failed:
-        _failed_in.setdefault(_file(item.nodeid), item.name)
-        if (labs := sys.modules.get("tests.support.labs")) is not None:
+        _first_failure_by_file.setdefault(_test_file_of(item.nodeid), item.name)
+        if "tests.support.labs" in sys.modules:
+            from tests.support import labs
+
             labs.replace_later()
     if IN_CI and report.skipped and not hasattr(report, "wasxfail") and item.get_closest_marker("lab"):
         report.outcome = "failed"

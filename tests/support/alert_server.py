@@ -12,7 +12,10 @@ from typing import Any
 
 
 class AlertServer(ThreadingHTTPServer):
-    """*response* is an HTTP status, ``trickle``, ``close`` or ``garbage``. A PUT request sets it to its body."""
+    """The server replies as *response* specifies: an HTTP status, ``trickle``, ``close`` or ``garbage``.
+
+    A PUT request sets *response* to the request body.
+    """
 
     def __init__(self, host: str, record: Callable[[dict[str, Any]], None]) -> None:
         super().__init__((host, 0), _Handler)

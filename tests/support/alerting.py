@@ -1,4 +1,4 @@
-"""An agent that checks an in-memory cluster from time to time, and keeps the messages that it decides to send."""
+"""An agent that checks an in-memory cluster on request, and records the alerts that it decides to send."""
 
 from __future__ import annotations
 

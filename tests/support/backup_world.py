@@ -1,4 +1,4 @@
-"""An in-memory cluster with backup jobs, backup tasks and the shared Proxmox Backup Server storage ``pbs``."""
+"""A cluster model with backup jobs, backup tasks and the shared Proxmox Backup Server storage ``pbs``."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tests.support.guest_world import GuestWorld
 from tests.support.world import WorldNode
 
 POLLED = int(datetime.fromisoformat("2026-11-21T03:21:04Z").timestamp())
-"""The time at which a world is polled."""
+"""The time at which the cluster model is polled."""
 HOUR, DAY = 3600, 86400
 
 
 class BackupWorld(GuestWorld):
-    """Ages are seconds before the poll."""
+    """A cluster model with backups. All ages are seconds before the poll."""
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
@@ -35,7 +35,7 @@ class BackupWorld(GuestWorld):
         self.listing_age = 0
 
     def encrypt(self, storage: str, key: str, exported: str = "") -> None:
-        """Give *storage* a key. A key is one hex digit; the last node has a record of the *exported* one."""
+        """Give *storage* an encryption key, written as one hex digit. pve03 has a record of the *exported* key."""
         for name in ("pve01", "pve02", "pve03"):
             record = f"exported {exported * 64} {storage}\n" if exported and name == "pve03" else ""
             self[name].overrides["backup-keys"] = (0, f"{record}{key * 64}  {storage}.enc\n", "")
@@ -46,11 +46,11 @@ class BackupWorld(GuestWorld):
         self.attempts.setdefault(node, []).append(f"{upid} {POLLED - age:08X} {storage} {vmid} {status}\n")
 
     def snapshots(self, vmid: int, number: int, name: str = "manual{}") -> None:
-        """Give a VM on pve01 snapshots."""
+        """Add a VM with *number* snapshots on pve01."""
         self.vm(vmid, "pve01", "".join(f"\n[{name.format(n)}]\nsnaptime: {n + 1}\n" for n in range(number)))
 
     def backup_facts(self) -> ClusterFacts:
-        """Read what the checks of backups need."""
+        """Collect the facts that the backup checks need."""
         return self.listing(BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST, BACKUP_KEYS)
 
     def _backup_jobs(self, _node: WorldNode) -> tuple[int, str, str]:
@@ -61,10 +61,10 @@ class BackupWorld(GuestWorld):
 
     def _backup_list(self, node: WorldNode) -> tuple[int, str, str]:
         lists_pbs = node is (self.members(node.name) or [node])[0]
-        shared = self._listed("pbs", "pbs") if lists_pbs else "delegated pbs\n"
-        return 0, f"zone +0000\n{shared}{self._listed('local', node.name)}", ""
+        shared = self._backup_listing("pbs", "pbs") if lists_pbs else "delegated pbs\n"
+        return 0, f"zone +0000\n{shared}{self._backup_listing('local', node.name)}", ""
 
-    def _listed(self, storage: str, place: str) -> str:
+    def _backup_listing(self, storage: str, place: str) -> str:
         if place in self.hung:
             return f"unread {storage}\nerror {storage} pvesm list timed out\n"
         row = (
@@ -72,13 +72,13 @@ class BackupWorld(GuestWorld):
             if storage == "pbs"
             else "local:backup/vzdump-qemu-{0}-{1:%Y_%m_%d-%H_%M_%S}.vma.zst vma.zst backup    1048576 {0}\n"
         )
-        found = ((vmid, age) for (where, vmid), age in self.backups.items() if where == place)
-        rows = (row.format(vmid, datetime.fromtimestamp(POLLED - age, UTC)) for vmid, age in found)
+        backups = ((vmid, age) for (location, vmid), age in self.backups.items() if location == place)
+        rows = (row.format(vmid, datetime.fromtimestamp(POLLED - age, UTC)) for vmid, age in backups)
         return f"{''.join(rows)}listed {storage} {POLLED - self.listing_age}\n"
 
 
 def backed_up(guests: int = 3) -> BackupWorld:
-    """Return three nodes with VMs from 100 on, which one job backed up to ``pbs`` three hours ago."""
+    """Return three nodes with VMs numbered from 100, which one job backed up to ``pbs`` three hours ago."""
     world = BackupWorld()
     world.jobs["nightly"] = "all 1;storage pbs"
     for number in range(guests):
@@ -88,5 +88,5 @@ def backed_up(guests: int = 3) -> BackupWorld:
 
 
 def of_backups(**objectives: Any) -> Callable[[BackupWorld], Sequence[Finding]]:
-    """Return a function that gives the findings of ``cluster.check`` under these objectives."""
+    """Return a function that returns the findings of ``cluster.check`` under these objectives."""
     return lambda world: check_report(world.backup_facts(), objectives=GuestObjectives(**objectives)).findings

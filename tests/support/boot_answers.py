@@ -1,4 +1,4 @@
-"""Answers of the boot check's sources for nodes in memory, and a cause for each of its findings."""
+"""Output of the boot check's sources for a cluster model, and a cause for each finding of that check."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""One process, killed at each of many moments, for the price of a single run: at each of them a copy of it dies.
+"""Kill a process at many kill points in a single run, by forking a child that dies at each kill point.
 
-``fork`` copies what is in memory. The copy gets the files as they are by then, in a mount namespace of its own, where
-they stand in the place of the others: the process that goes on sees nothing of what becomes of it.
+``fork`` copies the in-memory state. The child also gets a copy of the current files, which it mounts over the originals
+in its own mount namespace. The parent therefore continues unaffected.
 """
 
 from __future__ import annotations
@@ -30,151 +30,151 @@ _MS_BIND, _MS_REC, _MS_PRIVATE = 0x1000, 0x4000, 0x40000
 
 
 def sweep(
-    folder: Path,
-    fresh: Callable[[Path], S],
-    begin: Callable[[Process], object],
+    directory: Path,
+    make_stage: Callable[[Path], S],
+    start_run: Callable[[Process], object],
     check: Callable[[S, int], object],
     *,
     sample: int = SAMPLE,
 ) -> int:
-    """Kill what *begin* does at the moments of an undisturbed run, and let *check* go on from there, at each of them.
+    """Kill *start_run* at the kill points of an uninterrupted run, and call *check* after each kill.
 
     Args:
-        folder: for the files of all of it.
-        fresh: makes a stage in a folder.
-        begin: does with a process what is to be killed.
-        check: is handed the stage and the moment.
-        sample: of how many moments, unless every one is wanted.
+        directory: the directory for all files of the sweep.
+        make_stage: creates an in-memory cluster in a directory.
+        start_run: runs the procedure in the given process.
+        check: receives the in-memory cluster after the kill, and the kill point.
+        sample: how many kill points to test, unless ``--every-moment`` is given.
 
     Returns:
-        How many moments there are.
+        The total number of kill points.
     """
-    points = KillPoints(fresh(folder / "undisturbed"))
-    begin(points.process)
+    points = KillPoints(make_stage(directory / "undisturbed"))
+    start_run(points.process)
 
-    def check_takeover(stage: S, moment: int) -> None:
-        with points.expect_takeover(moment):
-            check(stage, moment)
+    def check_takeover(stage: S, kill_point: int) -> None:
+        with points.expect_takeover(kill_point):
+            check(stage, kill_point)
 
-    kill_at_each(folder, fresh, begin, check_takeover, points.select(sample))
+    kill_at_each(directory, make_stage, start_run, check_takeover, points.select(sample))
     return points.process.moments
 
 
 def kill_at_each(
-    folder: Path,
-    fresh: Callable[[Path], S],
-    begin: Callable[[Process], object],
+    directory: Path,
+    make_stage: Callable[[Path], S],
+    start_run: Callable[[Process], object],
     check: Callable[[S, int], object],
-    wanted: Collection[int],
+    kill_points: Collection[int],
 ) -> None:
-    """Kill *begin* at each of the *wanted* moments, and call *check* on the stage that the kill leaves."""
-    if _can_branch():
-        _branching(fresh(folder / "killed"), begin, check, frozenset(wanted))
+    """Kill *start_run* at each of the *kill_points*, and call *check* on the resulting in-memory cluster."""
+    if _can_unshare_mounts():
+        _kill_in_forks(make_stage(directory / "killed"), start_run, check, frozenset(kill_points))
         return
-    for moment in wanted:
-        stage = fresh(folder / f"killed-{moment}")
+    for kill_point in kill_points:
+        stage = make_stage(directory / f"killed-{kill_point}")
         with pytest.raises(Killed):
-            begin(stage.process("one", kill_at=moment))
-        check(stage, moment)
+            start_run(stage.process("one", kill_at=kill_point))
+        check(stage, kill_point)
 
 
-def _branching(
-    stage: S, begin: Callable[[Process], object], check: Callable[[S, int], object], wanted: Collection[int]
+def _kill_in_forks(
+    stage: S, start_run: Callable[[Process], object], check: Callable[[S, int], object], kill_points: Collection[int]
 ) -> None:
     failures: list[str] = []
-    copies: list[tuple[int, int]] = []
-    """In a copy: its moment, and where it tells what became of it."""
+    child_context: list[tuple[int, int]] = []
+    """Empty in the parent. In a child, this holds the kill point and the pipe for the result."""
 
-    def at_moment(moment: int) -> None:
-        if moment not in wanted or failures:
+    def at_moment(kill_point: int) -> None:
+        if kill_point not in kill_points or failures:
             return
-        reading, writing = os.pipe()
+        read_fd, write_fd = os.pipe()
         with warnings.catch_warnings():
-            # A test run may have threads. None of them is needed in the copy.
+            # The test process may have threads, but the child needs none of them.
             warnings.simplefilter("ignore", DeprecationWarning)
             pid = os.fork()
         if pid == 0:
-            os.close(reading)
-            copies.append((moment, writing))
+            os.close(read_fd)
+            child_context.append((kill_point, write_fd))
             try:
-                _have_files_of_its_own(stage.root)
+                _mount_private_copy(stage.root)
             except OSError:
-                _end(writing, traceback.format_exc())
+                _exit_child(write_fd, traceback.format_exc())
             process.die()
-        os.close(writing)
-        with os.fdopen(reading, "rb") as said:
-            told = said.read()
+        os.close(write_fd)
+        with os.fdopen(read_fd, "rb") as pipe:
+            payload = pipe.read()
         os.waitpid(pid, 0)
-        shutil.rmtree(_beside(stage.root), ignore_errors=True)
-        counts, failure = pickle.loads(told) if told else ({}, "it died without a word")
+        shutil.rmtree(_copy_path(stage.root), ignore_errors=True)
+        counts, failure = pickle.loads(payload) if payload else ({}, "the child exited without a result")
         SWEPT.update(counts)
         if failure:
-            failures.append(f"killed at moment {moment}:\n{failure}")
+            failures.append(f"killed at kill point {kill_point}:\n{failure}")
 
     process = stage.process("one", at_moment=at_moment)
     try:
-        begin(process)
+        start_run(process)
     except BaseException:
-        if not copies:
+        if not child_context:
             raise
-    if copies:
-        _tell(stage, check, *copies[0])
+    if child_context:
+        _check_in_child(stage, check, *child_context[0])
     if failures:
         pytest.fail(failures[0])
 
 
-def _tell(stage: S, check: Callable[[S, int], object], moment: int, writing: int) -> None:
-    """Go on in the copy, tell what became of it, and end."""
+def _check_in_child(stage: S, check: Callable[[S, int], object], kill_point: int, write_fd: int) -> None:
+    """Run *check* in the child, report the result to the parent, and exit."""
     SWEPT.clear()
     try:
-        check(stage, moment)
+        check(stage, kill_point)
     except BaseException:
-        _end(writing, traceback.format_exc())
-    _end(writing, "")
+        _exit_child(write_fd, traceback.format_exc())
+    _exit_child(write_fd, "")
 
 
-def _end(writing: int, failure: str) -> NoReturn:
-    """End a copy: nothing of the test run may go on in it."""
-    with os.fdopen(writing, "wb") as said:
-        said.write(pickle.dumps((dict(SWEPT), failure)))
+def _exit_child(write_fd: int, failure: str) -> NoReturn:
+    """Report to the parent and exit immediately, so that pytest does not continue in the child."""
+    with os.fdopen(write_fd, "wb") as pipe:
+        pipe.write(pickle.dumps((dict(SWEPT), failure)))
     os._exit(0)
 
 
-def _beside(root: Path) -> Path:
+def _copy_path(root: Path) -> Path:
     return root.with_name(f"{root.name}-copy")
 
 
 @cache
-def _can_branch() -> bool:
-    """May a copy have mounts of its own? Some systems keep that to root."""
+def _can_unshare_mounts() -> bool:
+    """Check whether a child may create a mount namespace. Some systems allow only root to do so."""
     if (pid := os.fork()) == 0:
         try:
-            _have_mounts_of_its_own(ctypes.CDLL(None, use_errno=True))
+            _unshare_mounts(ctypes.CDLL(None, use_errno=True))
         except OSError:
             os._exit(1)
         os._exit(0)
     return os.waitpid(pid, 0)[1] == 0
 
 
-def _have_mounts_of_its_own(libc: ctypes.CDLL) -> None:
+def _unshare_mounts(libc: ctypes.CDLL) -> None:
     user, group = os.geteuid(), os.getegid()
     if libc.unshare(_CLONE_NEWNS | (_CLONE_NEWUSER if user else 0)) != 0:
-        raise OSError(ctypes.get_errno(), "no mounts of its own")
+        raise OSError(ctypes.get_errno(), "cannot create a mount namespace")
     if user:
         Path("/proc/self/setgroups").write_text("deny")
         Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
         Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
 
 
-def _have_files_of_its_own(root: Path) -> None:
-    # A named pipe cannot be copied, and is made anew.
-    shutil.copytree(root, _beside(root), symlinks=True, ignore=shutil.ignore_patterns(".bell"))
+def _mount_private_copy(root: Path) -> None:
+    # A named pipe cannot be copied. It is created again when it is needed.
+    shutil.copytree(root, _copy_path(root), symlinks=True, ignore=shutil.ignore_patterns(".bell"))
     libc = ctypes.CDLL(None, use_errno=True)
-    _have_mounts_of_its_own(libc)
-    here = os.fsencode(root)
-    for done in (
+    _unshare_mounts(libc)
+    mount_point = os.fsencode(root)
+    for mount in (
         lambda: libc.mount(b"none", b"/", None, _MS_REC | _MS_PRIVATE, None),
-        lambda: libc.mount(os.fsencode(_beside(root)), here, None, _MS_BIND, None),
+        lambda: libc.mount(os.fsencode(_copy_path(root)), mount_point, None, _MS_BIND, None),
     ):
-        if done() != 0:
-            raise OSError(ctypes.get_errno(), "no files of its own")
+        if mount() != 0:
+            raise OSError(ctypes.get_errno(), "cannot mount the copy of the files")

@@ -1,4 +1,4 @@
-"""Somebody who watches a lab for moments in which no majority has quorum."""
+"""Monitor a lab, and record the times at which no majority of its nodes has quorum."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from select import select
 from lab.client import Lab
 from lab.errors import LabError
 
-_EVERY = 0.1
-_SILENT = 2.0
-"""Seconds of silence after which the lab is asked whether a node is still running."""
-_BRIEF = 0.1
-"""Seconds: votequorum itself takes it away for a few milliseconds when somebody joins, until all votes are told."""
-_OWN_WORDS = """\
+_POLL_SECONDS = 0.1
+_MAX_SILENCE_SECONDS = 2.0
+"""After this time without output from a node, the monitor asks the lab whether the node is still running."""
+_TOLERATED_LOSS_SECONDS = 0.1
+"""When a node joins, votequorum withdraws quorum for a few milliseconds until all votes have been exchanged."""
+_REPORT_QUORUM = """\
 while :; do
   stdbuf -oL corosync-quorumtool -m 2>/dev/null | sed -un 's/^Quorate: *//p'
   echo gone
@@ -25,79 +25,81 @@ while :; do
 done &
 while echo alive; do sleep 0.5; done
 """
-"""Each node tells whenever its corosync does: to ask them ten times a second costs a machine more than the lab does."""
+"""Each node reports corosync's quorum changes. Polling ten times a second would cost more than the lab itself."""
 
 
 @dataclass
-class _Heard:
-    """What a node has told.
+class _QuorumStatus:
+    """The quorum status that a node has reported.
 
     Attributes:
-        quorate: has it quorum?
-        last: when it was last heard of while it had.
+        quorate: whether the node has quorum.
+        last: the time of the node's last report while it had quorum.
     """
 
     quorate: bool
     last: float
 
     def has_quorum(self, now: float) -> bool:
-        """Has it, as far as anybody would notice?"""
-        return now - self.last < (_SILENT if self.quorate else _BRIEF)
+        """Check whether the node counts as quorate. A very short loss of quorum is ignored."""
+        return now - self.last < (_MAX_SILENCE_SECONDS if self.quorate else _TOLERATED_LOSS_SECONDS)
 
 
 @contextmanager
 def bystander(lab: Lab) -> Iterator[list[str]]:
-    """Listen to what every node says of quorum; what is given lists the moments when no majority had it."""
-    lost: list[str] = []
-    over = threading.Event()
-    nodes = {name: _Heard(True, time.monotonic()) for name in lab.names}
+    """Monitor the quorum of every node. Yield a list that collects the times at which no majority had quorum."""
+    losses: list[str] = []
+    stopped = threading.Event()
+    nodes = {name: _QuorumStatus(True, time.monotonic()) for name in lab.names}
 
     def listen(name: str) -> None:
-        with lab.follow(name, ["sh", "-c", _OWN_WORDS]) as said:
-            while not over.is_set():
-                if not select([said], [], [], _EVERY)[0]:
+        with lab.follow(name, ["sh", "-c", _REPORT_QUORUM]) as output:
+            while not stopped.is_set():
+                if not select([output], [], [], _POLL_SECONDS)[0]:
                     continue
-                words = said.read(4096).split()
-                if not words:
+                tokens = output.read(4096).split()
+                if not tokens:
                     return
-                for word in words:
-                    nodes[name].quorate = nodes[name].quorate if word == b"alive" else word == b"Yes"
+                for token in tokens:
+                    nodes[name].quorate = nodes[name].quorate if token == b"alive" else token == b"Yes"
                     if nodes[name].quorate:
                         nodes[name].last = time.monotonic()
 
     def watch(name: str) -> None:
-        while not over.is_set():
+        while not stopped.is_set():
             try:
                 listen(name)
             except LabError:
                 return
-            # It is off, or was switched off.
+            # The node is powered off.
             nodes[name].quorate = False
-            over.wait(_EVERY)
+            stopped.wait(_POLL_SECONDS)
 
-    def count() -> None:
-        while not over.wait(_EVERY):
+    def check_majority() -> None:
+        while not stopped.wait(_POLL_SECONDS):
             now = time.monotonic()
-            heard = {name: replace(node) for name, node in nodes.items()}
-            quorate = {name for name, node in heard.items() if node.has_quorum(now)}
-            silent = {name for name, node in heard.items() if node.quorate} - quorate
+            statuses = {name: replace(node) for name, node in nodes.items()}
+            quorate = {name for name, node in statuses.items() if node.has_quorum(now)}
+            silent = {name for name, node in statuses.items() if node.quorate} - quorate
             if silent and len(quorate) <= len(nodes) // 2:
                 # A running node that is silent on a busy machine has not lost quorum.
                 quorate |= silent & {node["name"] for node in lab.status()["nodes"] if node["state"] == "running"}
             if len(quorate) <= len(nodes) // 2:
-                ages = {name: round(now - node.last, 1) for name, node in heard.items()}
-                lost.append(f"{time.strftime('%H:%M:%S')}: seconds since each last had quorum: {ages}")
+                ages = {name: round(now - node.last, 1) for name, node in statuses.items()}
+                losses.append(f"{time.strftime('%H:%M:%S')}: seconds since each last had quorum: {ages}")
 
-    threads = [threading.Thread(target=watch, args=(name,)) for name in lab.names] + [threading.Thread(target=count)]
+    threads = [threading.Thread(target=watch, args=(name,)) for name in lab.names] + [
+        threading.Thread(target=check_majority)
+    ]
     for thread in threads:
         thread.start()
     try:
-        yield lost
+        yield losses
     finally:
-        over.set()
+        stopped.set()
         for thread in threads:
             thread.join()
-        if lost:
+        if losses:
             _print_corosync_logs(lab)
 
 

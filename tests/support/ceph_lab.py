@@ -1,4 +1,4 @@
-"""Labs with real Ceph. The first one on a machine builds its own root file system."""
+"""Labs with real Ceph. The first such lab on a test machine builds its own root file system."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from tests.support.labs import shared
 from tests.system.conftest import FIRST_BLOCK
 
 TIMEOUT = 1200
-"""Seconds for a test, which may have to build the root file system first."""
+"""The timeout of a test in seconds. The test may have to build the root file system first."""
 
 
-def lab_with_ceph(folders: pytest.TempPathFactory, *, osds: int, guests: int = 0) -> Lab:
+def lab_with_ceph(directories: pytest.TempPathFactory, *, osds: int, guests: int = 0) -> Lab:
     """Return a shared lab of three nodes, each with a monitor, a manager and *osds* OSDs. Some guests use HA."""
 
     def start() -> Lab:
         spec = LabSpec(block=free_block(FIRST_BLOCK), ceph=osds, guests=guests)
-        return Lab.of(spec, folders.mktemp("ceph"), tied=True)
+        return Lab.of(spec, directories.mktemp("ceph"), tied=True)
 
     return shared(f"ceph-{osds}-{guests}", start)
 

@@ -17,7 +17,7 @@ _EBUSY, _EINVAL, _ENOENT = 16, 22, 2
 
 @dataclass(frozen=True)
 class Answer:
-    """What a command prints, and its exit status."""
+    """The exit status and output of a command."""
 
     code: int = 0
     out: str = ""
@@ -26,15 +26,15 @@ class Answer:
 
 @dataclass
 class Ceph:
-    """The state that the monitors keep.
+    """The state that the Ceph monitors keep.
 
     Attributes:
-        mons: the monitors, each called as its node.
-        osds: number of each OSD to its node.
-        down: OSDs that do not run although their node does.
-        out: OSDs that no data belongs on.
-        states: placement groups that are in another state than follows from the OSDs, and how many.
-        keys: what `ceph config-key` keeps.
+        mons: the monitors, each named after its node.
+        osds: the node of each OSD, by OSD ID.
+        down: the OSDs that are down although their node is up.
+        out: the OSDs that are marked out.
+        states: the number of placement groups that are forced into each state, regardless of the OSDs.
+        keys: the content of the `ceph config-key` store.
     """
 
     mons: list[str]
@@ -51,62 +51,65 @@ class Ceph:
     min_size: int = 2
 
     def run(self, argv: list[str], alive: Collection[str]) -> Answer | None:
-        """Do what a command line says while the nodes *alive* are up; None where no monitor answers."""
+        """Run a ``ceph`` command while the nodes *alive* are up. Return None if the monitors have no quorum."""
         quorum = [name for name in self.mons if name in alive]
         if 2 * len(quorum) <= len(self.mons):
             return None
-        words, is_json = _format(argv)
-        match words:
+        arguments, is_json = _split_format_option(argv)
+        match arguments:
             case ["status"] | ["-s"]:
-                return _document(self._status(quorum, alive), is_json=is_json)
+                return _json_answer(self._status(quorum, alive), is_json=is_json)
             case ["osd", "dump"]:
-                return _document(self._dump(alive), is_json=is_json)
+                return _json_answer(self._dump(alive), is_json=is_json)
             case ["osd", "set" | "unset" as verb, flag]:
                 return self._flag(flag, is_set=verb == "set")
             case ["osd", "ok-to-stop", *ids] if ids:
-                return self._osds_may_stop([int(one.removeprefix("osd.")) for one in ids], alive)
+                return self._osd_ok_to_stop([int(osd.removeprefix("osd.")) for osd in ids], alive)
             case ["mon", "ok-to-stop", *ids] if ids:
-                return self._mons_may_stop(ids, quorum)
+                return self._mon_ok_to_stop(ids, quorum)
             case ["config-key", verb, key, *value]:
                 return self._key(verb, key, " ".join(value))
         return Answer(
-            _EINVAL, "", f"no valid command found; {' '.join(words)} is not emulated\nError EINVAL: invalid command"
+            _EINVAL, "", f"no valid command found; {' '.join(arguments)} is not emulated\nError EINVAL: invalid command"
         )
 
     def up(self, alive: Collection[str]) -> set[int]:
-        """The OSDs that run."""
+        """Return the IDs of the running OSDs."""
         return {int(number) for number, node in self.osds.items() if node in alive and int(number) not in self.down}
 
-    def _placed(self) -> list[list[int]]:
-        """The OSDs of each placement group: on as many nodes as it has copies."""
+    def _osds_by_pg(self) -> list[list[int]]:
+        """Return the OSDs of each placement group, with each replica on a different node."""
         nodes = sorted(set(self.osds.values()))
-        every = {node: sorted(int(one) for one, its in self.osds.items() if its == node) for node in nodes}
-        # What an OSD held that is out goes to the others of its node.
-        there = {node: [one for one in osds if one not in self.out] or osds for node, osds in every.items()}
-        copies = min(self.size, len(nodes))
+        osds_by_node = {node: sorted(int(osd) for osd, host in self.osds.items() if host == node) for node in nodes}
+        # The data of an OSD that is out moves to the other OSDs of its node.
+        in_osds = {node: [osd for osd in osds if osd not in self.out] or osds for node, osds in osds_by_node.items()}
+        replicas = min(self.size, len(nodes))
         return [
-            [there[node][at % len(there[node])] for node in (nodes[(at + copy) % len(nodes)] for copy in range(copies))]
-            for at in range(self.pgs if nodes else 0)
+            [
+                in_osds[node][pg % len(in_osds[node])]
+                for node in (nodes[(pg + replica) % len(nodes)] for replica in range(replicas))
+            ]
+            for pg in range(self.pgs if nodes else 0)
         ]
 
     def _states(self, alive: Collection[str]) -> Counter[str]:
-        up, found = self.up(alive), Counter(self.states)
-        for osds in self._placed()[sum(self.states.values()) :]:
-            there = len(up.intersection(osds))
-            whole = there == len(osds)
-            found[
+        up, states = self.up(alive), Counter(self.states)
+        for osds in self._osds_by_pg()[sum(self.states.values()) :]:
+            up_count = len(up.intersection(osds))
+            is_clean = up_count == len(osds)
+            states[
                 "active+clean"
-                if whole
+                if is_clean
                 else "active+undersized+degraded"
-                if there >= self.min_size
+                if up_count >= self.min_size
                 else "undersized+degraded+peered"
             ] += 1
-        return found
+        return states
 
     def _checks(self, alive: Collection[str], monitors: int) -> dict[str, dict[str, Any]]:
         up, checks = self.up(alive), {}
-        if away := len(self.mons) - monitors:
-            checks["MON_DOWN"] = _check(f"{away}/{len(self.mons)} mons down", away)
+        if mons_down := len(self.mons) - monitors:
+            checks["MON_DOWN"] = _check(f"{mons_down}/{len(self.mons)} mons down", mons_down)
         states = self._states(alive)
         degraded = sum(number for state, number in states.items() if "degraded" in state)
         if down := set(map(int, self.osds)) - up - set(self.out):
@@ -183,26 +186,28 @@ class Ceph:
 
     def _flag(self, flag: str, *, is_set: bool) -> Answer:
         self.epoch += 1
-        self.flags = [one for one in self.flags if one != flag]
+        self.flags = [other for other in self.flags if other != flag]
         self.flags[:0] = [flag] if is_set else []
         return Answer(err=f"{flag} is {'set' if is_set else 'unset'}\n")
 
-    def _osds_may_stop(self, ids: list[int], alive: Collection[str]) -> Answer:
-        """Count only the placement groups that these OSDs have."""
-        left, placed = self.up(alive) - set(ids), [osds for osds in self._placed() if set(ids) & set(osds)]
-        bad = sum(len(left.intersection(osds)) < min(self.min_size, len(osds)) for osds in placed)
-        told = {"ok_to_stop": not bad, "osds": ids, "num_ok_pgs": len(placed) - bad, "num_not_ok_pgs": bad}
-        why = f"unsafe to stop osd(s) at this time ({bad} PGs are or would become offline)"
-        return Answer(_EBUSY if bad else 0, f"\n{_json(told)}\n", f"Error EBUSY: {why}\n" if bad else "")
+    def _osd_ok_to_stop(self, ids: list[int], alive: Collection[str]) -> Answer:
+        """Answer ``osd ok-to-stop``. Only the placement groups on these OSDs count."""
+        remaining, placed = self.up(alive) - set(ids), [osds for osds in self._osds_by_pg() if set(ids) & set(osds)]
+        bad = sum(len(remaining.intersection(osds)) < min(self.min_size, len(osds)) for osds in placed)
+        document = {"ok_to_stop": not bad, "osds": ids, "num_ok_pgs": len(placed) - bad, "num_not_ok_pgs": bad}
+        reason = f"unsafe to stop osd(s) at this time ({bad} PGs are or would become offline)"
+        return Answer(_EBUSY if bad else 0, f"\n{_json(document)}\n", f"Error EBUSY: {reason}\n" if bad else "")
 
-    def _mons_may_stop(self, ids: list[str], quorum: list[str]) -> Answer:
-        stay = [name for name in quorum if name not in ids]
+    def _mon_ok_to_stop(self, ids: list[str], quorum: list[str]) -> Answer:
+        remaining = [name for name in quorum if name not in ids]
         if unknown := [name for name in ids if name not in self.mons]:
             return Answer(err=f"invalid mon(s) specified: [{','.join(unknown)}]\n")
-        if 2 * len(stay) <= len(self.mons):
-            why = f"not enough monitors would be available ({','.join(stay)}) after stopping mons [{','.join(ids)}]"
-            return Answer(_EBUSY, "", f"Error EBUSY: {why}\n")
-        return Answer(err=f"quorum should be preserved ({','.join(stay)}) after stopping [{','.join(ids)}]\n")
+        if 2 * len(remaining) <= len(self.mons):
+            reason = (
+                f"not enough monitors would be available ({','.join(remaining)}) after stopping mons [{','.join(ids)}]"
+            )
+            return Answer(_EBUSY, "", f"Error EBUSY: {reason}\n")
+        return Answer(err=f"quorum should be preserved ({','.join(remaining)}) after stopping [{','.join(ids)}]\n")
 
     def _key(self, verb: str, key: str, value: str) -> Answer:
         if verb == "set":
@@ -216,21 +221,21 @@ class Ceph:
         return Answer(out=self.keys[key])
 
 
-def _format(argv: list[str]) -> tuple[list[str], bool]:
-    """A command's words, and whether its answer is to be JSON."""
-    words = [one for one in argv if one not in ("--format", "-f", "--format=json", "json")]
-    return words, len(words) != len(argv)
+def _split_format_option(argv: list[str]) -> tuple[list[str], bool]:
+    """Return the arguments without the format option, and whether JSON output was requested."""
+    arguments = [argument for argument in argv if argument not in ("--format", "-f", "--format=json", "json")]
+    return arguments, len(arguments) != len(argv)
 
 
-def _document(told: dict[str, object], *, is_json: bool) -> Answer:
+def _json_answer(document: dict[str, object], *, is_json: bool) -> Answer:
     if not is_json:
         return Answer(_EINVAL, "", "only --format json is emulated\n")
-    # A blank line comes first: there was a line of status once.
-    return Answer(out=f"\n{_json(told)}\n")
+    # Ceph prints a blank line before the JSON document.
+    return Answer(out=f"\n{_json(document)}\n")
 
 
 def _health(checks: dict[str, dict[str, Any]]) -> str:
-    return min((one["severity"] for one in checks.values()), default="HEALTH_OK")
+    return min((check["severity"] for check in checks.values()), default="HEALTH_OK")
 
 
 def _check(message: str, count: int) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Follow a runbook on a lab with real Ceph, as an operator who may answer no, with marker objects in the pool."""
+"""Follow a runbook on a lab with real Ceph, optionally declining steps, and verify marker objects in the pool."""
 
 from __future__ import annotations
 
@@ -53,15 +53,15 @@ class Page:
     fault: tuple[str, ...]
 
 
-def print_pages(ours: RehearsalLab, names: Iterable[str]) -> dict[str, Page]:
+def print_pages(rehearsal_lab: RehearsalLab, names: Iterable[str]) -> dict[str, Page]:
     """Print the runbooks *names* from a single poll of a healthy lab, because each poll runs a dozen Ceph clients."""
-    with ours.fleet() as fleet:
+    with rehearsal_lab.fleet() as fleet:
         facts, check = run_checks(fleet, ZFS)
         values = cluster_values(facts, fleet.entries) | {"on_paper": True}
     assert [finding for finding in check.findings if finding.code.startswith("CEP")] == []
     pages = {}
     for name in names:
-        runbook = in_language(named(ours.environment, name), "en").read()
+        runbook = in_language(named(rehearsal_lab.environment, name), "en").read()
         context = RunbookContext(runbook, {}, facts, (), templates_for(runbook, values, str))
         resolved = context.resolve_parameters(rehearsing=True)
         # The runbook must find the other parameters by itself.
@@ -71,21 +71,23 @@ def print_pages(ours: RehearsalLab, names: Iterable[str]) -> dict[str, Page]:
     return pages
 
 
-def run_by_tool(ours: RehearsalLab, name: str, settings: Sequence[str], declined: Collection[int]) -> list[int]:
+def run_by_tool(
+    rehearsal_lab: RehearsalLab, name: str, settings: Sequence[str], declined: Collection[int]
+) -> list[int]:
     """Run the runbook, answer no in the steps *declined*, and return the steps that were done."""
     options = ChangeOptions(yes=True)
-    with ours.fleet() as fleet:
+    with rehearsal_lab.fleet() as fleet:
         context = load_runbook_context(fleet, name, settings, "en")
         assert context.report(context.resolve_parameters()).findings, f"not offered for {context.findings}"
         context = replace(context, runbook=context.runbook.with_max_timeout(_MAX_STEP_SECONDS))
         steps = {step.id: step for step in fill_runbook(context.runbook, context.resolve_parameters()).steps}
-        report = start_run(fleet, ours.commands, context, options)
+        report = start_run(fleet, rehearsal_lab.commands, context, options)
         assert isinstance(report, RunReport), report
         while paused := next((step for step in report.steps if awaited_confirmation(step)), None):
             answer = f"{paused.id} no" if int(paused.id) in declined else awaited_confirmation(paused)
             if answer == f"{paused.id} done":
-                ours.simulate_manual_step(steps[paused.id])
-            report = resume_run(fleet, report.id, replace(options, confirm=answer), ours.commands)
+                rehearsal_lab.simulate_manual_step(steps[paused.id])
+            report = resume_run(fleet, report.id, replace(options, confirm=answer), rehearsal_lab.commands)
             assert isinstance(report, RunReport), report
     assert report.state is RunState.DONE, [(step.title, step.phase, step.why) for step in report.steps]
     return [int(step.id) for step in report.steps if step.phase == Phase.DONE]

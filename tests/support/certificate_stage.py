@@ -1,4 +1,4 @@
-"""A stage whose nodes have certificates: files, an authority that signs, a pveproxy that reads them when told to."""
+"""An in-memory cluster with certificate files, a cluster CA, and a pveproxy that reads them on reload."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ esac
 
 
 def fingerprint(pem: str) -> str:
-    """The fingerprint of a real certificate."""
+    """Return the SHA-256 fingerprint of the first certificate in *pem*."""
     first = pem[pem.index("-----BEGIN CERTIFICATE") :]
     end = first.index("-----END CERTIFICATE-----") + len("-----END CERTIFICATE-----")
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first[:end])).digest().hex(":").upper()
@@ -40,11 +40,14 @@ def fingerprint(pem: str) -> str:
 
 @dataclass
 class CertificateStage(Stage):
-    """What stands for /etc/pve is a folder; a certificate in it is a text, whose fingerprint is made of two digits.
+    """An in-memory cluster in which a directory stands in for /etc/pve.
+
+    A simulated certificate is a text file with two hex digits, which are repeated to form its fingerprint. The ACME
+    server requires external account binding with the key ID ``key-id`` and the key ``swordfish``.
 
     Attributes:
-        deaf: nodes whose pveproxy does not read a new certificate.
-        terms: has the ACME authority terms of service? It wants an account bound to ``key-id`` by ``swordfish``.
+        deaf: the nodes whose pveproxy does not load a new certificate.
+        terms: whether the ACME server has terms of service.
     """
 
     deaf: tuple[str, ...] = ()
@@ -53,7 +56,7 @@ class CertificateStage(Stage):
     served: dict[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Give every node a certificate of the authority, and serve it."""
+        """Issue a certificate from the cluster CA to every node, and serve it."""
         Stage.__post_init__(self)
         for name, text in (("pvecm", ""), ("pvenode", _PVENODE)):
             (self.root / "shims" / name).write_text(f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n{text}')
@@ -70,46 +73,48 @@ class CertificateStage(Stage):
 
     @property
     def pve(self) -> Path:
-        """What stands for /etc/pve."""
+        """The directory that stands in for /etc/pve."""
         return self.root / "pve"
 
     def file(self, node: str, path: str) -> Path:
-        """Return where a node has the certificate that is at *path*."""
+        """Return the local file that stands in for *path* on *node*."""
         return Path(path.replace("/etc/pve/local", str(self.pve / "nodes" / node)).replace("/etc/pve", str(self.pve)))
 
     def mark(self, node: str, path: str) -> str:
-        """Return a certificate's fingerprint, or the two digits that it is made of; empty where there is none."""
+        """Return a certificate's fingerprint, the two digits of a simulated certificate, or "" if it is missing."""
         file = self.file(node, path)
         text = file.read_text() if file.exists() else ""
         return fingerprint(text) if "BEGIN CERTIFICATE" in text else "".join(text.split()[:1])
 
     def issue(self, node: str) -> None:
-        """``pvecm updatecerts --force``: a new certificate of the authority, which is made where it is missing."""
+        """Emulate ``pvecm updatecerts --force``: issue a new node certificate, and create the CA if it is missing."""
         if not self.mark(node, AUTHORITY):
             self.file(node, AUTHORITY).write_text(self.next())
         self.file(node, NODE).write_text(f"{self.next()} {self.mark(node, AUTHORITY)}")
 
     def next(self) -> str:
-        """Return two digits that no certificate has yet."""
+        """Return two hex digits that no certificate uses yet."""
         self.made += 1
         return f"{self.made:02X}"
 
     def reload(self, node: str) -> None:
-        """``systemctl reload-or-restart pveproxy``."""
+        """Emulate ``systemctl reload-or-restart pveproxy``."""
         if node not in self.deaf or node not in self.served:
             self.served[node] = self.mark(node, CUSTOM) or self.mark(node, NODE)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node; nothing of this machine's own /etc/pve is touched."""
-        for folder in ("/etc/pve", "/etc/pve/priv"):
-            text = text.replace(f"{folder}/pve-root-ca", f"{folder.replace('/etc/pve', str(self.pve))}/pve-root-ca")
+        """Run a script on a node, with its paths redirected so that the real /etc/pve is never touched."""
+        for directory in ("/etc/pve", "/etc/pve/priv"):
+            text = text.replace(
+                f"{directory}/pve-root-ca", f"{directory.replace('/etc/pve', str(self.pve))}/pve-root-ca"
+            )
         text = text.replace("/run/pvefleet", f"{self.root}/pvefleet")
         result = Stage.run_script(self, name, argv, text)
         self.mirror()
         return result
 
     def mirror(self) -> None:
-        """Let the world say what stands in the files, and what is served."""
+        """Update the cluster model from the certificate files and the served certificates."""
         acme = "".join(path.read_text() for path in self.pve.glob("priv/account-*"))
         acme += "".join(f"plugin dns {path.name[7:]}\n" for path in self.pve.glob("priv/plugin-*"))
         for name, node in self.world.nodes.items():
@@ -119,17 +124,17 @@ class CertificateStage(Stage):
                 else ("" if path == CUSTOM else f"missing={path}\n")
                 for path in (CUSTOM, NODE, AUTHORITY)
             )
-            own = self.file(name, NODE).read_text().split()
+            node_certificate = self.file(name, NODE).read_text().split()
             node.overrides |= {
                 "certificates": (0, files, ""),
                 "acme": (0, acme, ""),
                 "certificate-served": (0, shown("", mark=self.served[name]), ""),
-                "certificate-signed": (0, "yes\n" if own[1] == self.mark(name, AUTHORITY) else "no\n", ""),
+                "certificate-signed": (0, "yes\n" if node_certificate[1] == self.mark(name, AUTHORITY) else "no\n", ""),
             }
 
 
 def effects(stage: Stage, name: str, argv: list[str]) -> None:
-    """What the native commands do."""
+    """Apply the effect of a native command to the certificates."""
     assert isinstance(stage, CertificateStage)
     if argv == ["pvecm", "updatecerts", "--force"]:
         stage.issue(name)
@@ -137,6 +142,6 @@ def effects(stage: Stage, name: str, argv: list[str]) -> None:
         stage.reload(name)
 
 
-def staged(folder: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
-    """Three nodes, each with a certificate of its own."""
-    return CertificateStage(folder, World(3), effects, deaf=deaf, terms=terms)
+def staged(directory: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
+    """Return an in-memory cluster of three nodes, each with its own certificate."""
+    return CertificateStage(directory, World(3), effects, deaf=deaf, terms=terms)

@@ -1,4 +1,4 @@
-"""Certificates as a node's openssl shows them."""
+"""The output of ``openssl x509`` for the certificates of a node."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ ISSUER = "O=PVE Cluster Manager CA,OU=11111111-2222-3333-4444-555555555555,CN=Pr
 
 
 def shown(path: str, *, ends: str = LONG, mark: str = "AB", issuer: str = ISSUER, name: str = "pve01.lab.test") -> str:
-    """What is printed of one certificate.
+    """Return the text that the certificate source prints for one certificate.
 
     Args:
-        path: its file; empty for one that was served.
-        ends: ``notAfter``.
-        mark: its fingerprint, or the two digits that it is made of.
-        issuer: who has signed it.
-        name: whom it is for.
+        path: the certificate file; empty for a certificate that pveproxy served.
+        ends: the expiry date (``notAfter``).
+        mark: the fingerprint, or two hex digits that are repeated to form it.
+        issuer: the issuer's distinguished name.
+        name: the host name in the subject.
     """
     subject = ISSUER if path == AUTHORITY else f"CN={name},O=Proxmox Virtual Environment,OU=PVE Cluster Node"
     return (

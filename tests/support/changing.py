@@ -1,4 +1,4 @@
-"""Changes on a lab as an operator makes them: a ``fab`` process, and what corosync did meanwhile."""
+"""Run a change on a lab in a real ``fab`` process, and count the corosync restarts that it causes."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ _TASK = re.compile(r"[a-z]+\.[a-z-]+")
 
 
 class Changing:
-    """A ``fab`` process that changes something and tells what happens, line by line.
+    """A ``fab`` process that runs a change and prints its events as JSON lines.
 
     Args:
-        hosts: the hosts.toml in use.
-        state: the folder of the machine it runs on; another one is another machine.
-        argv: task and options.
+        hosts: the hosts.toml to use.
+        state: the state directory. A different directory simulates a different workstation.
+        argv: the task and its options.
     """
 
     def __init__(self, hosts: Path, state: Path, *argv: str) -> None:
         environment = os.environ | {"PVEFLEET_HOSTS": str(hosts), "PVEFLEET_STATE": str(state)}
-        self.task = next(word for word in argv if _TASK.fullmatch(word))
+        self.task = next(argument for argument in argv if _TASK.fullmatch(argument))
         self.process = subprocess.Popen(
             [Path(sys.executable).with_name("fab"), *argv, "--json"],
             cwd=ROOT,
@@ -39,35 +39,35 @@ class Changing:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            # What a buffer has read ahead would be lost to whoever waits for the end.
+            # Do not buffer: communicate() would miss the output that a buffer has read ahead.
             bufsize=0,
         )
 
     def events(self) -> Iterator[dict[str, Any]]:
-        """The events as they come, the report last."""
+        """Yield the events as they arrive, followed by the report."""
         assert self.process.stdout is not None
         for line in self.process.stdout:
             yield json.loads(line)
 
     def until(self, step: str, phase: str) -> dict[str, Any]:
-        """Read on until that happens.
+        """Read events until a step reaches a phase, and return that event.
 
         Args:
-            step: its id, or how it begins.
-            phase: of the journal.
+            step: the step ID, or a prefix of it.
+            phase: the phase in the run journal.
         """
         event: dict[str, Any] = {}
         for event in self.events():
             if event["kind"] == "RunEvent" and event["step"].startswith(step) and event["phase"] == phase:
                 return event
-        raise AssertionError(f"{step} never was {phase}: {event}, {self.end()}")
+        raise AssertionError(f"{step} never reached the phase {phase}: {event}, {self.end()}")
 
     def until_waiting(self, step: str, *, why: str = "") -> dict[str, Any]:
-        """Read on until the step has acted, and the world is looked at.
+        """Read events until a step has run its commands and is polling the cluster, and return that event.
 
         Args:
-            step: its id, or how it begins.
-            why: what is waited for, or how that begins.
+            step: the step ID, or a prefix of it.
+            why: the reason for waiting, or a prefix of it.
         """
         event: dict[str, Any] = {}
         for event in self.events():
@@ -77,31 +77,31 @@ class Changing:
         raise AssertionError(f"{step} never waited: {event}, {self.end()}")
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Kill the process with SIGKILL, and count the kill for the summary."""
         self.process.kill()
         KILLED[self.task] += 1
         self.process.communicate()
 
     def end(self) -> tuple[int, list[dict[str, Any]], str]:
-        """Let it end; exit status, the rest of the lines, standard error."""
-        out, told = self.process.communicate(timeout=200)
-        err = told.decode()
+        """Wait for the process to exit. Return its exit status, the remaining JSON lines and its standard error."""
+        out, raw_err = self.process.communicate(timeout=200)
+        err = raw_err.decode()
         assert "Traceback" not in err, err
         return self.process.returncode, [json.loads(line) for line in out.splitlines()], err
 
 
 @contextmanager
-def standing_still(running: Changing) -> Iterator[None]:
-    """Stop the process for a moment: what happens meanwhile comes between two things that it does."""
-    running.process.send_signal(signal.SIGSTOP)
+def standing_still(fab: Changing) -> Iterator[None]:
+    """Suspend the process with SIGSTOP, so that the block runs between two of its actions."""
+    fab.process.send_signal(signal.SIGSTOP)
     try:
         yield
     finally:
-        running.process.send_signal(signal.SIGCONT)
+        fab.process.send_signal(signal.SIGCONT)
 
 
 def starts(lab: Lab, *names: str) -> dict[str, int]:
-    """How often corosync has been started on each node, or on these."""
+    """Return how often corosync has started on each of the nodes *names*, by default on all nodes."""
     counts = {}
     for name in names or lab.names:
         log = lab.exec(name, ["journalctl", "-u", "corosync", "-o", "cat", "--no-pager"])[1].decode()
@@ -110,17 +110,17 @@ def starts(lab: Lab, *names: str) -> dict[str, int]:
 
 
 def restarted(lab: Lab, before: dict[str, int]) -> dict[str, int]:
-    """How often corosync has been started on each node since *before*."""
+    """Return how often corosync has started on each node since the counts *before* were taken."""
     after = starts(lab, *before)
     return {name: after[name] - before[name] for name in before}
 
 
 def once_each(lab: Lab, before: dict[str, int]) -> bool:
-    """Has every node's corosync been started once since *before*?"""
+    """Check that corosync has started exactly once on every node since the counts *before* were taken."""
     return restarted(lab, before) == dict.fromkeys(lab.names, 1)
 
 
 def resume(hosts: Path, state: Path, run: str, *options: str) -> tuple[int, dict[str, Any], str]:
-    """Resume a run on a machine; exit status, report, standard error."""
+    """Resume a run with the state directory *state*. Return the exit status, the report and standard error."""
     code, lines, err = Changing(hosts, state, "run.resume", run, *(options or ["--yes"])).end()
     return code, lines[-1] if lines else {}, err

@@ -1,4 +1,4 @@
-"""What people wrote into a corosync.conf beside its settings."""
+"""Extract the comments from a parsed corosync.conf."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from parsers.corosync_conf import Comment, CorosyncConf, Section
 
 
 def comments(part: CorosyncConf | Section) -> list[str]:
-    """Return the comments of a file or a section, in their order."""
-    found: list[str] = []
+    """Return the comments of a file or a section, in order."""
+    texts: list[str] = []
     for item in part.items:
         if isinstance(item, Comment):
-            found.append(item.text)
+            texts.append(item.text)
         elif isinstance(item, Section):
-            found += comments(item)
-    return found
+            texts += comments(item)
+    return texts

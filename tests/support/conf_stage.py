@@ -1,4 +1,4 @@
-"""A stage whose nodes have a corosync.conf each, one in common, units and a corosync that reloads: all of it files."""
+"""An in-memory cluster with local and cluster-wide corosync.conf files, systemd units and corosync reloads."""
 
 from __future__ import annotations
 
@@ -39,15 +39,15 @@ exit $code
 
 @dataclass
 class ConfStage(Stage):
-    """Nodes with files. ``broken``: nodes whose corosync refuses whatever it is asked about."""
+    """An in-memory cluster with corosync.conf files. On the *broken* nodes, corosync rejects every configuration."""
 
     broken: tuple[str, ...] = ()
-    _said: dict[str, tuple[object, str]] = field(default_factory=dict)
-    _runs: str = ""
-    _ran: str = ""
+    _fallback_cache: dict[str, tuple[object, str]] = field(default_factory=dict)
+    _running_conf: str = ""
+    _previous_conf: str = ""
 
     def __post_init__(self) -> None:
-        """Write the files that a cluster which is well has."""
+        """Write the files of a healthy cluster."""
         Stage.__post_init__(self)
         shims = self.root / "shims"
         (shims / "systemctl").write_text(_SYSTEMCTL)
@@ -59,10 +59,10 @@ class ConfStage(Stage):
         first = next(iter(self.world.nodes.values()))
         text = self.world._conf(first.record_version)
         self.record.write_text(text)
-        self._runs = self._ran = text
+        self._running_conf = self._previous_conf = text
         for name in self.world.nodes:
-            for folder in ("corosync", "systemd", "pvefleet"):
-                (self.node(name) / folder).mkdir(parents=True)
+            for directory in ("corosync", "systemd", "pvefleet"):
+                (self.node(name) / directory).mkdir(parents=True)
             if name not in self.world.alone:
                 self.own(name).write_text(text)
             if name in self.broken:
@@ -71,56 +71,56 @@ class ConfStage(Stage):
 
     @property
     def record(self) -> Path:
-        """What stands for /etc/pve/corosync.conf."""
+        """The file that stands in for /etc/pve/corosync.conf."""
         return self.root / "pve" / "corosync.conf"
 
     def node(self, name: str) -> Path:
-        """Return a node's own disk."""
+        """Return the directory that holds a node's local files."""
         return self.root / "nodes" / name
 
     def own(self, name: str) -> Path:
-        """Return what stands for a node's /etc/corosync/corosync.conf."""
+        """Return the file that stands in for a node's /etc/corosync/corosync.conf."""
         return self.node(name) / "corosync" / "corosync.conf"
 
     def left_behind(self) -> list[str]:
-        """Return what is left of fallbacks, edits and locks."""
-        found = [*self.root.glob("nodes/*/systemd/*"), *self.root.glob("nodes/*/pvefleet/fallback*")]
-        found += [
+        """Return the files that fallbacks, edits and locks have left behind."""
+        paths = [*self.root.glob("nodes/*/systemd/*"), *self.root.glob("nodes/*/pvefleet/fallback*")]
+        paths += [
             *self.root.glob("nodes/*/units/*"),
             *self.root.glob("pve/corosync.conf.*"),
             *self.root.glob("locks/*"),
         ]
-        return sorted(str(path.relative_to(self.root)) for path in found)
+        return sorted(str(path.relative_to(self.root)) for path in paths)
 
     def local(self, name: str, text: str) -> str:
-        """Return shell text with a node's paths in the place of the genuine ones."""
+        """Return the shell *text* with the real paths replaced by the stand-ins of the node *name*."""
         text = text.replace("/etc/systemd/system", str(self.node(name) / "systemd"))
         text = text.replace("/etc/pve/corosync.conf", str(self.record))
         return text.replace("/etc/corosync", str(self.node(name) / "corosync"))
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node; what it wrote to /etc/pve goes to all nodes, and corosync reloads."""
-        before, asked = self.record.read_text(), len(self.asked)
+        """Run a script on a node. If it changes the cluster's corosync.conf, distribute the file and reload."""
+        before, command_count = self.record.read_text(), len(self.asked)
         result = Stage.run_script(self, name, argv, self.local(name, text))
         after = self.record.read_text()
         if after != before:
             for other in self.world.inside:
                 if self.own(other.name).exists():
                     self.own(other.name).write_text(after)
-        if after != before or (name, "corosync-cfgtool -R") in self.asked[asked:]:
+        if after != before or (name, "corosync-cfgtool -R") in self.asked[command_count:]:
             conf = read_conf(after)
-            # pmxcfs waits before it has the others reload.
+            # After a change of the file, pmxcfs waits before it triggers the reload.
             self.later(0.2 if after == before else 1.0, lambda: self._reloaded(conf.config_version, conf))
-        # Nobody else's units and fallback can have changed.
+        # The script cannot have changed the units or the fallback of another node.
         self.mirror((name,))
         return result
 
     def _reloaded(self, version: int, conf: corosync_conf.CorosyncConf | None = None) -> None:
-        """Corosync runs a version, and with it the links that its nodes have in it."""
+        """Make corosync run *version* on all nodes, with the links that *conf* defines."""
         for node in self.world.nodes.values():
             node.config_version = version
         if conf is not None:
-            self._ran, self._runs = self._runs, corosync_conf.serialise(conf)
+            self._previous_conf, self._running_conf = self._running_conf, corosync_conf.serialise(conf)
             links = sorted({link for node in conf.nodes for link, _ in node.addresses})
             self.world.carried = {
                 link: {node.name or "": dict(node.addresses)[link] for node in conf.nodes} for link in links
@@ -128,17 +128,17 @@ class ConfStage(Stage):
         self.mirror(())
 
     def _cmap(self) -> str:
-        """Return what runs but for its version; link timers that are not written follow one reload late."""
-        same = re.findall(r"ring._addr", self._ran) == re.findall(r"ring._addr", self._runs)
-        text = cmap_text(self._runs, lag=self._ran if same else None)
+        """Return the running cmap keys without the version. Derived link timers lag behind by one reload."""
+        has_same_links = re.findall(r"ring._addr", self._previous_conf) == re.findall(r"ring._addr", self._running_conf)
+        text = cmap_text(self._running_conf, lag=self._previous_conf if has_same_links else None)
         return "".join(f"{line}\n" for line in text.splitlines() if not line.startswith("totem.c"))
 
     def mirror(self, fallbacks: Collection[str] | None = None) -> None:
-        """Let the world say what stands in the files; what is said of fallbacks only on these nodes, or on all."""
+        """Update the cluster model from the files. Read the fallback state of the nodes *fallbacks*, or of all."""
         joined = "".join(
-            f"runtime.members.{one.nodeid}.config_version (u64) = {one.config_version}\n"
-            f"runtime.members.{one.nodeid}.status (str) = joined\n"
-            for one in self.world.inside
+            f"runtime.members.{member.nodeid}.config_version (u64) = {member.config_version}\n"
+            f"runtime.members.{member.nodeid}.status (str) = joined\n"
+            for member in self.world.inside
         )
         running = self._cmap()
         for name, node in self.world.nodes.items():
@@ -151,24 +151,24 @@ class ConfStage(Stage):
                 "cmap": (0, cmap + joined, ""),
             }
             if fallbacks is None or name in fallbacks:
-                # Most scripts change nothing of it, and asking costs as much as one of them.
+                # Most scripts do not change the fallback, and reading its state costs as much as running a script.
                 files = self._files(name)
-                if self._said.get(name, (None,))[0] != files:
-                    self._said[name] = (files, self._fallback(name))
-                node.overrides["fallback"] = (0, self._said[name][1], "")
+                if self._fallback_cache.get(name, (None,))[0] != files:
+                    self._fallback_cache[name] = (files, self._fallback(name))
+                node.overrides["fallback"] = (0, self._fallback_cache[name][1], "")
 
     def _files(self, name: str) -> dict[Path, bytes]:
-        """Return all that a node's fallback consists of, and its packet filter."""
+        """Return the content of all files that make up a node's fallback and its packet filter."""
         patterns = ("pvefleet/fallback*", "systemd", "units", "table")
-        folders = (found for pattern in patterns for found in self.node(name).glob(pattern))
-        paths = (path for folder in folders for path in (folder, *folder.rglob("*")))
+        directories = (match for pattern in patterns for match in self.node(name).glob(pattern))
+        paths = (path for directory in directories for path in (directory, *directory.rglob("*")))
         return {path: path.read_bytes() if path.is_file() else b"" for path in paths}
 
     def _fallback(self, name: str) -> str:
         shell = self.local(name, fallback.SOURCES[0].shell)
         shell = shell.replace("/var/lib/pvefleet", str(self.node(name) / "pvefleet"))
         environment = self.environment(name) | {"PATH": f"{self.root / 'shims'}:/usr/sbin:/usr/bin:/sbin:/bin"}
-        done = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=HANGS, check=False
         )
-        return done.stdout.decode()
+        return result.stdout.decode()

@@ -1,4 +1,4 @@
-"""Nodes in directories, and real backups of them."""
+"""Nodes whose root file systems are local directories, for tests that make real configuration backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Somebody at the console of a lab's node."""
+"""Run commands on the console of a lab node."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from tests.system.conftest import Ran
 
 
 def typed(lab: Lab, node: str, *argv: str, stdin: bytes = b"") -> Ran:
-    """Type a command there."""
-    began = time.monotonic()
+    """Run a command on *node*, and check that it prints no traceback."""
+    started_at = time.monotonic()
     code, out, err = lab.exec(node, argv, stdin=stdin, timeout=200)
     assert b"Traceback" not in err, err.decode()
-    return Ran(code, out.decode(), err.decode(), time.monotonic() - began)
+    return Ran(code, out.decode(), err.decode(), time.monotonic() - started_at)

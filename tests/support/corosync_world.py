@@ -1,4 +1,4 @@
-"""A cluster whose corosync has a configuration of its own in its files, in /etc/pve and running: all of it text."""
+"""A cluster model in which the local, the cluster-wide and the running corosync configuration can differ."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from tests.support.ha_world import HaWorld
 from tests.support.world import WorldNode
 
 read_conf = lru_cache(maxsize=256)(corosync_conf.read)
-"""The parser, for texts that are read again and again."""
+"""A cached parser, because the same texts are parsed many times."""
 
 
 def conf_text(
     count: int = 3, *, links: int = 2, version: int = 3, totem: str = "", quorum: str = "", votes: int = 1
 ) -> str:
-    """Return a corosync.conf as pvecm writes it, with a comment of the operator's.
+    """Return a corosync.conf as pvecm writes it, with one comment by the operator.
 
     Args:
-        count: nodes pve01..
-        links: links, 10.77.0.N the first.
-        version: config_version.
-        totem, quorum: lines to stand in those sections.
-        votes: of each node.
+        count: the number of nodes, which are named from pve01 upwards.
+        links: the number of links. The first link uses the addresses 10.77.0.N.
+        version: the ``config_version``.
+        totem, quorum: additional lines for these sections.
+        votes: the votes of each node.
     """
     nodes = "".join(
         f"  node {{\n    name: pve{n:02d}\n    nodeid: {n}\n    quorum_votes: {votes}\n"
@@ -51,25 +51,25 @@ def conf_text(
 
 @lru_cache(maxsize=256)
 def cmap_text(text: str, *, reload_status: int | None = 1, lag: str | None = None, more: str = "") -> str:
-    """Return what ``corosync-cmapctl`` prints where corosync runs the configuration *text*.
+    """Return the output of ``corosync-cmapctl`` on a node that runs the configuration *text*.
 
     Args:
-        text: the configuration that runs.
-        reload_status: how the last reload ended; None where there was none.
-        lag: the configuration whose link timers still hold; that of *text* unless given.
-        more: further lines.
+        text: the running configuration.
+        reload_status: the result of the last reload; None if corosync has never reloaded.
+        lag: the configuration whose link timers are still in effect; by default *text*.
+        more: additional lines.
     """
     conf = read_conf(text)
-    found = [] if reload_status is None else [f"config.reload_status (i32) = {reload_status}"]
+    lines = [] if reload_status is None else [f"config.reload_status (i32) = {reload_status}"]
     for place, node in enumerate(conf.section("nodelist").sections("node")):
         for key, value in node.settings():
             kind = "u32" if value.isdecimal() else "str"
-            found.append(f"nodelist.node.{place}.{key} ({kind}) = {value}")
+            lines.append(f"nodelist.node.{place}.{key} ({kind}) = {value}")
     for name in ("totem", "quorum", "logging"):
         section = conf.find(name)
         for key, value in section.settings() if section else ():
             kind = "u64" if key == "config_version" else "u32" if value.isdecimal() else "str"
-            found.append(f"{name}.{key} ({kind}) = {value}")
+            lines.append(f"{name}.{key} ({kind}) = {value}")
     links: dict[str, str] = {}
     for interface in conf.section("totem").sections("interface"):
         number = interface.get("linknumber") or 0
@@ -79,19 +79,19 @@ def cmap_text(text: str, *, reload_status: int | None = 1, lag: str | None = Non
                 links[f"{key} (str)"] = value
             elif key not in {"linknumber", "bindnetaddr"}:
                 links[f"{number}.{key} (u32)"] = value
-    found += [f"totem.interface.{key} = {value}" for key, value in links.items()]
-    works = configured_timers(conf)
+    lines += [f"totem.interface.{key} = {value}" for key, value in links.items()]
+    timers = configured_timers(conf)
     for key in ("token", "consensus", "join", "hold", "token_retransmit", "token_retransmits_before_loss_const"):
-        found.append(f"runtime.config.totem.{key} (u32) = {getattr(works, key)}")
+        lines.append(f"runtime.config.totem.{key} (u32) = {getattr(timers, key)}")
     for link in configured_timers(read_conf(lag or text)).links:
         place = f"runtime.config.totem.interface.{link.link}"
-        found.append(f"{place}.knet_ping_interval (u32) = {link.ping_interval}")
-        found.append(f"{place}.knet_ping_timeout (u32) = {link.ping_timeout}")
-    return "\n".join([*found, *more.splitlines()]) + "\n"
+        lines.append(f"{place}.knet_ping_interval (u32) = {link.ping_interval}")
+        lines.append(f"{place}.knet_ping_timeout (u32) = {link.ping_timeout}")
+    return "\n".join([*lines, *more.splitlines()]) + "\n"
 
 
 class CorosyncWorld(HaWorld):
-    """A cluster of *count* nodes that all have and run :func:`conf_text`, until told otherwise."""
+    """A cluster of *count* nodes, which initially all store and run *text*, by default :func:`conf_text`."""
 
     def __init__(self, count: int = 3, *, links: int = 2, text: str = "") -> None:
         super().__init__(count, links=links)
@@ -105,22 +105,22 @@ class CorosyncWorld(HaWorld):
             node.config_version = node.file_version = node.record_version = version
 
     def load(self, text: str, *names: str, lag: str | None = None) -> None:
-        """Let *names* (every node unless named) run *text*, as after a reload."""
+        """Make the nodes *names*, by default all nodes, run *text*, as after a reload."""
         for name in names or tuple(self.nodes):
             self.running[name] = cmap_text(text, lag=lag)
 
     def write(self, text: str, *names: str) -> None:
-        """Put *text* into both files of *names* (every node unless named); what runs stays."""
+        """Write *text* to both files of the nodes *names*, by default all nodes, without a reload."""
         for name in names or tuple(self.nodes):
             self.record[name] = self.local[name] = text
 
     def corosync_facts(self) -> ClusterFacts:
-        """What ``cluster.corosync`` reads."""
+        """Collect the facts that ``cluster.corosync`` reads."""
         return self.facts(HA, SETTINGS)
 
     def _quorum(self, node: WorldNode) -> tuple[int, str, str]:
-        code, text, said = super()._quorum(node)
-        return code, re.sub(r"^(Flags: .*)$", rf"\g<1>{self.flags}", text, flags=re.M), said
+        code, text, err = super()._quorum(node)
+        return code, re.sub(r"^(Flags: .*)$", rf"\g<1>{self.flags}", text, flags=re.M), err
 
     def _cmap(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, self.running[node.name], ""

@@ -1,4 +1,4 @@
-"""Scripts on a node that end between two of their commands: killed themselves, or with the whole node."""
+"""Kill a script on a node between two of its commands, either alone or together with the whole node."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from tests.support.stage import Stage
 
 _SHELL = """\
 #!/bin/sh
-# Every other node has a shell like any other.
+# All other nodes use the normal shell.
 case $STAGE_ASKED in "{node}/"*) ;; *) exec /bin/sh "$@" ;; esac
 depth=outer
 [ "$1" != -c ] || depth=inner
-DEPTH=$depth BASH_ENV={folder}/trap exec bash "$@"
+DEPTH=$depth BASH_ENV={directory}/trap exec bash "$@"
 """
 _TRAP = """\
 before_each() {{
   if [ "$DEPTH" = outer ]; then
-    [ -e {folder}/dead ] || return 0
-    rm {folder}/dead
+    [ -e {directory}/dead ] || return 0
+    rm {directory}/dead
     kill -9 $$ "$BASHPID"
   fi
-  # The parts of a pipeline come here at the same time: each adds a letter, and one of them ends all.
-  printf x >>{folder}/count
-  read -r count <{folder}/count || :
-  [ {at} -gt 0 ] && [ "${{#count}}" -ge {at} ] && mkdir {folder}/ended 2>/dev/null || return 0
+  # The commands of a pipeline run this concurrently. Each appends a character, and only one of them kills the script.
+  printf x >>{directory}/count
+  read -r count <{directory}/count || :
+  [ {at} -gt 0 ] && [ "${{#count}}" -ge {at} ] && mkdir {directory}/ended 2>/dev/null || return 0
   {mark}
   kill -9 $$ "$BASHPID"
 }}
@@ -33,39 +33,39 @@ trap before_each DEBUG
 """
 
 
-def trapped(folder: Path, *, at: int, mark: str = ":") -> Path:
-    """Write what ends a script right before one of its commands, once, where bash has it as BASH_ENV.
+def trapped(directory: Path, *, at: int, mark: str = ":") -> Path:
+    """Write a BASH_ENV file that kills a script once, immediately before one of its commands.
 
     Args:
-        folder: an empty one for it.
-        at: which command, from 1; 0: none.
-        mark: what is done right before.
+        directory: the directory to create for the files.
+        at: the number of the command, from 1. With 0, the commands are only counted.
+        mark: a shell command to run immediately before the kill.
 
     Returns:
-        The file that counts the commands: a letter for each.
+        The counter file, which gets one character per command.
     """
-    folder.mkdir()
-    (folder / "count").touch()
-    (folder / "trap").write_text(_TRAP.format(folder=folder, at=at, mark=mark))
-    return folder / "count"
+    directory.mkdir()
+    (directory / "count").touch()
+    (directory / "trap").write_text(_TRAP.format(directory=directory, at=at, mark=mark))
+    return directory / "count"
 
 
 def cut_short(stage: Stage, node: str, *, at: int = 0, whole: bool = False) -> Path:
-    """Have what steps run on a node end right before one of its commands, once.
+    """Kill the script of a step on a node once, immediately before one of its commands.
 
     Args:
-        stage: where.
-        node: its name.
-        at: which command, from 1; 0: none.
-        whole: does all that runs on the node end, as by a power cut? Else the script alone: what follows it is run.
+        stage: the in-memory cluster.
+        node: the name of the node.
+        at: the number of the command, from 1. With 0, the commands are only counted.
+        whole: also kill the enclosing script, as a power loss would. Otherwise, the enclosing script continues.
 
     Returns:
-        The file that counts the commands: a letter for each.
+        The counter file, which gets one character per command.
     """
-    folder = stage.root / "cut"
-    count = trapped(folder, at=at, mark=f": >{folder}/dead" if whole else ":")
-    shell = folder / "sh"
-    shell.write_text(_SHELL.format(folder=folder, node=stage.root / "nodes" / node))
+    directory = stage.root / "cut"
+    count = trapped(directory, at=at, mark=f": >{directory}/dead" if whole else ":")
+    shell = directory / "sh"
+    shell.write_text(_SHELL.format(directory=directory, node=stage.root / "nodes" / node))
     shell.chmod(0o755)
     stage.shell = str(shell)
     return count

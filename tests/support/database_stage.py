@@ -127,7 +127,7 @@ class Host:
         return directory
 
     def dump(self, files: Mapping[str, bytes]) -> Path:
-        """Leave the dump that a join makes."""
+        """Write the database dump that a cluster join leaves behind."""
         target = self.database.with_name("backup") / "config-1700000000.sql.gz"
         write_database(target.with_name("old.db"), files, 1_700_000_000)
         with closing(sqlite3.connect(target.with_name("old.db"))) as connection:
@@ -142,7 +142,7 @@ class Host:
         self.commands.append(" ".join(argv))
         if self.commands[-1].startswith(self.failing):
             return False, ""
-        program, verb, *names = (word for word in argv if word != "--no-block")
+        program, verb, *names = (argument for argument in argv if argument != "--no-block")
         if program == "test":
             return Path(names[0]).exists(), ""
         if program == "cp":
@@ -205,7 +205,7 @@ class DatabaseStage(Stage):
         self.mirror()
 
     def mirror(self) -> None:
-        """Let the facts show the host's current state."""
+        """Update the cluster model from the host's current state."""
         node = self.world[NODE]
         node.pmxcfs = "running" if "pve-cluster" in self.host.active else "stopped"
         node.overrides["database-check"] = (0, json.dumps(node_report(self.host.root)), "")
@@ -234,7 +234,7 @@ def _run_task(stage: Stage, name: str, argv: list[str]) -> None:
     stage.later(4.0, end)
 
 
-def staged(folder: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
+def staged(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
     """Return a cluster of three, or a standalone node, in which pmxcfs on pve02 is stopped and has this fault."""
     world = World(3)
     for vmid in range(100, 130):
@@ -247,6 +247,6 @@ def staged(folder: Path, fault: str = "duplicate-file", *, clustered: bool = Tru
         world.nodes = {NODE: world[NODE]}
         world.alone.add(NODE)
         world[NODE].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
-    stage = DatabaseStage(folder, world, _run_task)
+    stage = DatabaseStage(directory, world, _run_task)
     stage.install(fault, clustered=clustered)
     return stage

@@ -1,4 +1,4 @@
-"""A QDevice of a cluster in memory, and what its tool says on a node."""
+"""A model of a QDevice, and the output of corosync-qdevice-tool on a node."""
 
 from __future__ import annotations
 
@@ -8,34 +8,34 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Device:
-    """A QDevice: *votes* of its own, and what is wrong with it on which node."""
+    """A QDevice with its votes, and its faults on individual nodes."""
 
     algorithm: str = "ffsplit"
     votes: int = 1
     states: dict[str, str] = field(default_factory=dict)
-    """Node to the state its device is in, where that is not ``Connected``; ``stopped``: no daemon."""
+    """The state on each node where it is not ``Connected``. ``stopped`` means that the daemon is not running."""
     voteless: set[str] = field(default_factory=set)
-    """Nodes that are connected and get no vote."""
+    """The nodes that are connected but get no vote."""
 
     def casts_for(self, name: str) -> bool:
-        """Does the vote count for this node?"""
+        """Check whether the QDevice gives its vote to the node *name*."""
         return name not in self.states and name not in self.voteless
 
     def answer(
         self, cluster: str, name: str, nodeid: int, nodes: Sequence[int], members: Sequence[int]
     ) -> tuple[int, str, str]:
-        """What ``corosync-qdevice-tool -s`` gives on a node: exit, stdout, stderr.
+        """Return the exit status, standard output and standard error of ``corosync-qdevice-tool -s`` on a node.
 
         Args:
-            cluster: the cluster's name.
-            name, nodeid: the node.
-            nodes: ids of the nodelist.
-            members: ids of the node's partition.
+            cluster: the name of the cluster.
+            name, nodeid: the name and ID of the node.
+            nodes: the IDs of all nodes in the nodelist.
+            members: the IDs of the nodes in the node's partition.
         """
         state = self.states.get(name, "Connected")
         if state == "stopped":
             return 3, "", "Can't connect to QDevice socket (is QDevice running?): No such file or directory"
-        listed = "".join(f"    {at}\tNode ID = {one}\n" for at, one in enumerate(nodes))
+        listed = "".join(f"    {index}\tNode ID = {listed_id}\n" for index, listed_id in enumerate(nodes))
         kind = "LMS" if self.algorithm == "lms" else "Fifty-Fifty split"
         text = (
             f"Qdevice information\n-------------------\nModel:\t\t\tNet\nNode ID:\t\t{nodeid}\n"

@@ -1,4 +1,4 @@
-"""What a node has on its disk, in a folder: its settings, and the database of a pmxcfs that runs."""
+"""Create a node's files in a directory: its configuration files and the database of a running pmxcfs."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
 
 SECRET = b"hunter2"
-"""Stands in every file that nobody else may read."""
+"""The text in every file that must remain secret."""
 AUTHORITY = b"-----BEGIN CERTIFICATE-----\n"
 STORAGE = b"dir: local\n\tpath /var/lib/vz\n"
 
 
 def fill(root: Path) -> Store:
-    """Make a node's files in *root*; the database stays open until the store is closed."""
+    """Create a node's files in *root*. The database stays open until the returned store is closed."""
     for name, text in (
         ("etc/corosync/authkey", SECRET.decode()),
         ("etc/corosync/qdevice/net/nssdb/key4.db", SECRET.decode()),
@@ -25,8 +25,8 @@ def fill(root: Path) -> Store:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
     tree = Memdb()
-    for folder in ("priv", "nodes", "nodes/pve01", "nodes/pve01/priv"):
-        tree.mkdir(folder, 1, 0)
+    for directory in ("priv", "nodes", "nodes/pve01", "nodes/pve01/priv"):
+        tree.mkdir(directory, 1, 0)
     files = {
         "storage.cfg": STORAGE,
         "nodes/pve01/config": b"",

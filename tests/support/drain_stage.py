@@ -1,4 +1,4 @@
-"""A stage on which nodes are emptied and rebooted: HA moves its own guests, nodes go down and come back."""
+"""An in-memory cluster for drains and reboots, in which HA migrates its guests and nodes go down and return."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from tests.support.stage import Stage
 from tests.support.world import WorldNode
 
 ROUND = 10.0
-"""Seconds between two rounds of the HA manager."""
-_MOVING = "task guest-{}\nunit active\nsaid\n"
+"""The time between two rounds of the CRM."""
+_MIGRATION_TASK = "task guest-{}\nunit active\nsaid\n"
 BOOT = 60.0
-"""Seconds for which a node is away that reboots."""
+"""The time for which a rebooting node is offline."""
 HA_SHUTDOWN_TIMEOUT = 60.0
 """Seconds after which HA kills a VM that is shutting down."""
 _SHUTDOWN_TIMES_OUT = """\
@@ -37,7 +37,7 @@ fi
 
 
 class DrainWorld(FailoverWorld):
-    """Three nodes that are well. Each knows how often it was booted, and which processor it has."""
+    """A healthy cluster, by default of three nodes, with a boot counter and a CPU model for each node."""
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
@@ -56,17 +56,17 @@ class DrainWorld(FailoverWorld):
         return 0, f"{super()._room_machinery(node)[1]}model {model}\n", ""
 
     def asks_ceph(self, node: str, argv: list[str]) -> tuple[int, str, str]:
-        """What ``ceph`` says on a node that runs a part of it; it waits for ever where it has no quorum."""
-        alive = {one.name for one in self.nodes.values() if one.unreachable is None}
-        said = self.ceph.run(argv, alive) if self.ceph else None
-        return (said.code, said.out, said.err) if said else (124, "", "")
+        """Run ``ceph`` on a node that has Ceph daemons. The command times out if the monitors have no quorum."""
+        alive = {member.name for member in self.nodes.values() if member.unreachable is None}
+        answer = self.ceph.run(argv, alive) if self.ceph else None
+        return (answer.code, answer.out, answer.err) if answer else (124, "", "")
 
     def _osds(self, node: WorldNode) -> list[str]:
-        return sorted(number for number, its in self.ceph.osds.items() if its == node.name) if self.ceph else []
+        return sorted(number for number, host in self.ceph.osds.items() if host == node.name) if self.ceph else []
 
     def _monitor(self, node: WorldNode, *argv: str) -> tuple[int, str, str]:
-        there = self.ceph is not None and node.name in self.ceph.mons
-        return self.asks_ceph(node.name, list(argv)) if there else (0, "", "")
+        has_monitor = self.ceph is not None and node.name in self.ceph.mons
+        return self.asks_ceph(node.name, list(argv)) if has_monitor else (0, "", "")
 
     def _ceph_daemons(self, node: WorldNode) -> tuple[int, str, str]:
         monitor = f"mon {node.name}\n" if self.ceph and node.name in self.ceph.mons else ""
@@ -102,16 +102,16 @@ class DrainWorld(FailoverWorld):
 
 @dataclass
 class DrainStage(FailoverStage):
-    """The cluster of a :class:`DrainWorld`.
+    """An in-memory cluster for a :class:`DrainWorld`.
 
     Attributes:
-        dead: nobody.
-        held: guests that HA finds no other node for.
-        stays_down: nodes that do not come back from a reboot.
-        down_with: guests that ran when their node went down, with it.
-        leaving: guests on their way, each with the node where its task runs.
+        dead: the nodes without power; initially none.
+        held: the HA resources for which HA finds no other node.
+        stays_down: the nodes that do not return from a reboot.
+        running_at_shutdown: the guests that were still running when their node went down, as (node, VMID).
+        leaving: the source node of each guest that is being migrated.
         shutdown_seconds: how long guests need to shut down; see :meth:`shuts_down_in`.
-        killed: guests that were stopped by force.
+        killed: the guests that were stopped by force.
         ha_migration_seconds: how long HA shows a guest as migrating before the guest arrives.
     """
 
@@ -125,7 +125,7 @@ class DrainStage(FailoverStage):
     ha_migration_seconds: float = 0.0
 
     def __post_init__(self) -> None:
-        """Write what reboots a node."""
+        """Write the shims for reboots, Ceph and slow guest shutdowns."""
         FailoverStage.__post_init__(self)
         self.proofs = ()
         for name in ("systemd-run", "ceph"):
@@ -159,7 +159,7 @@ class DrainStage(FailoverStage):
         return seconds
 
     def can_start(self, vmid: int) -> bool:
-        """Return False for a guest that was passed to :meth:`fails`."""
+        """Return False for a guest that was passed to :meth:`fail_start_of`."""
         failing = self.root / "fails"
         return not failing.exists() or str(vmid) not in failing.read_text().split()
 
@@ -167,7 +167,7 @@ class DrainStage(FailoverStage):
         """Return the options of an HA resource; empty if it is not configured."""
         resources = section.parse(self.cluster.ha.resources).values()
         return next(
-            ({"state": "started", **found.options} for found in resources if f"{found.type}:{found.id}" == sid), {}
+            ({"state": "started", **entry.options} for entry in resources if f"{entry.type}:{entry.id}" == sid), {}
         )
 
     def is_managed(self, sid: str) -> bool:
@@ -202,36 +202,39 @@ class DrainStage(FailoverStage):
 
     @property
     def manager(self) -> dict[str, dict[str, object]]:
-        """What the HA manager has written."""
+        """The content of the CRM's manager_status file."""
         return self.cluster.ha.manager
 
     def migrate(self, vmid: int, source: str, target: str) -> None:
-        """A guest is on its way for a second, and its task is seen for so long."""
+        """Start a migration that takes one second. Its task is listed until the guest arrives."""
 
-        def arrives() -> None:
+        def arrive() -> None:
             del self.leaving[vmid]
             self.place(vmid, source, target)
             answers = self.world[source].overrides
             if "detached-tasks" in answers:
                 code, tasks, error = answers["detached-tasks"]
-                answers["detached-tasks"] = (code, tasks.replace(_MOVING.format(vmid), ""), error)
+                answers["detached-tasks"] = (code, tasks.replace(_MIGRATION_TASK.format(vmid), ""), error)
 
         self.leaving[vmid] = source
-        self.later(1.0, arrives)
+        self.later(1.0, arrive)
 
     def _tasks(self, name: str) -> str:
-        moves = (_MOVING.format(vmid) for vmid, node in self.leaving.items() if node == name)
+        moves = (_MIGRATION_TASK.format(vmid) for vmid, node in self.leaving.items() if node == name)
         return FailoverStage._tasks(self, name) + "".join(moves)
 
     def place(self, vmid: int, source: str, target: str) -> None:
-        """A guest has gone, and runs there as it did."""
-        kind = next(kind for node, kind, one in self.cluster.shared.confs if one == vmid)
-        # A script may be running that has the files before it.
+        """Move a guest and its volumes to *target*. The guest keeps its status."""
+        kind = next(kind for node, kind, number in self.cluster.shared.confs if number == vmid)
+        # A running script may already have the configuration files on disk.
         if (file := self._path((source, kind, vmid))).exists():
             file.rename(self._path((target, kind, vmid)))
-        there, volumes = self.cluster.pools.volumes.setdefault(target, {}), self.cluster.pools.volumes.get(source, {})
-        for name in [name for name in volumes if f"-{vmid}-disk-" in name and name not in there]:
-            there[name] = volumes.pop(name)
+        target_volumes, volumes = (
+            self.cluster.pools.volumes.setdefault(target, {}),
+            self.cluster.pools.volumes.get(source, {}),
+        )
+        for name in [name for name in volumes if f"-{vmid}-disk-" in name and name not in target_volumes]:
+            target_volumes[name] = volumes.pop(name)
         if kind == "qemu":
             self.migrated(vmid, source, target)
             return
@@ -239,59 +242,59 @@ class DrainStage(FailoverStage):
         self.world[target].containers[vmid] = self.world[source].containers.pop(vmid)
 
     def _read_files(self, before: dict[Place, str]) -> None:
-        """As before; a container is no machine."""
+        """Read the files, and remove the containers that the base class has recorded as VMs."""
         FailoverStage._read_files(self, before)
         for node in self.world.nodes.values():
             for vmid in node.containers:
                 node.vms.pop(vmid, None)
 
     def maintain(self, node: str, *, begins: bool) -> None:
-        """A round of the manager after maintenance was asked for, or ended; its guests follow in the next."""
+        """Apply a maintenance request, or its end, in a CRM round. The guests move in the next round."""
         ha, requests = self.cluster.ha, self.manager.setdefault("node_request", {})
         if begins:
             requests[node] = {"maintenance": 1}
         else:
             requests.pop(node, None)
             if self.world[node].unreachable:
-                # Nothing goes back to a node that is off.
+                # No guest fails back to a node that is powered off.
                 return
         ha.agents[node] |= {"mode": "maintenance" if begins else "active"}
         self.manager.setdefault("node_status", dict.fromkeys(self.world.nodes, "online"))
         self.manager["node_status"][node] = "maintenance" if begins else "online"
         self.manager.setdefault("service_status", {})
-        self.later(ROUND, partial(self._take_away if begins else self._bring_back, node))
+        self.later(ROUND, partial(self._evacuate if begins else self._fail_back, node))
 
-    def _take_away(self, node: str) -> None:
-        takers = [name for name, state in self.manager["node_status"].items() if state == "online"]
-        for number, (sid, one) in enumerate(self._services()):
-            if one["node"] == node and one["state"] == "started" and sid not in self.held and takers:
-                self._go(sid, one, takers[number % len(takers)], home=node)
-        if not any(one["node"] == node and one["state"] == "started" for _, one in self._services()):
+    def _evacuate(self, node: str) -> None:
+        targets = [name for name, state in self.manager["node_status"].items() if state == "online"]
+        for number, (sid, service) in enumerate(self._services()):
+            if service["node"] == node and service["state"] == "started" and sid not in self.held and targets:
+                self._start_ha_migration(sid, service, targets[number % len(targets)], home=node)
+        if not any(service["node"] == node and service["state"] == "started" for _, service in self._services()):
             self.cluster.armed.discard(node)
 
-    def _bring_back(self, node: str) -> None:
-        for sid, one in self._services():
-            if one.get("maintenance_node") == node and one["state"] == "started" and self._fails_back(sid):
-                self._go(sid, one, node)
+    def _fail_back(self, node: str) -> None:
+        for sid, service in self._services():
+            if service.get("maintenance_node") == node and service["state"] == "started" and self._fails_back(sid):
+                self._start_ha_migration(sid, service, node)
 
     def separate(self) -> None:
-        """HA moves the first of two guests that an enabled rule keeps apart, if a node is free."""
+        """Move the first of two guests that violate an enabled negative affinity rule, if a node is free."""
         rivals = placement.from_rules(section.parse(self.cluster.ha.rules or "")).rivals
         services = dict(self._services())
         online = {name for name, state in self.manager["node_status"].items() if state == "online"}
         for sid, service in services.items():
             taken = {services[rival]["node"] for rival in rivals(sid) if rival in services}
             if service["node"] in taken and (free := sorted(online - taken)):
-                self._go(sid, service, free[0])
+                self._start_ha_migration(sid, service, free[0])
 
     def _services(self) -> list[tuple[str, dict[str, object]]]:
         return sorted(self.manager["service_status"].items())  # type: ignore[arg-type]
 
     def go(self, sid: str, target: str) -> None:
-        """HA moves a guest by itself."""
-        self._go(sid, self.manager["service_status"][sid], target)  # type: ignore[index]
+        """Make HA migrate a guest on its own initiative."""
+        self._start_ha_migration(sid, self.manager["service_status"][sid], target)  # type: ignore[index]
 
-    def _go(self, sid: str, service: dict[str, object], target: str, *, home: str = "") -> None:
+    def _start_ha_migration(self, sid: str, service: dict[str, object], target: str, *, home: str = "") -> None:
         service.pop("maintenance_node", None)
         service |= {"maintenance_node": home} if home else {}
         self.cluster.armed.add(target)
@@ -302,7 +305,10 @@ class DrainStage(FailoverStage):
             self._arrive(sid, service, target)
 
     def _arrive(self, sid: str, service: dict[str, object], target: str) -> None:
-        """A container restarts on its new node. If that fails, HA forgets the maintenance node and ends in error."""
+        """Finish an HA migration.
+
+        A container restarts on its new node. If that fails, HA forgets the maintenance node and ends in ``error``.
+        """
         vmid = int(sid[3:])
         self.place(vmid, str(service["node"]), target)
         service["node"] = target
@@ -314,30 +320,30 @@ class DrainStage(FailoverStage):
             service |= {"state": "error", "running": 0, "failed_nodes": [target]}
 
     def goes_down(self, node: str, *, again: bool) -> None:
-        """A node shuts down, and boots again where that was asked for."""
-        machine = self.world[node]
-        for guests in (machine.vms, machine.containers):
+        """Shut down a node. With *again*, the node reboots, unless it is in ``stays_down``."""
+        world_node = self.world[node]
+        for guests in (world_node.vms, world_node.containers):
             self.down_with += [(node, vmid) for vmid, status in guests.items() if status == "running"]
             guests.update(dict.fromkeys(guests, "stopped"))
-        machine.unreachable, machine.corosync = UnreachableReason.TIMEOUT, "stopped"
+        world_node.unreachable, world_node.corosync = UnreachableReason.TIMEOUT, "stopped"
         self.world.ring += 4
         if again and node not in self.stays_down:
             self.later(BOOT, partial(self.boots_again, node))
         if not again:
-            # What switches it off takes its lease away first.
+            # The script that powers off the node removes its lease first.
             (self.root / "nodes" / node / "pvefleet" / "lease").unlink()
 
     def boots_again(self, node: str) -> None:
-        """A node is there again."""
-        machine = self.world[node]
-        machine.unreachable, machine.corosync = None, "running"
+        """Bring a node back online with a new boot ID."""
+        world_node = self.world[node]
+        world_node.unreachable, world_node.corosync = None, "running"
         assert isinstance(self.world, DrainWorld)
         self.world.boots[node] += 1
         self.world.ring += 4
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
+    """Apply the effect of a native command to the cluster model."""
     assert isinstance(stage, DrainStage)
     if argv[:3] == ["ha-manager", "crm-command", "node-maintenance"]:
         stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
@@ -400,10 +406,13 @@ CONF = "memory: 512\nscsi0: nas:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
 
 
 def inhabited(count: int = 3) -> DrainWorld:
-    """pve02 has two machines and a container that run, one of them under HA, and a machine that is off."""
+    """Return a cluster model with guests on shared storage.
+
+    pve02 runs VM 100, CT 102 and the HA resource VM 103, and has the stopped VM 101. pve01 runs VM 110.
+    """
     world = DrainWorld(count)
-    for name, status in ((100, "running"), (101, "stopped"), (103, "running")):
-        world.vm(name, "pve02", CONF.format(name), status=status)
+    for vmid, status in ((100, "running"), (101, "stopped"), (103, "running")):
+        world.vm(vmid, "pve02", CONF.format(vmid), status=status)
     world.ct(102, "pve02", "memory: 512\nrootfs: nas:102/vm-102-disk-0.raw,size=4G\n", status="running")
     world.vm(110, "pve01", CONF.format(110), status="running")
     world.add("vm:103", "pve02")
@@ -411,26 +420,26 @@ def inhabited(count: int = 3) -> DrainWorld:
 
 
 def with_storages(world: DrainWorld) -> DrainWorld:
-    """Let local storages and a shared one work on every node."""
+    """Make two local storages and a shared storage active on every node."""
     for node in world.nodes.values():
         rows = "local dir active 9 1 8 1%\nlocal-zfs zfspool active 9 1 8 1%\nnas nfs active 9 1 8 1%\n"
         node.overrides["room-storages"] = (0, f"Name Type Status Total Used Available %\n{rows}", "")
     return world
 
 
-def cluster(folder: Path) -> DrainStage:
-    """Return a stage with those guests."""
-    return DrainStage(folder, inhabited(), does)
+def cluster(directory: Path) -> DrainStage:
+    """Return an in-memory cluster with the guests of :func:`make_drain_world`."""
+    return DrainStage(directory, inhabited(), does)
 
 
 def with_ceph(count: int = 3) -> DrainWorld:
-    """The same guests; every node has a monitor, up to three, and two OSDs."""
+    """Return :func:`make_drain_world` with two OSDs on every node, and a monitor on the first three nodes."""
     world = inhabited(count)
     names = list(world.nodes)
     world.ceph = Ceph(names[:3], {str(number): names[number // 2] for number in range(2 * count)})
     return world
 
 
-def ceph_cluster(folder: Path) -> DrainStage:
-    """Return a stage with those."""
-    return DrainStage(folder, with_ceph(), does)
+def ceph_cluster(directory: Path) -> DrainStage:
+    """Return an in-memory cluster for :func:`make_ceph_world`."""
+    return DrainStage(directory, with_ceph(), does)

@@ -1,4 +1,4 @@
-"""A scenario whose run has met a native failure, and the test that its advice leads to an acceptable state."""
+"""Run a scenario in which a native command fails, and check that the advice leads to an acceptable state."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ State = Mapping[str, object]
 
 
 def leftovers_of(call: str) -> list[Leftover]:
-    """Return every way in which *call*, such as ``qm migrate 100``, can end badly."""
+    """Return every modelled failure of *call*, such as ``qm migrate 100``."""
     possible = (leftover for leftover in LEFTOVERS if not (leftover.vm_only and call.startswith("pct")))
     return [leftover for leftover in possible if verb_of(call) in leftover.verbs]
 
@@ -69,9 +69,9 @@ class FailedRun:
     """
 
     def __init__(
-        self, folder: Path, monkeypatch: pytest.MonkeyPatch, scenario: Scenario, call: str, leftover: Leftover
+        self, directory: Path, monkeypatch: pytest.MonkeyPatch, scenario: Scenario, call: str, leftover: Leftover
     ) -> None:
-        self.scenario, self.stage = scenario, scenario.make_stage(folder / "failing")
+        self.scenario, self.stage = scenario, scenario.make_stage(directory / "failing")
         self.start, self.operator = cluster_state(self.stage), StageOperator(self.stage, monkeypatch)
         risks = scenario.plan(self.stage).report.accepted
         self.accept = tuple(f"{risk.code}:{risk.subject}={risk.reason}" for risk in risks)
@@ -95,10 +95,10 @@ class FailedRun:
         command, listed = self.advice, self.operator.listed
         while True:
             self.stage.pass_time(_TYPING_SECONDS)
-            if not (left := self.deviations(*acceptable)):
+            if not (remaining := self.deviations(*acceptable)):
                 return [line for line, _ in typed]
             command = command or (listed.pop(0) if listed else "")
-            attempt, history = (command, cluster_state(self.stage)), f"left: {left}\n{self.transcript}"
+            attempt, history = (command, cluster_state(self.stage)), f"left: {remaining}\n{self.transcript}"
             assert command, f"no advice; {history}"
             assert attempt not in typed, f"a loop; {history}"
             assert len(typed) < MAX_COMMANDS, f"too many commands; {history}"

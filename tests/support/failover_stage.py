@@ -1,7 +1,7 @@
-"""A stage on which guests are taken over: /etc/pve is a folder of files, every script runs for real.
+"""An in-memory cluster for failovers, in which /etc/pve is a local directory and every script really runs.
 
-What ``mv`` does to the files, ``zfs rollback`` to the pools and ``qm start`` to the nodes is what the world shows
-afterwards. A guest that runs on two nodes at any time is noticed at once.
+The cluster model reflects the effects of ``mv`` on the files, of ``zfs rollback`` on the pools and of ``qm start`` on
+the nodes. A guest that starts while it is running on another node is recorded immediately.
 """
 
 from __future__ import annotations
@@ -26,41 +26,41 @@ from tests.support.replication_stage import copied, pvesr
 from tests.support.stage import Stage
 from tests.support.waiting import HANGS
 
-_FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
-_TYPES = {folder: kind for kind, folder in _FOLDERS.items()}
+_CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
+_TYPES = {directory: kind for kind, directory in _CONFIG_DIRECTORIES.items()}
 
-_REFUSES = """\
+_FAIL_IF_MATCHED = """\
   refuses="$STAGE_NODE/../../refuses"
   if [ -e "$refuses" ] && echo "${0##*/} $*" | grep -qf "$refuses"; then echo "it is busy" >&2; exit 1; fi
 """
 
-_GUEST = f"""\
+_GUEST_SHIM = f"""\
 #!/bin/sh
 here=$STAGE_NODE
 case $1 in
 status) if grep -qx "$2" "$here/running"; then echo "status: running"; else echo "status: stopped"; fi ;;
 config) cat "$here"/../../pve/nodes/"$STAGE_NAME"/*/"$2.conf" ;;
 *)
-{_REFUSES}\
+{_FAIL_IF_MATCHED}\
   if [ "$1" = start ] && grep -qsx "$2" "$here/../../fails"; then echo "no such bridge" >&2; exit 255; fi
   [ -e "$(ls "$here"/../../pve/nodes/"$STAGE_NAME"/*/"$2.conf")" ] || exit 2
   echo "${{0##*/}} $*" >>"$STAGE_ASKED" ;;
 esac
 """
-_LOGS = f'#!/bin/sh\n{_REFUSES}echo "${{0##*/}} $*" >>"$STAGE_ASKED"\n'
-_MV = f'#!/bin/sh\n{_REFUSES}exec /bin/mv "$@"\n'
+_LOGGING_SHIM = f'#!/bin/sh\n{_FAIL_IF_MATCHED}echo "${{0##*/}} $*" >>"$STAGE_ASKED"\n'
+_MV_SHIM = f'#!/bin/sh\n{_FAIL_IF_MATCHED}exec /bin/mv "$@"\n'
 
 
 def proof(node: str, *, suffices: bool = True) -> Proof:
-    """What the evidence about a node amounts to."""
-    found = (
+    """Return the proof that *node* is down, or, unless *suffices*, an assessment that shows signs of life."""
+    findings = (
         () if suffices else (kind_by_code("EVD-E-0001").finding(node, f"{node} is not down: it shows signs of life"),)
     )
-    return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), found)
+    return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
+    """Apply the effect of a native command to the cluster model."""
     assert isinstance(stage, FailoverStage)
     world, program, verb = stage.cluster, argv[0], argv[1]
     if program in ("qm", "pct") and verb == "start":
@@ -71,7 +71,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     elif program == "zfs" and verb == "rollback":
         dataset, _, snapshot = argv[-1].partition("@")
         volume = world.pools.volumes[name][dataset]
-        names = [one[0] for one in volume.snapshots]
+        names = [entry[0] for entry in volume.snapshots]
         del volume.snapshots[names.index(snapshot) + 1 :]
         volume.written = 0
     elif program == "zfs" and verb == "destroy":
@@ -90,25 +90,27 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
 
 @dataclass
 class FailoverStage(Stage):
-    """The cluster of a :class:`FailoverWorld`.
+    """An in-memory cluster for a :class:`FailoverWorld`.
 
     Attributes:
-        twice: guests that ran on two nodes at once, with them.
-        dead: nodes without power; one that only nobody reaches runs on.
+        double_starts: a description of each case in which a guest ran on two nodes at once.
+        dead: the nodes without power. A node that is only isolated keeps running its guests.
     """
 
     twice: list[str] = field(default_factory=list)
     dead: set[str] = field(default_factory=lambda: {"pve02"})
 
     def __post_init__(self) -> None:
-        """Write the commands, and prove that pve02 is down."""
+        """Write the shims, and provide the proof that pve02 is down."""
         Stage.__post_init__(self)
         texts = {
             "python3": python3(),
             "sleep": "#!/bin/sh\n",
         }
         texts |= (
-            dict.fromkeys(("qm", "pct"), _GUEST) | dict.fromkeys(("zfs", "pvesr"), _LOGS) | {"ha-manager": HA_MANAGER}
+            dict.fromkeys(("qm", "pct"), _GUEST_SHIM)
+            | dict.fromkeys(("zfs", "pvesr"), _LOGGING_SHIM)
+            | {"ha-manager": HA_MANAGER}
         )
         for name, text in texts.items():
             (self.root / "shims" / name).write_text(text)
@@ -117,23 +119,23 @@ class FailoverStage(Stage):
 
     @property
     def cluster(self) -> FailoverWorld:
-        """The world."""
+        """The cluster model, typed as a :class:`FailoverWorld`."""
         assert isinstance(self.world, FailoverWorld)
         return self.world
 
     @property
     def pve(self) -> Path:
-        """What stands for /etc/pve."""
+        """The directory that stands in for /etc/pve."""
         return self.root / "pve"
 
     @property
     def places(self) -> dict[int, str]:
-        """Who owns each guest."""
+        """The node that owns each guest, by VMID."""
         return {vmid: node for node, _, vmid in self.cluster.shared.confs}
 
     @property
     def runs(self) -> dict[int, str]:
-        """Where each guest runs."""
+        """The node on which each running VM runs, by VMID."""
         return {
             vmid: node.name
             for node in self.world.nodes.values()
@@ -143,53 +145,53 @@ class FailoverStage(Stage):
         }
 
     def run_guest(self, node: str, vmid: int) -> None:
-        """A guest's process begins."""
-        others = [name for one, name in self.runs.items() if one == vmid and name != node]
+        """Start a guest on *node*, and record a double start if the guest is running on another node."""
+        others = [name for running_vmid, name in self.runs.items() if running_vmid == vmid and name != node]
         if others:
             self.twice.append(f"{vmid} on {node} and {others[0]}")
         self.world[node].vms[vmid] = "running"
 
     def come_back(self, node: str = "pve02") -> None:
-        """The node is switched on: it is a member at once, and starts what it owns by then some seconds later."""
-        machine = self.world[node]
+        """Power on a node. It rejoins at once, and three seconds later starts the onboot guests that it owns then."""
+        world_node = self.world[node]
         self.dead.discard(node)
-        machine.unreachable, machine.corosync, self.proofs = None, "running", ()
-        machine.vms = {vmid: "stopped" for vmid, owner in self.places.items() if owner == node}
+        world_node.unreachable, world_node.corosync, self.proofs = None, "running", ()
+        world_node.vms = {vmid: "stopped" for vmid, owner in self.places.items() if owner == node}
 
-        def boots() -> None:
+        def start_onboot_guests() -> None:
             for (owner, _, vmid), text in self.cluster.shared.confs.items():
                 if owner == node and "onboot: 1" in text:
                     self.run_guest(node, vmid)
 
-        self.later(3.0, boots)
+        self.later(3.0, start_onboot_guests)
 
     def migrated(self, vmid: int, source: str, target: str) -> None:
-        """A guest has gone, and runs there as it did; the job that led there leads back."""
+        """Move a VM to *target* with its status unchanged, and reverse the replication job to that node."""
         text = self.cluster.shared.confs.pop((source, "qemu", vmid))
         self.cluster.shared.confs[(target, "qemu", vmid)] = text
         self.world[target].vms[vmid] = self.world[source].vms.pop(vmid)
-        there = config.parse(self.cluster.cfg or "")
-        for job in there.values():
+        jobs = config.parse(self.cluster.cfg or "")
+        for job in jobs.values():
             if job.guest == vmid:
                 job.options |= {"source": target, "target": source if job.target == target else job.target}
-        self.cluster.cfg = config.text(there)
+        self.cluster.cfg = config.text(jobs)
 
     def fails(self, *vmids: int) -> None:
-        """These guests do not start."""
+        """Make every start of these guests fail."""
         (self.root / "fails").write_text("".join(f"{vmid}\n" for vmid in vmids))
 
     def refuses(self, pattern: str) -> None:
-        """Native commands that read like this fail: ``zfs rollback.*vm-100-``, ``mv -n.*100.conf``."""
+        """Make the native commands that match *pattern* fail, such as ``zfs rollback.*vm-100-``."""
         (self.root / "refuses").write_text(f"{pattern}\n")
-        (self.root / "shims" / "mv").write_text(_MV)
+        (self.root / "shims" / "mv").write_text(_MV_SHIM)
         (self.root / "shims" / "mv").chmod(0o755)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node, with the cluster's files; what it has done to them is what all nodes see."""
-        mine = self.root / "nodes" / name
-        mine.mkdir(parents=True, exist_ok=True)
+        """Run a script on a node against the cluster's files. All nodes see the changes that it makes to them."""
+        node_directory = self.root / "nodes" / name
+        node_directory.mkdir(parents=True, exist_ok=True)
         running = [vmid for vmid, status in self.world[name].vms.items() if status == "running"]
-        (mine / "running").write_text("".join(f"{vmid}\n" for vmid in running))
+        (node_directory / "running").write_text("".join(f"{vmid}\n" for vmid in running))
         before = self._write_files(name)
         local = text.replace("/etc/pve/local", str(self.pve / "nodes" / name)).replace(
             "/etc/pve/nodes", f"{self.pve}/nodes"
@@ -197,7 +199,7 @@ class FailoverStage(Stage):
         local = local.replace("/etc/pve/.members", f"{self.pve}/.members").replace("/etc/pve/ha", f"{self.pve}/ha")
         result = Stage.run_script(self, name, argv, local)
         self._read_files(before)
-        if (mine / "pvefleet" / "tasks").exists():
+        if (node_directory / "pvefleet" / "tasks").exists():
             self.world[name].overrides["detached-tasks"] = (0, self._tasks(name), "")
         return result
 
@@ -208,29 +210,31 @@ class FailoverStage(Stage):
         (self.pve / "ha" / "resources.cfg").write_text(self.cluster.ha.resources)
         (self.pve / ".members").write_text(str(self.world.answer(name, "members")[1]))
         for node in self.world.nodes:
-            for folder in _FOLDERS.values():
-                (self.pve / "nodes" / node / folder).mkdir(parents=True, exist_ok=True)
-        wanted = {self._path(place): content for place, content in confs.items()}
+            for directory in _CONFIG_DIRECTORIES.values():
+                (self.pve / "nodes" / node / directory).mkdir(parents=True, exist_ok=True)
+        expected = {self._path(place): content for place, content in confs.items()}
         for path in self.pve.glob("nodes/*/*/*.conf"):
-            if path not in wanted:
+            if path not in expected:
                 path.unlink()
-        for path, content in wanted.items():
+        for path, content in expected.items():
             if not path.exists() or path.read_text() != content:
                 path.write_text(content)
         return confs
 
     def _path(self, place: Place) -> Path:
         node, kind, vmid = place
-        return self.pve / "nodes" / node / _FOLDERS[kind] / f"{vmid}.conf"
+        return self.pve / "nodes" / node / _CONFIG_DIRECTORIES[kind] / f"{vmid}.conf"
 
     def _read_files(self, before: dict[Place, str]) -> None:
-        found = {
+        confs = {
             (path.parts[-3], _TYPES[path.parts[-2]], int(path.stem)): path.read_text()
             for path in self.pve.glob("nodes/*/*/*.conf")
         }
-        assert sorted(vmid for _, _, vmid in found) == sorted(vmid for _, _, vmid in before), "lost or doubled"
-        self.cluster.shared.confs = dict(sorted(found.items()))
-        for node, _, vmid in found.keys() - before.keys():
+        assert sorted(vmid for _, _, vmid in confs) == sorted(vmid for _, _, vmid in before), (
+            "a guest was lost or duplicated"
+        )
+        self.cluster.shared.confs = dict(sorted(confs.items()))
+        for node, _, vmid in confs.keys() - before.keys():
             self.world[node].vms.setdefault(vmid, "stopped")
             for other in self.world.nodes.values():
                 if other.name != node and other.vms.get(vmid) == "stopped":
@@ -239,14 +243,17 @@ class FailoverStage(Stage):
     def _tasks(self, name: str) -> str:
         shell = detached.SOURCES[0].shell.replace("/var/lib/pvefleet", str(self.root / "nodes" / name / "pvefleet"))
         path = f"{self.root / 'shims'}:/usr/bin:/bin"
-        done = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=HANGS, check=False
         )
-        return done.stdout.decode()
+        return result.stdout.decode()
 
 
-def returned(folder: Path) -> FailoverStage:
-    """pve02 is back. Its guests run on pve03, and replication to it is off; 100 has last writes on its old disk."""
+def returned(directory: Path) -> FailoverStage:
+    """Return a cluster to which pve02 has returned after a failover.
+
+    Its guests run on pve03, and replication to pve02 is disabled. The old disk of VM 100 has unreplicated data.
+    """
     world = FailoverWorld()
     world["pve02"].unreachable, world["pve02"].corosync = None, "running"
     for vmid in (100, 101):
@@ -254,4 +261,4 @@ def returned(folder: Path) -> FailoverStage:
         world.job(f"{vmid}-0", "pve02", on="pve03", exists=False, disable=True)
         copied(world, vmid, "pve02", "pve03")
     world.pools.volume("pve02", "vm-100-disk-0", written=5 * 2**20)
-    return FailoverStage(folder, world, does, dead=set())
+    return FailoverStage(directory, world, does, dead=set())

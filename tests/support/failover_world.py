@@ -1,4 +1,4 @@
-"""A cluster in memory whose guests replicate: what is left of them when their node is gone."""
+"""A cluster model with replicated guests whose node has failed."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ SECTIONS = frozenset(
         EVIDENCE,
     }
 )
-"""What a failover looks at."""
+"""The fact sections that a failover reads."""
 DEAD_FOR = 600
-"""Seconds since pve02 was a member."""
+"""The time since pve02 was last a member."""
 
 
 class FailoverWorld(ReplicationWorld, HaWorld):
-    """pve02 has died ten minutes ago, with the guests that :meth:`guest` gives it."""
+    """A cluster model in which pve02 failed ten minutes ago. :meth:`guest` adds guests to that node."""
 
     def __init__(self, count: int = 3, **options: object) -> None:
         super().__init__(count, **options)
@@ -47,7 +47,7 @@ class FailoverWorld(ReplicationWorld, HaWorld):
 
     @property
     def fingerprint(self) -> str:
-        """With the time when members last came or went."""
+        """The fingerprint of the base classes, and the time of the last membership change."""
         return f"{super().fingerprint} {self.changed_at}"
 
     def guest(
@@ -59,14 +59,15 @@ class FailoverWorld(ReplicationWorld, HaWorld):
         disks: int = 1,
         node: str = "pve02",
     ) -> None:
-        """Add a machine whose disks are on ZFS, and a job to each node that has a copy.
+        """Add a VM with disks on ZFS, and a replication job to each node that has a replica.
 
         Args:
-            vmid: its number.
-            copies: node to seconds that its copy is older than the node's death; where disks differ, disk to seconds.
-            text: further lines of its configuration; ``onboot: 1`` where there are none.
-            disks: how many.
-            node: where it is.
+            vmid: the VMID.
+            copies: the age of each node's replica in seconds at the time of the failure. If the disks differ, the value
+                maps each disk number to its age.
+            text: additional configuration lines; by default ``onboot: 1``.
+            disks: the number of disks.
+            node: the node that owns the VM.
         """
         lines = "".join(f"scsi{disk}: local-zfs:vm-{vmid}-disk-{disk},size=4G\n" for disk in range(disks))
         self.vm(vmid, node, lines + (text or "onboot: 1\n"), status="running")
@@ -74,17 +75,17 @@ class FailoverWorld(ReplicationWorld, HaWorld):
             self.job(f"{vmid}-{number}", target, on=node, exists=False)
         for disk in range(disks):
             runs = [(ages if isinstance(ages, int) else ages[disk], target) for target, ages in copies.items()]
-            # A run takes along what other jobs have left on the source before.
+            # A replication run also transfers the snapshots that other jobs have left on the source.
             for age, target in sorted(runs, reverse=True):
                 later = [other for seconds, other in runs if seconds < age]
                 self.replicated(vmid, disk, age, node, target, *later, job=list(copies).index(target))
 
     def replicated(self, vmid: int, disk: int, age: int, *nodes: str, job: int = 0) -> None:
-        """Let a run that began *age* seconds before the node died have reached these nodes with that disk."""
-        began = int(NOW) - DEAD_FOR - age
-        name = f"__replicate_{vmid}-{job}_{began}__"
+        """Add the snapshot of a replication run, started *age* seconds before the failure, to a disk on *nodes*."""
+        started_at = int(NOW) - DEAD_FOR - age
+        name = f"__replicate_{vmid}-{job}_{started_at}__"
         self.pools.snapshot(f"vm-{vmid}-disk-{disk}", name, DEAD_FOR + age, *nodes)
 
     def failover(self) -> ClusterFacts:
-        """Read the cluster as a failover does."""
+        """Collect the facts that a failover reads."""
         return self.facts(*SECTIONS)

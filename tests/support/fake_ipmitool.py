@@ -1,7 +1,7 @@
-"""Stands in for ipmitool: the same command line, put to a lab's BMC, whose password it takes from its environment.
+"""A stand-in for ipmitool that forwards the command to a lab BMC, with the password from IPMI_PASSWORD.
 
-Started as ``ipmitool ... -H HOST -p PORT -U USER -E ... chassis power status|off``. Every command line is written to
-the file that ``argv.log`` beside it is.
+Usage: ``ipmitool ... -H HOST -p PORT -U USER -E ... chassis power status|off``. Every command line is appended to
+``argv.log`` in the directory of the program.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ def main(argv: list[str]) -> int:
 
 
 def ask(url: str, login: str, body: bytes | None = None) -> dict[str, str]:
-    trusting = ssl.create_default_context()
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    unverified_context = ssl.create_default_context()
+    unverified_context.check_hostname, unverified_context.verify_mode = False, ssl.CERT_NONE
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
-    with urllib.request.urlopen(urllib.request.Request(url, body, headers), context=trusting) as answer:
-        return dict(json.loads(answer.read() or b"{}"))
+    with urllib.request.urlopen(urllib.request.Request(url, body, headers), context=unverified_context) as response:
+        return dict(json.loads(response.read() or b"{}"))
 
 
 if __name__ == "__main__":

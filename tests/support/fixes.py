@@ -1,4 +1,4 @@
-"""What a fix has to be: a text that ends in a command to paste, which the tool or a node then takes."""
+"""Validate the fix of a finding: it must end in a command that pvefleet or a node accepts when it is pasted."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ _UNMARKED = re.compile(
     rf"`|\bfab (?=[-a-z])|\bpvefleet (?:-|[a-z]+\.[a-z])|\b[Oo]n [\w.-]+: (?:{'|'.join(_PROGRAMS)})\b"
 )
 _NO_SINGLE_NODE = re.compile(r"\b[Oo]n (?:any node|each node|that node|the target|(?:this|your) workstation)\b")
-_ANOTHER = frozenset({";", "&&"})
+_COMMAND_SEPARATORS = frozenset({";", "&&"})
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
 _CAPITALS = re.compile(r"(?<![/\w])(?<!pkill -)(?!UPID:[^:]+:[0-9A-F]{8}:)[A-Z]{2,}\b")
-_OWN = frozenset({"IP", "MAIL"})
-"""What the operator alone knows: the address of a machine that is to be, and his own."""
+_ALLOWED_PLACEHOLDERS = frozenset({"IP", "MAIL"})
+"""The values that only the operator knows: the IP address of a future host, and the operator's email address."""
 _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
 _FILES = frozenset({"hosts.toml", "replication.cfg"})
 
@@ -41,7 +41,7 @@ def last_command(finding: Finding) -> str:
 
 
 def objection(finding: Finding) -> str:
-    """Return what is wrong with the fix of *finding*, or an empty text.
+    """Return what is wrong with the fix of *finding*, or an empty string.
 
     Every command must be marked (it is in ``commands``) and valid, and the fix must end in a command to paste.
     """
@@ -56,30 +56,32 @@ def objection(finding: Finding) -> str:
     if not finding.commands:
         return "there is no command"
     for step in finding.advice:
-        if why := _step_objection(step):
-            return why
+        if problem := _step_problem(step):
+            return problem
     command = last_command(finding)
     if not command:
         return "the fix does not end in a command"
-    left = set(_CAPITALS.findall(_CODE.sub("", command))) - _OWN
-    return f"{command}: {', '.join(left)} is no real name" if left else ""
+    placeholders = set(_CAPITALS.findall(_CODE.sub("", command))) - _ALLOWED_PLACEHOLDERS
+    return f"{command}: {', '.join(placeholders)} is no real name" if placeholders else ""
 
 
-def _step_objection(step: NextStep) -> str:
+def _step_problem(step: NextStep) -> str:
     """Return why the fields of *step* do not match its kind, or why its command cannot be run."""
     if step.kind is NextStepKind.PVEFLEET:
-        return _refused(step.command) if step.command.startswith("fab ") else f"{step.command} does not run pvefleet"
+        return (
+            _parse_problem(step.command) if step.command.startswith("fab ") else f"{step.command} does not run pvefleet"
+        )
     if step.kind is not NextStepKind.NATIVE:
         return ""
     if step.node and step.node.strip("'") not in step.sentence:
         return f"the text does not name {step.node}: {step.sentence}"
     if not step.node and not _NO_SINGLE_NODE.search(step.sentence):
         return f"{step.command} has no node"
-    return _no_program(step.command)
+    return _native_command_problem(step.command)
 
 
-def _refused(command: str) -> str:
-    """Return why the tool does not take a command line of its own."""
+def _parse_problem(command: str) -> str:
+    """Return why pvefleet rejects a ``fab`` command line, or an empty string."""
     try:
         parse(shlex.split(command)[1:])
     except (ParseError, ValueError) as error:
@@ -87,13 +89,13 @@ def _refused(command: str) -> str:
     return ""
 
 
-def _no_program(command: str) -> str:
-    """Return what is wrong with a native command line: no program where one should stand, or the end of a sentence."""
-    words = shlex.shlex(command, posix=True, punctuation_chars=True)
-    words.whitespace_split = True
-    begins = True
-    for word in words:
-        if begins and word not in _PROGRAMS:
-            return f"{command}: {word} is no program"
-        begins = word in _ANOTHER
+def _native_command_problem(command: str) -> str:
+    """Return a problem if a native command line names an unknown program or ends in a full stop."""
+    tokens = shlex.shlex(command, posix=True, punctuation_chars=True)
+    tokens.whitespace_split = True
+    expects_program = True
+    for token in tokens:
+        if expects_program and token not in _PROGRAMS:
+            return f"{command}: {token} is no program"
+        expects_program = token in _COMMAND_SEPARATORS
     return f"{command} ends in a full stop" if re.search(r"\S\.$", command) else ""

@@ -1,4 +1,4 @@
-"""A fleet as the command line makes it, over the nodes of a world in memory."""
+"""Build a fleet, as the command line does, from the nodes of a cluster model."""
 
 from __future__ import annotations
 
@@ -28,24 +28,24 @@ class WorldEnvironment(Environment):
 
 @dataclass
 class Wired(_Scripted):
-    """A node that says what it is, and what it reaches."""
+    """A node that answers the facts script from the cluster model, and connectivity tests from *network*."""
 
     network: Network = field(default_factory=Network)
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Answer the facts script, the program that looks for the other nodes, or a login that is only tried."""
+        """Answer the facts script, the connectivity test program, or a login test."""
         if argv == ("true",):
             return CommandResult(0, b"", b"")
         if argv[0] != "python3":
             return _Scripted.run(self, argv, timeout=timeout, stdin=stdin)
-        asked = json.loads(argv[-1])
-        names = {asked["me"]: self.name} | {peer["at"]: peer["name"] for peer in asked["peers"]}
-        everybody = [Participant(names[at], names[at], "", (), member=False) for at in sorted(names)]
-        return CommandResult(0, json.dumps(self.network.answer(self.name, everybody, asked)).encode(), b"")
+        request = json.loads(argv[-1])
+        names = {request["me"]: self.name} | {peer["at"]: peer["name"] for peer in request["peers"]}
+        participants = [Participant(names[index], names[index], "", (), member=False) for index in sorted(names)]
+        return CommandResult(0, json.dumps(self.network.answer(self.name, participants, request)).encode(), b"")
 
 
 def fleet_of(world: World, *targets: str, network: Network | None = None) -> Fleet:
-    """Return the cluster of *world*, with these nodes named by ``-H``; without any, all are meant."""
+    """Return the fleet of *world* with *targets* selected as by ``-H``. Without *targets*, all nodes are selected."""
     entries = tuple(
         NodeEntry(
             name,
@@ -58,8 +58,10 @@ def fleet_of(world: World, *targets: str, network: Network | None = None) -> Fle
     )
     chosen = tuple(entry for entry in entries if entry.name in targets) or entries
 
-    def opened(some: Sequence[NodeEntry]) -> tuple[Wired, ...]:
-        return tuple(Wired(world, one.name, network=network or Network()) for one in some)
+    def open_nodes(selected: Sequence[NodeEntry]) -> tuple[Wired, ...]:
+        return tuple(Wired(world, entry.name, network=network or Network()) for entry in selected)
 
     environment, policy = WorldEnvironment({}, False), Policy()
-    return Fleet(environment, world.name, chosen, entries, opened(entries), policy, named=bool(targets), _open=opened)
+    return Fleet(
+        environment, world.name, chosen, entries, open_nodes(entries), policy, named=bool(targets), _open=open_nodes
+    )

@@ -1,4 +1,4 @@
-"""``fab`` or ``pvefleet`` as a process of its own, forked from one that has loaded it: a tenth of the time to start."""
+"""Run ``fab`` or ``pvefleet`` in a fork of a preloaded process, which cuts the startup time to a tenth."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Ran:
 
 
 def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = HANGS) -> Ran:
-    """Run a command line of ``fab`` or ``pvefleet``; with *head* its reader leaves after the first line."""
+    """Run a ``fab`` or ``pvefleet`` command line. With *head*, the reader closes the pipe after the first line."""
     try:
         loaded = _idle[argv[0]].pop()
     except IndexError:
@@ -46,24 +46,24 @@ def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float =
             file=loaded.stdin,
             flush=True,
         )
-        said = json.loads(loaded.stdout.readline())
+        reply = json.loads(loaded.stdout.readline())
     except BaseException:
         with loaded:
             loaded.kill()
         raise
     _idle[argv[0]].append(loaded)
-    if said.pop("late"):
-        raise subprocess.TimeoutExpired(argv, seconds, said["out"], said["err"])
-    return Ran(**said)
+    if reply.pop("late"):
+        raise subprocess.TimeoutExpired(argv, seconds, reply["out"], reply["err"])
+    return Ran(**reply)
 
 
 def pvefleet(*argv: str, columns: int = 80, head: bool = False, **variables: str) -> Ran:
-    """Run ``pvefleet`` with hardly more than these variables."""
+    """Run ``pvefleet`` with only PATH, COLUMNS and *variables* in its environment."""
     return run("pvefleet", *argv, env={"PATH": os.environ["PATH"], "COLUMNS": str(columns), **variables}, head=head)
 
 
-def end() -> None:
-    """End all that wait for a command line."""
+def stop_idle_processes() -> None:
+    """Stop all idle preloaded processes."""
     for processes in _idle.values():
         while processes:
             processes.pop().communicate()
@@ -77,52 +77,52 @@ def _load() -> None:
     import pvefleet
     from pvefleet.app.registry import PROCEDURES, VIEWS
 
-    found = (one.name for one in pkgutil.walk_packages(pvefleet.__path__, "pvefleet."))
-    shared = [name for name in found if name.startswith(("pvefleet.app.", "pvefleet.fleet.")) or "command" in name]
-    for place in (*shared, *PROCEDURES.values(), *VIEWS.values()):
-        import_module(place.partition(":")[0])
-    # No copy goes through all that was loaded, to look for garbage.
+    modules = (module.name for module in pkgutil.walk_packages(pvefleet.__path__, "pvefleet."))
+    shared = [name for name in modules if name.startswith(("pvefleet.app.", "pvefleet.fleet.")) or "command" in name]
+    for reference in (*shared, *PROCEDURES.values(), *VIEWS.values()):
+        import_module(reference.partition(":")[0])
+    # Keep the garbage collector of each child from scanning the preloaded objects.
     gc.freeze()
 
 
 def _serve() -> list[str]:
-    """Answer each line of standard input; return in a child, with the command line that it has to run."""
-    answers = os.fdopen(os.dup(1), "w")
-    questions = os.fdopen(os.dup(0))
+    """Fork a child for each request on standard input. Return only in the child, with its command line."""
+    replies = os.fdopen(os.dup(1), "w")
+    requests = os.fdopen(os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    while line := questions.readline():
-        asked: dict[str, Any] = json.loads(line)
+    while line := requests.readline():
+        request: dict[str, Any] = json.loads(line)
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
             reader, writer = os.pipe()
             child = os.fork()
             if not child:
-                os.dup2(writer if asked["head"] else out.fileno(), 1)
+                os.dup2(writer if request["head"] else out.fileno(), 1)
                 os.dup2(err.fileno(), 2)
                 os.close(reader)
                 os.close(writer)
-                os.environ.update(asked["env"])
+                os.environ.update(request["env"])
                 time.tzset()
-                return list(asked["argv"])
+                return list(request["argv"])
             os.close(writer)
             first = b""
-            while asked["head"] and b"\n" not in first and (some := os.read(reader, 100)):
-                first += some
+            while request["head"] and b"\n" not in first and (chunk := os.read(reader, 100)):
+                first += chunk
             os.close(reader)
-            ended = _end_of(child, asked["seconds"])
+            outcome = _wait_for_child(child, request["seconds"])
             out.seek(0)
             err.seek(0)
-            said = ended | {"out": (first + out.read()).decode(), "err": err.read().decode()}
-        print(json.dumps(said), file=answers, flush=True)
+            reply = outcome | {"out": (first + out.read()).decode(), "err": err.read().decode()}
+        print(json.dumps(reply), file=replies, flush=True)
     os._exit(0)
 
 
-def _end_of(child: int, seconds: float) -> dict[str, object]:
-    watched = os.pidfd_open(child)
-    late = not select([watched], [], [], seconds)[0]
-    os.close(watched)
-    if late:
+def _wait_for_child(child: int, seconds: float) -> dict[str, object]:
+    pidfd = os.pidfd_open(child)
+    timed_out = not select([pidfd], [], [], seconds)[0]
+    os.close(pidfd)
+    if timed_out:
         os.kill(child, signal.SIGKILL)
-    return {"late": late, "exit": os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])}
+    return {"late": timed_out, "exit": os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])}
 
 
 if __name__ == "__main__":

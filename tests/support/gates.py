@@ -1,4 +1,4 @@
-"""The checks of a procedure, told apart by name: for tests that leave one out."""
+"""Identify the checks of a procedure by name, for tests that omit one check."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from collections.abc import Callable
 
 
 def name_of(check: Callable[..., object]) -> str:
-    """Return the name of a check, also of one that has some of its arguments already."""
+    """Return the name of a check function, which may be wrapped in ``functools.partial``."""
     return str(getattr(check, "func", check).__name__)

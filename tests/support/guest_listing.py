@@ -1,4 +1,4 @@
-"""What guest.list makes of a world of guests."""
+"""Build and inspect the ``guest.list`` report of a cluster model."""
 
 from __future__ import annotations
 
@@ -17,4 +17,4 @@ def row(report: GuestListReport, vmid: int) -> ListedGuest:
 
 
 def codes(report: GuestListReport) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in report.findings]
+    return [(finding.code, finding.subject) for finding in report.findings]

@@ -1,4 +1,4 @@
-"""A cluster in memory whose nodes have guests with configuration files, pools, HA and tasks."""
+"""A cluster model whose nodes have guests with configuration files, pools, HA resources and tasks."""
 
 from __future__ import annotations
 
@@ -22,27 +22,27 @@ from tests.support.pools import Pools
 from tests.support.world import World, WorldNode, _Scripted
 
 Place = tuple[str, str, int]
-"""Node, ``qemu`` or ``lxc``, number."""
+"""The location of a guest configuration: the node, ``qemu`` or ``lxc``, and the VMID."""
 
-_FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
+_CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 
 
 def archive(files: Iterable[tuple[Place, str]]) -> bytes:
-    """What tar makes of the configuration files of a node."""
+    """Return the compressed tar archive of these guest configuration files, as a node sends it."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.GNU_FORMAT) as tar:
         for (node, kind, vmid), text in files:
             content = text.encode()
-            member = tarfile.TarInfo(f"nodes/{node}/{_FOLDERS[kind]}/{vmid}.conf")
+            member = tarfile.TarInfo(f"nodes/{node}/{_CONFIG_DIRECTORIES[kind]}/{vmid}.conf")
             member.size = len(content)
             tar.addfile(member, io.BytesIO(content))
-    press = zlib.compressobj(1, wbits=31)
-    return press.compress(packed.getvalue()) + press.flush()
+    compressor = zlib.compressobj(1, wbits=31)
+    return compressor.compress(packed.getvalue()) + compressor.flush()
 
 
 @dataclass
 class Copy:
-    """What one partition's copy of /etc/pve holds of guests."""
+    """The guest configurations in one partition's copy of /etc/pve."""
 
     confs: dict[Place, str] = field(default_factory=dict)
 
@@ -58,20 +58,23 @@ class GuestWorld(World):
         self.ha_cfg = ""
         self.tasks: dict[str, list[str]] = {}
         self.syncing: dict[str, set[int]] = {}
-        """Node to guests that are being replicated."""
+        """The VMIDs that are being replicated, by node."""
         self.asked_again: list[str] = []
         self.pools = Pools()
         self.holdings: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
-        """Node to what its storages hold beside ZFS, by their names and types: ``NAME``, or ``FILE:SNAPSHOT`` for one
-        inside a file. None for one that does not answer."""
+        """The volumes on each node's non-ZFS storages, by storage name and type.
+
+        An entry is ``NAME``, or ``FILE:SNAPSHOT`` for a snapshot inside a file. None means that the storage does not
+        respond.
+        """
 
     @property
     def fingerprint(self) -> str:
-        """With the guests' configurations and volumes."""
+        """The fingerprint of the base class, and the guests' configurations and volumes."""
         return f"{super().fingerprint} {self.shared} {self.own} {self.pools.fingerprint} {self.holdings}"
 
     def vm(self, vmid: int, node: str, text: str = "", *, status: str = "stopped", name: str | None = None) -> None:
-        """Add a virtual machine; its name is in its configuration unless it is empty."""
+        """Add a VM. An empty *name* omits the name from its configuration."""
         name = f"vm{vmid}" if name is None else name
         self.shared.confs[(node, "qemu", vmid)] = (f"name: {name}\n" if name else "") + text
         self.nodes[node].vms[vmid] = status
@@ -83,18 +86,18 @@ class GuestWorld(World):
         self.nodes[node].containers[vmid] = status
 
     def task(self, node: str, kind: str, vmid: int | str) -> None:
-        """A task that runs."""
+        """Add a running task."""
         self.tasks.setdefault(node, []).append(f"UPID:{node}:00000BAD:00001234:6B000000:{kind}:{vmid}:root@pam:")
 
     def copy_of(self, name: str) -> Copy:
-        """The copy of /etc/pve that a node sees."""
+        """Return the copy of /etc/pve that a node sees."""
         return self.own.get(name, self.shared)
 
     def listing(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> ClusterFacts:
-        """Read guests as the tool does, with the second look where it is needed."""
+        """Collect the guest facts as pvefleet does. With *second*, a follow-up poll reads missing configurations."""
         wanted = [GUEST_CONFIGS, *([GUESTS] if states else []), *sections]
-        look = self.look(*wanted, here=here)
-        facts = cluster_facts.assemble(look)
+        poll = self.look(*wanted, here=here)
+        facts = cluster_facts.assemble(poll)
 
         def ask(name: str, question: cluster_facts.FactsScript) -> Outcome[cluster_facts.NodeReading]:
             self.asked_again.append(name)
@@ -103,12 +106,12 @@ class GuestWorld(World):
                 lambda node: cluster_facts.read_node(node, question, nonce="feedface", clock=lambda: 0.0),  # type: ignore[arg-type]
             )
 
-        whole = follow_up_poll.with_missing_configs(look, facts, ask) if second else look
-        return cluster_facts.assemble(whole)
+        complete = follow_up_poll.with_missing_configs(poll, facts, ask) if second else poll
+        return cluster_facts.assemble(complete)
 
     def speaks(self, name: str) -> bool:
-        """Does the node read everything? By the two online members of lowest id, as its own pmxcfs sees them."""
-        return name in [node.name for node in sorted(self.members(name), key=lambda one: one.nodeid)[:2]]
+        """Check whether the node reads all configurations, as the two members with the lowest IDs in its view do."""
+        return name in [node.name for node in sorted(self.members(name), key=lambda member: member.nodeid)[:2]]
 
     def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
         if source == ALL_NODES_SOURCE.name and source not in self.nodes[name].overrides:
@@ -133,7 +136,7 @@ class GuestWorld(World):
         text = ""
         for (storage, kind), names in self.holdings.get(node.name, {}).items():
             text += f"storage\t{storage}\t{kind}\n"
-            for name, _, tag in (one.partition(":") for one in names or ()):
+            for name, _, tag in (entry.partition(":") for entry in names or ()):
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
             text += "" if names is None else "whole\n"
         return 0, text, ""
@@ -156,7 +159,7 @@ class GuestWorld(World):
 
     def _guest_names(self, node: WorldNode) -> tuple[int, str, str]:
         marks = [
-            f"./{_FOLDERS[kind]}/{vmid}.conf:{line}\n"
+            f"./{_CONFIG_DIRECTORIES[kind]}/{vmid}.conf:{line}\n"
             for (owner, kind, vmid), text in self.copy_of(node.name).confs.items()
             if owner == node.name
             for line in text.splitlines()
@@ -166,7 +169,7 @@ class GuestWorld(World):
 
     def _guest_marks(self, node: WorldNode) -> tuple[int, str, str]:
         own = {place: text for place, text in self.copy_of(node.name).confs.items() if place[0] == node.name}
-        paths = {place: f"./{_FOLDERS[place[1]]}/{place[2]}.conf" for place in own}
+        paths = {place: f"./{_CONFIG_DIRECTORIES[place[1]]}/{place[2]}.conf" for place in own}
         marks = [
             f"{paths[place]}:{line}\n"
             for place, text in own.items()

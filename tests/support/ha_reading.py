@@ -1,4 +1,4 @@
-"""What ha.status makes of a world with HA."""
+"""Inspect an ``ha.status`` report, and build a small cluster model with HA."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.support.ha_world import HaWorld
 
 
 def codes(report: HaReport) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in report.findings]
+    return [(candidate.code, candidate.subject) for candidate in report.findings]
 
 
 def states(report: HaReport) -> dict[str, str]:
@@ -20,11 +20,11 @@ def node(report: HaReport, name: str) -> HaNodeRow:
 
 
 def finding(report: HaReport, code: str) -> Finding:
-    return next(one for one in report.findings if one.code == code)
+    return next(candidate for candidate in report.findings if candidate.code == code)
 
 
 def usual() -> HaWorld:
-    """Two guests under HA on two of three nodes; the manager on the first."""
+    """Return three nodes with one HA resource each on pve01 and pve02, and the CRM master on pve01."""
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world.add("ct:101", "pve02")

@@ -1,4 +1,4 @@
-"""A cluster in memory whose ``ha-manager`` is the lab's: it takes, refuses and ignores what the genuine one does."""
+"""An in-memory cluster that uses the lab's ``ha-manager``, which accepts and rejects what the real one does."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from tests.support.stage import Stage
 
 
 class HaCluster(GuestWorld, HaWorld):
-    """Guests with configurations, some of them under HA."""
+    """A cluster model with guest configurations and HA."""
 
     def ha_manager(self, *argv: str) -> str:
-        """Run ``ha-manager``, and return what it refused with."""
+        """Run ``ha-manager``. Return its error message, or an empty string on success."""
         release = ".".join(self.nodes["pve01"].version.split(".")[:2])
         try:
             cli.run(Context(NodeSettings("pve01", (), pve=release), _Files(self)), list(argv))
@@ -30,7 +30,7 @@ class HaCluster(GuestWorld, HaWorld):
 
 
 class _Files(Files):
-    """HA's files as the world has them."""
+    """The HA files, backed by the cluster model."""
 
     def __init__(self, world: HaCluster) -> None:
         super().__init__(Path("/nowhere"))
@@ -60,38 +60,40 @@ class _Files(Files):
         yield
 
 
-def staged(folder: Path, world: HaCluster) -> Stage:
-    """Return the cluster on a stage. Its HA manager acts two rounds after an order."""
-    return Stage(folder, world, _obeys)
+def staged(directory: Path, world: HaCluster) -> Stage:
+    """Return an in-memory cluster for *world*. Its CRM acts 15 seconds, or two rounds, after a command."""
+    return Stage(directory, world, _apply_ha_command)
 
 
-def _obeys(stage: Stage, _name: str, argv: list[str]) -> None:
+def _apply_ha_command(stage: Stage, _name: str, argv: list[str]) -> None:
     if argv[0] != "ha-manager":
         return
     world = stage.world
     assert isinstance(world, HaCluster)
     world.ha_manager(*argv[1:])
-    stage.later(15.0, lambda: _round(world))
+    stage.later(15.0, lambda: _run_crm_round(world))
 
 
-def _round(world: HaCluster) -> None:
-    """A round of the manager: every guest that is configured goes into the state that is wanted."""
+def _run_crm_round(world: HaCluster) -> None:
+    """Run a CRM round, which puts every configured HA resource into its requested state."""
     services = world.ha.manager.setdefault("service_status", {})
     resources = section.parse(world.ha.resources)
-    wanted = {f"{one.type}:{one.id}": one.options.get("state", "started") for one in resources.values()}
-    for sid in services.keys() - {sid for sid, state in wanted.items() if state != "ignored"}:
+    requested = {
+        f"{resource.type}:{resource.id}": resource.options.get("state", "started") for resource in resources.values()
+    }
+    for sid in services.keys() - {sid for sid, state in requested.items() if state != "ignored"}:
         del services[sid]
-    for sid, state in wanted.items():
+    for sid, state in requested.items():
         if state == "ignored":
             continue
         vmid = int(sid[3:])
         node = next(node for node in world.nodes.values() if vmid in node.vms)
-        runs = state == "started"
-        services[sid] = {"node": node.name, "state": "started" if runs else "stopped", "uid": sid}
-        services[sid] |= {"running": 1} if runs else {}
-        node.vms[vmid] = "running" if runs else "stopped"
+        is_running = state == "started"
+        services[sid] = {"node": node.name, "state": "started" if is_running else "stopped", "uid": sid}
+        services[sid] |= {"running": 1} if is_running else {}
+        node.vms[vmid] = "running" if is_running else "stopped"
 
 
 def asked(stage: Stage) -> list[str]:
-    """Return every ``ha-manager`` that was run."""
+    """Return every ``ha-manager`` command line that was run."""
     return [line for _, line in stage.asked if line.startswith("ha-manager")]

@@ -1,4 +1,4 @@
-"""A cluster in memory with guests under HA: manager, agents and watchdogs as genuine nodes would write them."""
+"""A cluster model with HA resources, which reports the CRM, the LRMs and the watchdogs as real nodes do."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ class HaState:
 
 
 class HaWorld(World):
-    """A world whose manager is on pve01 and whose guests are where :meth:`add` puts them."""
+    """A cluster model with the CRM master on pve01. :meth:`add` adds HA resources."""
 
     def __init__(self, count: int = 3, **options: Any) -> None:
         super().__init__(count, **options)
         self.ha = HaState()
         self.copies: dict[str, HaState] = {}
-        """Nodes that hold other files than the rest."""
+        """The HA files of the nodes whose copy differs from the cluster's."""
         self.armed: set[str] = set()
         self.journal: dict[str, str] = {}
         for name in self.nodes:
@@ -48,7 +48,7 @@ class HaWorld(World):
 
     @property
     def fingerprint(self) -> str:
-        """With what HA has written."""
+        """The fingerprint of the base class, and the HA state."""
         return f"{super().fingerprint} {self.ha} {self.copies} {sorted(self.armed)}"
 
     def add(
@@ -64,18 +64,18 @@ class HaWorld(World):
         service: dict[str, Any] | None = None,
         **options: object,
     ) -> None:
-        """Put a guest under HA.
+        """Add an HA resource.
 
         Args:
-            sid: its name.
-            node: where the manager has it.
-            state: the manager's word; None: the manager does not know it.
-            wanted: the configured state; empty: it is not configured any more.
-            running: does the agent say that it runs?
-            exists: has it a configuration file?
-            on: where that stands, if not on *node*.
-            service: further keys of the manager's entry.
-            options: further options of the configuration.
+            sid: the service ID, such as ``vm:100``.
+            node: the node in the CRM's status.
+            state: the state in the CRM's status; None if the CRM does not know the resource.
+            wanted: the requested state; empty if the resource is no longer configured.
+            running: whether the LRM reports the guest as running.
+            exists: whether the guest has a configuration file.
+            on: the node that has the configuration file, if it is not *node*.
+            service: additional keys for the entry in the CRM's status.
+            options: additional options for resources.cfg.
         """
         kind, _, number = sid.partition(":")
         if wanted:
@@ -98,22 +98,22 @@ class HaWorld(World):
             guests[int(number)] = "running" if running else "stopped"
 
     def node_affinity(self, name: str, resources: str, nodes: str, *, strict: bool = False, more: str = "") -> None:
-        """Write a node affinity rule."""
-        strictly = "\tstrict 1\n" if strict else ""
-        text = f"node-affinity: {name}\n\tnodes {nodes}\n\tresources {resources}\n{strictly}{more}\n"
+        """Add a node affinity rule."""
+        strict_line = "\tstrict 1\n" if strict else ""
+        text = f"node-affinity: {name}\n\tnodes {nodes}\n\tresources {resources}\n{strict_line}{more}\n"
         self.ha.rules = (self.ha.rules or "") + text
 
     def resource_affinity(self, name: str, affinity: str, resources: str, *, more: str = "") -> None:
-        """Write a rule among guests."""
+        """Add a resource affinity rule."""
         text = f"resource-affinity: {name}\n\taffinity {affinity}\n\tresources {resources}\n{more}\n"
         self.ha.rules = (self.ha.rules or "") + text
 
     def group(self, name: str, nodes: str, *, more: str = "") -> None:
-        """Write a group."""
+        """Add an HA group."""
         self.ha.groups = (self.ha.groups or "") + f"group: {name}\n\tnodes {nodes}\n{more}\n"
 
     def maintenance(self, name: str, *, drained: bool = True) -> None:
-        """Put a node into maintenance, as its agent has taken it up."""
+        """Put a node into maintenance mode, with its LRM already in that mode."""
         self.ha.agents[name] |= {"mode": "maintenance", "state": "maintenance"}
         self.ha.manager["node_status"][name] = "maintenance"
         self.ha.manager.setdefault("node_request", {})[name] = {"maintenance": 1}
@@ -121,33 +121,35 @@ class HaWorld(World):
             self.armed.discard(name)
 
     def die(self, name: str, *, seconds: float = 60, state: str = "unknown") -> None:
-        """The machine is gone since *seconds*; the manager calls it *state*."""
+        """Make a node fail *seconds* ago. The CRM reports the node in *state*."""
         self.kill(name)
         self.ha.agent_ages[name] = seconds
         self.ha.manager["node_status"][name] = state
         self.armed.discard(name)
 
     def obey(self, argv: list[str]) -> None:
-        """Change what is configured, as ``ha-manager set``, ``add`` and ``remove`` do."""
+        """Change resources.cfg as ``ha-manager set``, ``add`` or ``remove`` does."""
         _, verb, sid, *options = argv
         head = sid.replace(":", ": ")
-        sections = dict(one.split("\n", 1) for one in self.ha.resources.split("\n\n") if one)
+        sections = dict(block.split("\n", 1) for block in self.ha.resources.split("\n\n") if block)
         if verb == "remove":
             del sections[head]
-            self.ha.resources = "".join(f"{one}\n{text}\n\n" for one, text in sections.items())
+            self.ha.resources = "".join(f"{header}\n{text}\n\n" for header, text in sections.items())
             return
-        words = iter(options)
-        given = dict(word[2:].split("=", 1) if "=" in word else (word[2:], next(words)) for word in words)
-        there = dict(line.strip().split(" ", 1) for line in sections.get(head, "").splitlines())
-        sections[head] = "\n".join(f"\t{key} {value}" for key, value in (there | given).items())
-        self.ha.resources = "".join(f"{one}\n{text}\n\n" for one, text in sections.items())
+        arguments = iter(options)
+        given = dict(
+            argument[2:].split("=", 1) if "=" in argument else (argument[2:], next(arguments)) for argument in arguments
+        )
+        current = dict(line.strip().split(" ", 1) for line in sections.get(head, "").splitlines())
+        sections[head] = "\n".join(f"\t{key} {value}" for key, value in (current | given).items())
+        self.ha.resources = "".join(f"{header}\n{text}\n\n" for header, text in sections.items())
 
     def copy(self, name: str) -> HaState:
-        """Give a node its own copy of the HA files, to differ from the others'."""
+        """Give a node its own copy of the HA files, which can then differ from the cluster's."""
         return self.copies.setdefault(name, deepcopy(self.ha))
 
     def ha_facts(self, *sections: Section, here: str = "") -> ClusterFacts:
-        """Read the cluster with HA and its history."""
+        """Collect the facts, including HA and its history."""
         return self.facts(HA, HA_HISTORY, *sections, here=here)
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
@@ -163,9 +165,9 @@ class HaWorld(World):
             files["ha/manager_status"] = (json.dumps(ha.manager | self._stamp("pve01", ha.manager_age)), 0)
         if ha.commands:
             files["ha/crm_commands"] = (ha.commands, ha.commands_age)
-        for name, agent in ha.agents.items():
+        for name, lrm in ha.agents.items():
             age = ha.agent_ages.get(name, 3)
-            files[f"nodes/{name}/lrm_status"] = (json.dumps(agent | self._stamp(name, age)), 0)
+            files[f"nodes/{name}/lrm_status"] = (json.dumps(lrm | self._stamp(name, age)), 0)
         return 0, files_answer(files, NOW + node.clock, datacenter=ha.datacenter, fence=ha.fence), ""
 
     def _stamp(self, name: str, age: float) -> dict[str, int]:
@@ -201,16 +203,16 @@ for word; do
 done
 echo "$line" >>"$STAGE_ASKED"
 """
-"""An ``ha-manager`` that refuses orders for guests in error, until they are disabled and the manager has seen that."""
+"""An ``ha-manager`` shim that rejects changes to a resource in ``error`` until the CRM has seen it disabled."""
 
 
 def in_error(root: Path, sid: str, *, rounds: int | None = 2) -> None:
-    """Have the ``ha-manager`` of a stage take a guest for one in error.
+    """Make the ``ha-manager`` shim of an in-memory cluster treat a resource as being in the ``error`` state.
 
     Args:
-        root: the stage's folder.
-        sid: the guest.
-        rounds: so many more orders are refused after it was disabled; None: no manager lives.
+        root: the directory of the in-memory cluster.
+        sid: the service ID.
+        rounds: how many more commands are rejected after the resource is disabled; None if no CRM is running.
     """
     (root / "in-error").mkdir(exist_ok=True)
     (root / "in-error" / sid).write_text(f"{'never' if rounds is None else rounds}\n")
@@ -219,7 +221,7 @@ def in_error(root: Path, sid: str, *, rounds: int | None = 2) -> None:
 def files_answer(
     files: dict[str, tuple[str, float]], clock: float, *, datacenter: str = "", fence: bool = False
 ) -> str:
-    """Return what the facts script prints for files: path below /etc/pve to content and age in seconds."""
+    """Return the facts script's output for *files*, which maps paths below /etc/pve to content and age in seconds."""
     listed = [*files, *(["ha/fence.cfg"] if fence else [])]
     head = f"clock {clock:.9f}\n{datacenter}" + "".join(f"file ./{name}\n" for name in listed)
     packed = io.BytesIO()

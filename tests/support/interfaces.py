@@ -1,4 +1,4 @@
-"""The interfaces of nodes in memory, as `ip` tells them."""
+"""Set the network interfaces of a cluster model's nodes, in the format of ``ip -json addr``."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from tests.support.world import World
 
 
 def lay_links(world: World, *interfaces: str) -> None:
-    """Let the links of every node lie on these interfaces, one for each."""
+    """Put the corosync links of every node on *interfaces*, which has one interface name per link."""
     for node in world.nodes.values():
-        found = [
+        entries = [
             {
                 "ifname": name,
                 "mtu": 1500,
                 "operstate": "UP",
                 "addr_info": [
                     {"family": "inet", "local": f"10.{77 + link}.0.{node.nodeid}", "prefixlen": 24, "scope": "global"}
-                    for link, on in enumerate(interfaces)
-                    if on == name
+                    for link, interface in enumerate(interfaces)
+                    if interface == name
                 ],
             }
             for name in dict.fromkeys(interfaces)
         ]
-        node.overrides["interfaces"] = (0, json.dumps(found), "")
+        node.overrides["interfaces"] = (0, json.dumps(entries), "")

@@ -1,4 +1,4 @@
-"""A stage on which nodes join: ``pvecm add`` takes the steps that captures show, and can break off after each."""
+"""An in-memory cluster for joins. ``pvecm add`` follows the captured steps, and can be interrupted after each."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.world import World
 
 UPID = "UPID:{}:000001D2:0009FD5B:6B01211B:clusterjoin::root@pam:"
 
-# What the unit would run is only noted, and happens as time goes by.
+# The shim only records the unit's command. The effects follow as simulated time passes.
 _SYSTEMD_RUN = """\
 #!/bin/sh
 while [ "$1" != pvecm ]; do [ ! -p "$1" ] || input=$1; shift; done
@@ -23,7 +23,7 @@ if [ -p "$input" ]; then cat "$input" >/dev/null 2>&1 & fi
 echo "$*" >>"$STAGE_ASKED"
 """
 
-# With a restarted corosync everybody is present.
+# After a restart of corosync, all expected nodes are present.
 _SYSTEMCTL = """\
 #!/bin/sh
 [ "$1" != restart ] || { echo "systemctl $*" >>"$STAGE_ASKED"; cp "$pve/expected" "$pve/present"; }
@@ -40,13 +40,16 @@ esac
 """
 
 
-_NOTHING = {"authkey": (1, "", "No such file or directory"), "vmlist": (0, '{"version": 1, "ids": {}}\n', "")}
-"""What a node says that has nothing of a cluster."""
+_STANDALONE_ANSWERS = {
+    "authkey": (1, "", "No such file or directory"),
+    "vmlist": (0, '{"version": 1, "ids": {}}\n', ""),
+}
+"""The source output of a node that has no cluster files."""
 
 
 @dataclass
 class Task:
-    """What runs detached on one node."""
+    """A detached task on one node."""
 
     name: str = "join"
     said: str = "copy corosync auth key"
@@ -56,14 +59,15 @@ class Task:
 
 @dataclass
 class JoinStage(MemberStage):
-    """Nodes that are still to join.
+    """An in-memory cluster with nodes that have not joined yet.
 
     Attributes:
-        breaks_off: node to the moment at which its next join ends by itself: ``refused`` (the task says no),
-            ``request`` (the cluster lists it, it knows nothing), ``quorum`` (killed while it waits), ``outdated`` (the
-            cluster's configuration changed meanwhile), ``dies`` (its power goes as soon as it is listed).
-        tasks: the join on each node that ever began one.
-        certified: nodes with a certificate of the cluster's.
+        interruptions: how the next join of each node fails. With ``refused``, the task reports an error. With
+            ``request``, the cluster lists the node, but the node has no configuration. With ``quorum``, the task is
+            killed while it waits for quorum. With ``outdated``, the cluster's configuration changes during the join.
+            With ``dies``, the node loses power as soon as it is listed.
+        tasks: the task of each node that has started a join.
+        certified: the nodes that have a certificate from the cluster CA.
     """
 
     breaks_off: dict[str, str] = field(default_factory=dict)
@@ -71,7 +75,7 @@ class JoinStage(MemberStage):
     certified: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
-        """Write the commands, and who accepts whose key."""
+        """Write the shims and the authorized_keys files."""
         MemberStage.__post_init__(self)
         shims = self.root / "shims"
         (shims / "pvecm").rename(shims / "pvecm-delnode")
@@ -95,52 +99,52 @@ class JoinStage(MemberStage):
         self.mirror(())
 
     def own_keys(self, name: str) -> Path:
-        """Return whose keys a node accepts that is in no cluster."""
+        """Return the authorized_keys file of a node that is not in a cluster."""
         return self.node(name) / "ssh" / "authorized_keys"
 
     def local(self, name: str, text: str) -> str:
-        """Return shell text with a node's paths in the place of the genuine ones."""
+        """Also redirect /root/.ssh to the node's stand-in."""
         return MemberStage.local(self, name, text).replace("/root/.ssh", str(self.node(name) / "ssh"))
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node whose systemd knows what runs, and whose root knows whom it trusts."""
+        """Run a script on a node, after updating the node's active units and whether the cluster trusts its key."""
         node, world = self.node(name), self.world
         units = node / "units"
         units.mkdir(exist_ok=True)
-        for unit, runs in {
+        for unit, is_active in {
             "corosync": world[name].corosync == "running",
             "pvefleet-task-join": name in self.tasks and self.tasks[name].runs,
         }.items():
-            (units / unit).touch() if runs else (units / unit).unlink(missing_ok=True)
+            (units / unit).touch() if is_active else (units / unit).unlink(missing_ok=True)
         trusted = f"AAAAuser{world[name].nodeid} " in self.keys.read_text()
         (node / "trusted").touch() if trusted else (node / "trusted").unlink(missing_ok=True)
         result = MemberStage.run_script(self, name, argv, text)
         conf = read_conf(self.record.read_text())
-        listed = {one.name for one in conf.nodes}
-        world.alone = {one for one in world.nodes if one not in listed}
+        listed = {member.name for member in conf.nodes}
+        world.alone = {node_name for node_name in world.nodes if node_name not in listed}
         world.device = world.device if conf.qdevice else None
         self.mirror(())
         return result
 
     def mirror(self, fallbacks: Collection[str] | None = None) -> None:
-        """Let the world say what stands in the files, which tasks there are, and who is known by which key."""
+        """Update the cluster model from the files, the tasks and the SSH keys."""
         MemberStage.mirror(self, fallbacks)
         for name, node in self.world.nodes.items():
-            inside = self.own(name).exists()
-            keys = self.keys if inside else self.own_keys(name)
+            has_conf = self.own(name).exists()
+            keys = self.keys if has_conf else self.own_keys(name)
             accepted = keys.read_text() if keys.exists() else ""
-            own = (
+            public_keys = (
                 f"user ssh-rsa AAAAuser{node.nodeid} root@{name}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{name}\n"
             )
             accepts = "".join(f"accepts {line}\n" for line in accepted.splitlines())
-            node.overrides["ssh-keys"] = (0, own + accepts, "")
-            if inside and name not in self.certified:
+            node.overrides["ssh-keys"] = (0, public_keys + accepts, "")
+            if has_conf and name not in self.certified:
                 node.overrides["api-fingerprint"] = (1, "", "Can't open /etc/pve/local/pve-ssl.pem: No such file")
             else:
                 node.overrides.pop("api-fingerprint", None)
-            for source, text in _NOTHING.items():
-                # The nodelist may have a node that has nothing of the cluster yet.
-                if not inside and name not in self.world.alone:
+            for source, text in _STANDALONE_ANSWERS.items():
+                # The nodelist may contain a node that has no cluster files yet.
+                if not has_conf and name not in self.world.alone:
                     node.overrides[source] = text
                 else:
                     node.overrides.pop(source, None)
@@ -154,12 +158,12 @@ class JoinStage(MemberStage):
         return f"task {task.name}\n{state}\nupid {UPID.format(name)}\nsaid {task.said}\n{end}"
 
     def end_task(self, name: str, status: str) -> None:
-        """The join's task is over."""
+        """End the task of a node with *status*."""
         self.tasks[name].runs, self.tasks[name].status = False, status
         self.mirror(())
 
     def take_in(self, name: str, said: str = "stopping pve-cluster service") -> None:
-        """The cluster's nodelist has the node."""
+        """Add the node to the cluster's nodelist."""
         self.world.alone.discard(name)
         assert self.world.expected is not None
         self.world.expected += 1
@@ -167,18 +171,18 @@ class JoinStage(MemberStage):
         self.rewrite()
 
     def rewrite(self, *, but: str = "") -> None:
-        """The cluster's configuration is what the world is, in a new version that everybody gets, but for one node."""
+        """Write a new version of corosync.conf from the cluster model, and give it to every member except *but*."""
         version = read_conf(self.record.read_text()).config_version + 1
         text = self.world._conf(version)
         self.record.write_text(text)
-        for one in self.world.inside:
-            if one.name != but and self.own(one.name).exists():
-                self.own(one.name).write_text(text)
+        for member in self.world.inside:
+            if member.name != but and self.own(member.name).exists():
+                self.own(member.name).write_text(text)
         self._reloaded(version, read_conf(text))
 
 
 def joins(stage: Stage, name: str, argv: list[str]) -> None:
-    """What commands do to the world: the steps of ``pvecm add``, restarts of corosync, certificates."""
+    """Apply the effects of ``pvecm add``, ``updatecerts``, ``qdevice setup`` and a corosync restart."""
     assert isinstance(stage, JoinStage)
     world, node = stage.world, stage.world[name]
     if argv[:2] == ["pvecm", "updatecerts"]:
@@ -190,45 +194,45 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
         stage.later(4.0, lambda: device_is_back(stage, name))
     if argv[:2] != ["pvecm", "add"]:
         return
-    how = stage.breaks_off.pop(name, "")
+    interruption = stage.breaks_off.pop(name, "")
     stage.tasks[name] = Task()
 
-    def after(seconds: float, what: Callable[[], object]) -> None:
-        """A node without power does nothing more."""
-        stage.later(seconds, lambda: what() if node.unreachable is None else None)
+    def after(seconds: float, action: Callable[[], object]) -> None:
+        """Schedule *action*, which is skipped if the node has lost power by then."""
+        stage.later(seconds, lambda: action() if node.unreachable is None else None)
 
-    def configured() -> None:
+    def receive_conf() -> None:
         stage.own(name).write_text(stage.record.read_text())
         node.corosync, node.pmxcfs = "stopped", "read-only"
         stage.tasks[name].said = "waiting for quorum..."
         stage.mirror(())
 
-    def over() -> None:
+    def finish_join() -> None:
         stage.certified.add(name)
         stage.end_task(name, "OK")
 
-    if how == "refused":
+    if interruption == "refused":
         after(1.0, lambda: stage.end_task(name, "ERROR: 401 authentication failure"))
         return
     after(1.0, lambda: stage.take_in(name))
-    if how == "dies":
+    if interruption == "dies":
         after(1.1, lambda: world.kill(name))
-    elif how == "request":
+    elif interruption == "request":
         after(1.1, lambda: stage.end_task(name, ""))
     else:
-        after(3.0, configured)
-        if how == "outdated":
+        after(3.0, receive_conf)
+        if interruption == "outdated":
             after(3.1, lambda: stage.rewrite(but=name))
             return
         after(5.0, lambda: up(stage, name))
-        if how == "quorum":
+        if interruption == "quorum":
             after(3.1, lambda: stage.end_task(name, ""))
         else:
-            after(9.0, over)
+            after(9.0, finish_join)
 
 
 def device_is_back(stage: JoinStage, name: str) -> None:
-    """The QDevice is set up, and votes on every node."""
+    """Finish the QDevice setup, after which the QDevice votes on every node."""
     stage.world.device = Device()
     assert stage.world.expected is not None
     stage.world.expected += 1
@@ -237,7 +241,7 @@ def device_is_back(stage: JoinStage, name: str) -> None:
 
 
 def up(stage: JoinStage, name: str) -> None:
-    """Corosync runs with what the node has in its file; pmxcfs writes 2 s later."""
+    """Start corosync with the node's local configuration. pmxcfs becomes writable 2 seconds later."""
     node = stage.world[name]
     node.corosync = "running"
     node.config_version = read_conf(stage.own(name).read_text()).config_version
@@ -246,10 +250,10 @@ def up(stage: JoinStage, name: str) -> None:
     stage.later(2.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
-def staged(folder: Path, members: int, *newcomers: str, device: bool = False, **breaks_off: str) -> JoinStage:
-    """Return a cluster of so many members, with a QDevice or without, and nodes that are still to join it."""
+def staged(directory: Path, members: int, *newcomers: str, device: bool = False, **breaks_off: str) -> JoinStage:
+    """Return a cluster of *members* nodes, optionally with a QDevice, and the standalone nodes *newcomers*."""
     world = World(members)
     world.device = Device() if device else None
     for name in newcomers:
         world.newcomer(name)
-    return JoinStage(folder, world, joins, breaks_off=breaks_off)
+    return JoinStage(directory, world, joins, breaks_off=breaks_off)

@@ -1,4 +1,4 @@
-"""Joins in memory: how they are planned and begun, and what has become of the cluster."""
+"""Plan and start joins on an in-memory cluster, and inspect the result."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WORKSTATION_KEY = "ssh-ed25519 AAAAours me@here"
 
 
 def join(stage: JoinStage, *names: str) -> JoinCluster:
-    """The procedure for nodes, with the addresses that hosts.toml would give."""
+    """Return the join procedure for the nodes *names*, with the addresses that hosts.toml would give."""
     world = stage.world
     candidates = tuple(
         Candidate(name, tuple((link, f"10.{77 + link}.0.{world[name].nodeid}") for link in range(world.links)))
@@ -35,8 +35,8 @@ def planned(
     procedure = join(process.stage, *names)  # type: ignore[arg-type]
     facts = process.site().observe(procedure.reads)
     if network:
-        found = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
-        procedure = replace(procedure, pairs=found)
+        pairs = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
+        procedure = replace(procedure, pairs=pairs)
     return planning.plan(procedure, facts, accepts)
 
 
@@ -60,7 +60,7 @@ def phases(report: RunReport | None) -> dict[str, str]:
 
 
 def whole(stage: JoinStage) -> bool:
-    """Has every listed node quorum, a writable /etc/pve and a certificate of the cluster's?"""
+    """Check that every listed node has quorum, a writable /etc/pve and a certificate from the cluster CA."""
     return all(
         stage.world._quorum(node)[0] == 0 and node.pmxcfs == "running" and node.name in stage.certified
         for node in stage.world.inside
@@ -71,14 +71,17 @@ def has_a_guest(stage: JoinStage) -> None:
     stage.world["pve03"].vms[100] = "stopped"
 
 
-def left_by(folder: Path, how: str, *others: str) -> JoinStage:
-    """``pvecm add`` was typed by hand on pve03, in a cluster with a QDevice, which it does not look at."""
-    stage = staged(folder, 2, "pve03", *others, device=True, pve03=how)
+def left_by(directory: Path, interruption: str, *others: str) -> JoinStage:
+    """Return a cluster with a QDevice after a manual ``pvecm add`` on pve03, which ignores the QDevice.
+
+    *interruption* is a value of ``JoinStage.interruptions``, or empty for a join that completes.
+    """
+    stage = staged(directory, 2, "pve03", *others, device=True, pve03=interruption)
     joins(stage, "pve03", ["pvecm", "add"])
     stage.pass_time(20.0)
     return stage
 
 
-def kill_once(holds: object) -> None:
-    if holds:
+def kill_once(condition: object) -> None:
+    if condition:
         raise Killed

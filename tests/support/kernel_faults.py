@@ -1,7 +1,7 @@
-"""Kernel messages, pressure and silent tasks for the cluster in memory.
+"""Kernel messages, resource pressure and stalled tasks for a cluster model.
 
 The messages follow logs that operators have published; the tests in tests/field name their sources. They pass through
-the real shell source, with a function in the place of journalctl.
+the real shell source, with a function in place of journalctl.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW, World
 
 Message = tuple[float, str]
-"""Its age in seconds, and its text."""
+"""The age of a kernel message in seconds, and its text."""
 
 HUNG_TASK = "INFO: task txg_sync:4194999 blocked for more than 122 seconds."
 MEDIUM_ERROR = "critical medium error, dev sdb, sector 4096208 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0"

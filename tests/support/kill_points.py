@@ -3,11 +3,11 @@
 A kill leaves a run in one of three states, which are read from the journal files without the product's help:
 
 - No node has a journal of the run. The cluster must be untouched.
-- The journal is closed. The cluster must be as the undisturbed run leaves it.
+- The journal is closed. The cluster must be as the uninterrupted run leaves it.
 - The journal is open. The sweep must resume, undo or clean the run, and asserts the result itself.
 
-A killed process changes nothing, so the first two states are checked at every moment of the undisturbed run, also where
-only a sample of the moments is killed.
+A killed process changes nothing, so the first two states are checked at every kill point of the uninterrupted run, even
+if only a sample of the kill points is tested.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.support.swept import SAMPLE, SAMPLING, SWEPT, moments
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})
 """Deliberately not imported from the product, whose judgement is under test."""
 _AFTER_FIRST_SCRIPT = 2
-"""A stage rebuilds its world from its files after each script, so worlds are comparable only from this moment on."""
+"""Each script rebuilds the cluster model from the files, so models are comparable only from this kill point on."""
 
 
 def ends_closed(phases: Iterable[tuple[str, str]]) -> bool:
@@ -48,7 +48,7 @@ def _snapshot(stage: Stage) -> tuple[object, ...]:
 
 
 class KillPoints:
-    """The moments of an undisturbed run. Run the procedure with ``process`` first, then iterate over ``each()``."""
+    """The kill points of an uninterrupted run. Run the procedure with ``process``, then iterate over ``each()``."""
 
     def __init__(self, stage: Stage) -> None:
         self.process = stage.process("one", at_moment=self._record)
@@ -58,24 +58,26 @@ class KillPoints:
         self._open: set[int] = set()
         self._finished: dict[int, tuple[object, ...]] = {}
 
-    def _record(self, moment: int) -> None:
+    def _record(self, kill_point: int) -> None:
         closed = [closed for run, closed in _runs_on_nodes(self._stage).items() if run not in self._earlier_runs]
-        if moment <= _AFTER_FIRST_SCRIPT:
+        if kill_point <= _AFTER_FIRST_SCRIPT:
             self._before = (self._before[0], self._stage.world.fingerprint)
         if not closed:
-            assert _snapshot(self._stage) == self._before, f"moment {moment}: the cluster changed without a journal"
+            assert _snapshot(self._stage) == self._before, (
+                f"kill point {kill_point}: the cluster changed without a journal"
+            )
         elif all(closed):
             # Commands may have effects that are still due: the last node closes a shutdown before it powers off.
             commands, world = _snapshot(self._stage)
-            self._finished[moment] = (commands,) if self._stage._due else (commands, world)
+            self._finished[kill_point] = (commands,) if self._stage._due else (commands, world)
         else:
-            self._open.add(moment)
+            self._open.add(kill_point)
 
     def select(self, sample: int = SAMPLE, *, anchored: bool = False) -> list[int]:
-        """Check the moments with a closed journal, and return the moments at which to kill."""
+        """Check the kill points with a closed journal, and return the kill points to test."""
         end = _snapshot(self._stage)
-        for moment, snapshot in self._finished.items():
-            assert snapshot == end[: len(snapshot)], f"moment {moment}: the journal is closed too early"
+        for kill_point, snapshot in self._finished.items():
+            assert snapshot == end[: len(snapshot)], f"kill point {kill_point}: the journal is closed too early"
         assert self._open, "no kill leaves a run to resume"
         selected = set(moments(self.process.moments, sample, anchored=anchored))
         if self._open.isdisjoint(selected):
@@ -83,17 +85,17 @@ class KillPoints:
         return sorted(selected)
 
     @contextmanager
-    def expect_takeover(self, moment: int) -> Iterator[None]:
-        """Check that the block takes over a run if, and only if, a kill at *moment* leaves the run open."""
+    def expect_takeover(self, kill_point: int) -> Iterator[None]:
+        """Check that the block takes over a run if, and only if, a kill at *kill_point* leaves the run open."""
         before = SWEPT.total()
         yield
-        if moment in self._open:
-            assert SWEPT.total() > before, f"moment {moment}: the run is open, but was not resumed"
+        if kill_point in self._open:
+            assert SWEPT.total() > before, f"kill point {kill_point}: the run is open, but was not resumed"
         else:
-            assert SWEPT.total() == before, f"moment {moment}: a run was resumed, but none is open"
+            assert SWEPT.total() == before, f"kill point {kill_point}: a run was resumed, but none is open"
 
     def each(self, sample: int = SAMPLE, *, anchored: bool = False) -> Iterator[int]:
-        """Yield the moments at which to kill. The body of the loop must take over the run wherever it is open."""
-        for moment in self.select(sample, anchored=anchored):
-            with self.expect_takeover(moment):
-                yield moment
+        """Yield the kill points to test. The body of the loop must take over the run whenever it is open."""
+        for kill_point in self.select(sample, anchored=anchored):
+            with self.expect_takeover(kill_point):
+                yield kill_point

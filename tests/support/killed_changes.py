@@ -1,4 +1,4 @@
-"""Changes around corosync, killed at one of their steps: gone on with or taken back by a machine that knows nothing."""
+"""Kill a corosync change at one of its steps, then resume or undo it from a workstation with no local state."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from tests.support.changing import Changing
 from tests.support.corosync_lab import as_made, be_left_alone, fall_asleep, with_one_link, world
 
 
-def _asleep(lab: Lab) -> None:
+def _prepare_stale_node(lab: Lab) -> None:
     as_made(lab)
     fall_asleep(lab)
 
 
-def _alone(lab: Lab) -> None:
+def _prepare_single_survivor(lab: Lab) -> None:
     as_made(lab)
     be_left_alone(lab)
 
 
-def _with_another_address(lab: Lab) -> None:
+def _prepare_second_address(lab: Lab) -> None:
     as_made(lab)
     lab.exec("pve03", ["ip", "addr", "replace", "10.78.0.23/24", "dev", "eth1"])
 
 
 @dataclass(frozen=True)
 class Change:
-    """A change that is killed.
+    """A change to kill.
 
     Attributes:
         argv: the task and its options.
-        steps: how its steps' names begin, in order.
-        before: puts the cluster into the state that it begins with.
-        majority: does it begin with one?
+        steps: the prefixes of the step IDs, in order.
+        before: puts the cluster into the initial state for the change.
+        majority: whether a majority of the nodes has quorum in the initial state.
     """
 
     argv: tuple[str, ...]
@@ -47,31 +47,33 @@ class Change:
 
 ADD_LINK = ("cluster.add-link", "--link", "1", *(f"--address=pve0{n}=10.78.0.{n}" for n in (1, 2, 3)), "--yes")
 NEW_ADDRESS = ("cluster.change-link", "--link", "1", "--address", "pve03=10.78.0.23", "--yes")
-_EDIT = ("stage/", "arm/", "write/", "cancel/")
+_EDIT_STEPS = ("stage/", "arm/", "write/", "cancel/")
 CHANGES = {
-    "set-totem": Change(("cluster.set-totem", "--set", "token=1380", "--yes"), (*_EDIT, "reload/")),
-    "add-link": Change(ADD_LINK, _EDIT, with_one_link),
-    "remove-link": Change(("cluster.remove-link", "--link", "1", "--yes"), _EDIT),
-    "change-link": Change(NEW_ADDRESS, _EDIT * 2, _with_another_address),
+    "set-totem": Change(("cluster.set-totem", "--set", "token=1380", "--yes"), (*_EDIT_STEPS, "reload/")),
+    "add-link": Change(ADD_LINK, _EDIT_STEPS, with_one_link),
+    "remove-link": Change(("cluster.remove-link", "--link", "1", "--yes"), _EDIT_STEPS),
+    "change-link": Change(NEW_ADDRESS, _EDIT_STEPS * 2, _prepare_second_address),
     "test-link": Change(("cluster.test-link", "--link", "0", "--node", "pve02", "--yes"), ("drop/", "restore/")),
-    "refresh-node": Change(("cluster.refresh-node", "pve03", "--yes"), ("file/", "start/"), _asleep),
-    "expected": Change(("cluster.expected", "1", "--confirm", "expected 1"), ("expect/",), _alone, majority=False),
+    "refresh-node": Change(("cluster.refresh-node", "pve03", "--yes"), ("file/", "start/"), _prepare_stale_node),
+    "expected": Change(
+        ("cluster.expected", "1", "--confirm", "expected 1"), ("expect/",), _prepare_single_survivor, majority=False
+    ),
 }
-EDITS = tuple(name for name, change in CHANGES.items() if change.steps[:4] == _EDIT)
-"""Those that can be taken back; the others are brought to an end."""
-_LOOKING = ("write/", "reload/", "drop/", "start/")
-"""Steps that wait for the cluster once they have acted: long enough to be killed then."""
+EDITS = tuple(name for name, change in CHANGES.items() if change.steps[:4] == _EDIT_STEPS)
+"""The changes that can be undone. The others can only be resumed."""
+_POLLING_STEPS = ("write/", "reload/", "drop/", "start/")
+"""The steps that poll the cluster after their commands, for long enough to be killed while they wait."""
 
 
 @dataclass(frozen=True)
 class Point:
-    """When a change is killed.
+    """The point at which a change is killed.
 
     Attributes:
-        name: of the change.
-        at: in which of its steps, from 0.
-        phase: ``intent`` when it begins to act, ``waiting`` when it has acted and looks, ``done`` when it is over:
-            hardly another moment than the beginning of the next.
+        name: the name of the change.
+        at: the index of the step, from 0.
+        phase: ``intent`` before the step acts, ``waiting`` while it polls for the result, or ``done`` after it has
+            finished. ``done`` is almost the same point as ``intent`` of the next step.
     """
 
     name: str
@@ -79,67 +81,67 @@ class Point:
     phase: str
 
     def __str__(self) -> str:
-        """Say it in the name of a test."""
+        """Return the text for a test ID."""
         return f"{self.name} {self.at + 1} {CHANGES[self.name].steps[self.at].strip('/')} {self.phase}"
 
 
 def points(names: Iterable[str], *phases: str) -> list[Point]:
-    """Return every step of these changes with these of its phases."""
+    """Return a kill point for each step of the changes *names* in each of the *phases* that the step has."""
     return [
-        Point(name, at, phase)
+        Point(name, index, phase)
         for name in names
-        for at, step in enumerate(CHANGES[name].steps)
+        for index, step in enumerate(CHANGES[name].steps)
         for phase in phases
-        if phase != "waiting" or step in _LOOKING
+        if phase != "waiting" or step in _POLLING_STEPS
     ]
 
 
-def killed(hosts: Path, folder: Path, point: Point) -> str:
-    """Begin the change, kill its process at that point, and return the run."""
+def killed(hosts: Path, directory: Path, point: Point) -> str:
+    """Start the change, kill its process at *point*, and return the run ID."""
     change = CHANGES[point.name]
-    running = Changing(hosts, folder, *change.argv)
+    fab = Changing(hosts, directory, *change.argv)
     for step in change.steps[: point.at]:
-        running.until(step, "done")
+        fab.until(step, "done")
     step = change.steps[point.at]
-    event = running.until_waiting(step) if point.phase == "waiting" else running.until(step, point.phase)
-    running.kill()
+    event = fab.until_waiting(step) if point.phase == "waiting" else fab.until(step, point.phase)
+    fab.kill()
     return str(event["run"])
 
 
-_undisturbed: dict[tuple[Path, str], dict[str, Any]] = {}
+_uninterrupted_results: dict[tuple[Path, str], dict[str, Any]] = {}
 
 
-def undisturbed(lab: Lab, folder: Path, name: str, tidy: Callable[[Lab], None]) -> dict[str, Any]:
-    """Return the world that a change ends in when nothing happens to it; it is made once for all tests.
+def undisturbed(lab: Lab, directory: Path, name: str, tidy: Callable[[Lab], None]) -> dict[str, Any]:
+    """Return the corosync snapshot after an uninterrupted change. The change runs only once per lab.
 
     Args:
-        lab: where.
-        folder: the state directory of the machine that makes it.
-        name: the change.
-        tidy: puts the cluster in order again.
+        lab: the lab to change.
+        directory: the state directory of the workstation.
+        name: the name of the change.
+        tidy: restores the cluster afterwards.
     """
     key = (lab.hosts_toml, name)
-    if key not in _undisturbed:
+    if key not in _uninterrupted_results:
         CHANGES[name].before(lab)
-        code, lines, err = Changing(lab.hosts_toml, folder, *CHANGES[name].argv).end()
+        code, lines, err = Changing(lab.hosts_toml, directory, *CHANGES[name].argv).end()
         assert code == 0, (lines[-1:], err)
-        _undisturbed[key] = world(lab)
+        _uninterrupted_results[key] = world(lab)
         tidy(lab)
-    return _undisturbed[key]
+    return _uninterrupted_results[key]
 
 
-def taken_up(lab: Lab, folder: Path, point: Point, how: str) -> dict[str, Any]:
-    """Kill a change, have another machine take it up, and return the world that this ends in.
+def taken_up(lab: Lab, directory: Path, point: Point, task: str) -> dict[str, Any]:
+    """Kill a change, resume or undo it from another workstation, and return the resulting corosync snapshot.
 
     Args:
-        lab: where, in the state that the change begins with.
-        folder: for both state directories.
-        point: when it is killed.
-        how: ``run.resume`` or ``run.undo``.
+        lab: the lab, in the initial state for the change.
+        directory: the parent of both state directories.
+        point: the point at which the change is killed.
+        task: ``run.resume`` or ``run.undo``.
     """
-    with bystander(lab) as lost:
-        run = killed(lab.hosts_toml, folder / "one", point)
-        code, lines, err = Changing(lab.hosts_toml, folder / "two", how, run, "--yes").end()
+    with bystander(lab) as quorum_losses:
+        run = killed(lab.hosts_toml, directory / "one", point)
+        code, lines, err = Changing(lab.hosts_toml, directory / "two", task, run, "--yes").end()
     assert code == 0, (lines[-1:], err)
-    assert not CHANGES[point.name].majority or lost == []
+    assert not CHANGES[point.name].majority or quorum_losses == []
     return world(lab)

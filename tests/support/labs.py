@@ -1,6 +1,7 @@
-"""Labs that tests share: one at a time in each process, mended only where a test has broken it, replaced if it is sick.
+"""Labs that tests share. Each process runs one lab at a time, and replaces it after a test has failed on it.
 
-A machine of two cores carries one lab well. Several, even idle ones, make corosync miss its token now and then.
+A test machine with two cores can run one lab reliably. With several labs, even idle ones, corosync occasionally loses
+its token.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from lab.client import Lab
 from lab.errors import LabError
 
 _running: dict[str, Lab] = {}
-_sick: set[str] = set()
-_whole: dict[Path, int] = {}
-"""How often each lab had been disturbed by the time it was last seen to be whole."""
+_to_replace: set[str] = set()
+_disturbances_when_healthy: dict[Path, int] = {}
+"""The disturbance count of each lab at the time when the lab was last known to be healthy."""
 
-_AT_REST = """\
+_CHECK_AND_CLEAN = """\
 [ "$(systemctl is-active ssh pve-cluster corosync | sort -u)" = active ] || exit 1
 corosync-quorumtool -s | grep -q "^Total votes: *$1$" || exit 1
 rm -rf /var/lib/pvefleet /etc/pve/priv/lock/pvefleet
@@ -25,11 +26,11 @@ rm -rf /var/lib/pvefleet /etc/pve/priv/lock/pvefleet
 
 
 def shared(name: str, start: Callable[[], Lab]) -> Lab:
-    """Return the lab of that name, started if it does not run or is sick; every other shared one is ended first.
+    """Stop all other shared labs, and return the lab *name*. Start it if it is not running or must be replaced.
 
-    Starting is tried twice: what these tests are about is not whether a lab comes up; tests/lab has tests for that.
+    A failed start is retried once, because tests/lab covers the start of a lab and these tests do not.
     """
-    end(but="" if name in _sick else name)
+    end(but="" if name in _to_replace else name)
     if name not in _running:
         try:
             _running[name] = start()
@@ -39,52 +40,52 @@ def shared(name: str, start: Callable[[], Lab]) -> Lab:
 
 
 def end(*, but: str = "") -> None:
-    """End every shared lab, but for one."""
+    """Stop every shared lab except the one named *but*."""
     for name in [name for name in _running if name != but]:
-        _sick.discard(name)
+        _to_replace.discard(name)
         _running.pop(name).down()
 
 
 def replace_later() -> None:
-    """Have the lab replaced before the next test: nobody knows what one that has failed leaves behind."""
-    _sick.update(_running)
+    """Replace the running lab before the next test, because a failed test leaves it in an unknown state."""
+    _to_replace.update(_running)
 
 
 def is_sick(lab: Lab) -> bool:
-    """Will it be replaced before the next test? Then nothing is worth mending."""
-    return any(_running.get(name) is lab for name in _sick)
+    """Check whether the lab will be replaced before the next test, in which case it needs no repair."""
+    return any(_running.get(name) is lab for name in _to_replace)
 
 
 def seen_whole(lab: Lab) -> None:
-    """Take note that this lab is whole."""
-    _whole[lab.state.path] = lab.disturbed
+    """Record that the lab is healthy now."""
+    _disturbances_when_healthy[lab.state.path] = lab.disturbed
 
 
 def undisturbed(lab: Lab) -> bool:
-    """Has nobody done anything to its machines and links since it was seen whole?"""
-    return _whole.get(lab.state.path) == lab.disturbed
+    """Check that no test has disturbed the lab's nodes or links since :func:`mark_healthy`."""
+    return _disturbances_when_healthy.get(lab.state.path) == lab.disturbed
 
 
 def at_rest(lab: Lab) -> bool:
-    """Is it undisturbed, and does every node see all the others? Then what runs have left there is removed."""
+    """Check that the lab is undisturbed and that every node sees all others. If so, remove the state of past runs."""
     if not undisturbed(lab):
         return False
-    argv = ("sh", "-c", _AT_REST, "at-rest", str(len(lab.names)))
+    argv = ("sh", "-c", _CHECK_AND_CLEAN, "at-rest", str(len(lab.names)))
     try:
         return all(code == 0 for code, _, _ in everywhere(lab, *argv))
     except (LabError, TimeoutError):
-        # The tool itself has switched one off.
+        # pvefleet itself has powered off a node.
         return False
 
 
 def everywhere(lab: Lab, *argv: str) -> list[tuple[int, bytes, bytes]]:
-    """Run a command on every node at the same time; exit status, standard output and error of each."""
+    """Run a command on all nodes in parallel. Return each node's exit status, standard output and standard error."""
     with ThreadPoolExecutor(len(lab.names)) as pool:
         return list(pool.map(lambda name: lab.exec(name, argv), lab.names))
 
 
 def look_rarely() -> None:
-    """Have changes look less often at the labs that run: their nodes share two cores with all other tests."""
+    """Lengthen the poll interval of the running labs, whose nodes share two cores with all other tests."""
     for lab in _running.values():
         if "poll_seconds" not in (text := lab.hosts_toml.read_text()):
             lab.hosts_toml.write_text(text.replace("\npolicy.", "\npolicy.poll_seconds = 1.2\npolicy.", 1))

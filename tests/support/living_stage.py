@@ -1,4 +1,4 @@
-"""A stage on which guests write, jobs copy, and a node dies and returns: every write that a disk has seen is known."""
+"""An in-memory cluster that tracks every disk write while guests run, jobs replicate, and a node fails and returns."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from tests.support.stage import Stage
 from tests.support.world import NOW
 
 Writes = tuple[int, ...]
-"""Every write that a disk has seen, in order."""
+"""The sequence numbers of all writes that a disk contains, in order."""
 
 
-def living(folder: Path) -> LivingStage:
-    """Return three nodes that are well: 100 and 101 run on pve02, with copies on pve03, and of 101 on pve01 too."""
+def living(directory: Path) -> LivingStage:
+    """Return three healthy nodes. VMs 100 and 101 run on pve02 with replicas on pve03; 101 also has one on pve01."""
     world = FailoverWorld()
     world["pve02"].unreachable, world["pve02"].corosync = None, "running"
     for vmid, targets in ((100, ("pve03",)), (101, ("pve03", "pve01"))):
         world.vm(vmid, "pve02", f"onboot: 1\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         for number, target in enumerate(targets):
             world.job(f"{vmid}-{number}", target, on="pve02", exists=False)
-    stage = LivingStage(folder, world, does)
+    stage = LivingStage(directory, world, does)
     stage.proofs, stage.dead = (), set()
     for vmid in (100, 101):
         stage.disks[("pve02", vmid)] = ()
@@ -38,7 +38,7 @@ def living(folder: Path) -> LivingStage:
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do, to the disks as well."""
+    """Apply the effect of a native command to the cluster model and to the tracked disks."""
     assert isinstance(stage, LivingStage)
     if argv[:2] == ["pvesr", "schedule-now"]:
         stage.later(5.0, partial(stage.tick, argv[2]))
@@ -55,7 +55,15 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
 
 @dataclass
 class LivingStage(FailoverStage):
-    """Attributes: what each disk has seen, what was set aside, and writes that were overwritten without a word."""
+    """An in-memory cluster that detects lost writes.
+
+    Attributes:
+        disks: the writes on each disk, by node and VMID.
+        aside: the writes on the disks that were renamed for salvage.
+        lost_writes: a description of each case in which writes were silently overwritten.
+        given_up: the VMIDs whose unreplicated data may be overwritten.
+        count: the sequence number of the last write.
+    """
 
     disks: dict[tuple[str, int], Writes] = field(default_factory=dict)
     aside: list[Writes] = field(default_factory=list)
@@ -64,30 +72,30 @@ class LivingStage(FailoverStage):
     count: int = 0
 
     def jobs(self) -> list[Job]:
-        """The jobs, turned round where their guest has changed nodes, as its scheduler does."""
-        there = config.parse(self.cluster.cfg or "")
-        for job in there.values():
+        """Return the replication jobs. Like the scheduler, reverse a job whose guest has moved to its target."""
+        jobs = config.parse(self.cluster.cfg or "")
+        for job in jobs.values():
             owner = self.places[job.guest]
             if job.source != owner:
                 if job.target == owner:
                     job.options["target"] = job.source
                 job.options["source"] = owner
-        self.cluster.cfg = config.text(there)
-        return list(there.values())
+        self.cluster.cfg = config.text(jobs)
+        return list(jobs.values())
 
     def write(self) -> None:
-        """Every guest that runs writes once."""
+        """Make every running guest write once."""
         for vmid, node in self.runs.items():
             self.count += 1
             self.disks[(node, vmid)] = (*self.disks[(node, vmid)], self.count)
             self.cluster.pools.volume(node, f"vm-{vmid}-disk-0").written += 4096
 
     def tick(self, only: str = "") -> None:
-        """A pass of the schedulers: every job that is enabled runs, or the one that was asked for."""
+        """Run every enabled replication job whose nodes are up and connected, or only the job with the ID *only*."""
         for job in self.jobs():
-            awake = not {job.source, job.target} & self.dead
-            joined = self.world[job.source].part == self.world[job.target].part == 0
-            if awake and joined and not job.is_disabled and only in ("", job.id):
+            are_up = not {job.source, job.target} & self.dead
+            are_connected = self.world[job.source].part == self.world[job.target].part == 0
+            if are_up and are_connected and not job.is_disabled and only in ("", job.id):
                 self.copy(job)
 
     def copy(self, job: Job) -> None:
@@ -95,18 +103,24 @@ class LivingStage(FailoverStage):
         self.replace_disk(job.guest, job.source, job.target)
         volumes = self.cluster.pools.volumes
         name = f"{DATA}/vm-{job.guest}-disk-0"
-        began = int(self.now)
-        snapshot = (f"__replicate_{job.id}_{began}__", self.count * 1000 + job.guest, NOW - began)
-        kept = [one for one in volumes[job.source][name].snapshots if f"_{job.id}_" not in one[0]]
+        started_at = int(self.now)
+        snapshot = (f"__replicate_{job.id}_{started_at}__", self.count * 1000 + job.guest, NOW - started_at)
+        kept = [entry for entry in volumes[job.source][name].snapshots if f"_{job.id}_" not in entry[0]]
         volumes[job.source][name].snapshots = [*kept, snapshot]
         volumes[job.target][name].snapshots = [*kept, snapshot]
         volumes[job.source][name].written = volumes[job.target][name].written = 0
-        state = {"last_sync": began, "last_try": began, "last_iteration": began, "fail_count": 0, "duration": 1.0}
+        state = {
+            "last_sync": started_at,
+            "last_try": started_at,
+            "last_iteration": started_at,
+            "fail_count": 0,
+            "duration": 1.0,
+        }
         entries = self.cluster.states.setdefault(job.source, {}).setdefault(str(job.guest), {})
         entries[f"local/{job.target}"] = state
 
     def replace_disk(self, vmid: int, source: str, target: str) -> None:
-        """Let a disk become another one; what it alone had seen is gone."""
+        """Overwrite the disk on *target* with the disk on *source*, and record the writes that are lost."""
         new, old = self.disks[(source, vmid)], self.disks.get((target, vmid), ())
         if new[: len(old)] != old and vmid not in self.given_up:
             self.eaten.append(f"writes {set(old) - set(new)} of {vmid} on {target}")
@@ -114,14 +128,14 @@ class LivingStage(FailoverStage):
         self.cluster.pools.volume(target, f"vm-{vmid}-disk-0")
 
     def migrated(self, vmid: int, source: str, target: str) -> None:
-        """A migration takes the disk along."""
+        """Move the disk together with the guest."""
         if self.places[vmid] == source:
             self.replace_disk(vmid, source, target)
             FailoverStage.migrated(self, vmid, source, target)
             self.cluster.pools.volumes[target][f"{DATA}/vm-{vmid}-disk-0"].written = 0
 
     def rest(self) -> None:
-        """Whoever runs on a node that others reach is shut down, and gets its nightly snapshot."""
+        """Shut down every running guest on a node that is not isolated, and take its nightly snapshot."""
         for vmid, node in self.runs.items():
             if not self.world[node].part:
                 self.world[node].vms[vmid] = "stopped"
@@ -130,27 +144,27 @@ class LivingStage(FailoverStage):
                 disk.written = 0
 
     def die(self) -> None:
-        """pve02 loses its power."""
+        """Cut the power of pve02."""
         self.world["pve02"].part = 0
         self.dead.add("pve02")
         self.world.kill("pve02")
-        self._members_change()
+        self._record_membership_change()
         self.proofs = (proof("pve02"),)
 
     def isolate(self) -> None:
-        """Nobody hears pve02 any more, and its guests run on."""
+        """Isolate pve02 from the other nodes. Its guests keep running."""
         self.world["pve02"].part = 1
-        self._members_change()
+        self._record_membership_change()
         self.proofs = (proof("pve02", suffices=False),)
 
-    def _members_change(self) -> None:
-        """The others note when that was. No node's clock is behind what it notes; they stand still otherwise."""
+    def _record_membership_change(self) -> None:
+        """Record the time of a membership change, and advance the node clocks, which are otherwise fixed, past it."""
         self.cluster.changed_at = int(self.now)
         self.cluster.ha.agent_ages["pve02"] = 4
         for node in self.world.nodes.values():
             node.clock = self.now + 1.0 - NOW
 
     def heal(self) -> None:
-        """pve02 is heard again."""
+        """Reconnect pve02 to the other nodes."""
         self.world["pve02"].part = 0
         self.proofs = ()
