@@ -64,7 +64,7 @@ class KillPoints:
             self._before = (self._before[0], self._stage.world.fingerprint)
         if not closed:
             assert _snapshot(self._stage) == self._before, (
-                f"kill point {kill_point}: the cluster changed without a journal"
+                f"moment {kill_point}: the cluster changed without a journal"
             )
         elif all(closed):
             # Commands may have effects that are still due: the last node closes a shutdown before it powers off.
@@ -77,7 +77,7 @@ class KillPoints:
         """Check the kill points with a closed journal, and return the kill points to test."""
         end = _snapshot(self._stage)
         for kill_point, snapshot in self._finished.items():
-            assert snapshot == end[: len(snapshot)], f"kill point {kill_point}: the journal is closed too early"
+            assert snapshot == end[: len(snapshot)], f"moment {kill_point}: the journal is closed too early"
         assert self._open, "no kill leaves a run to resume"
         selected = set(moments(self.process.moments, sample, anchored=anchored))
         if self._open.isdisjoint(selected):
@@ -90,9 +90,9 @@ class KillPoints:
         before = SWEPT.total()
         yield
         if kill_point in self._open:
-            assert SWEPT.total() > before, f"kill point {kill_point}: the run is open, but was not resumed"
+            assert SWEPT.total() > before, f"moment {kill_point}: the run is open, but was not resumed"
         else:
-            assert SWEPT.total() == before, f"kill point {kill_point}: a run was resumed, but none is open"
+            assert SWEPT.total() == before, f"moment {kill_point}: a run was resumed, but none is open"
 
     def each(self, sample: int = SAMPLE, *, anchored: bool = False) -> Iterator[int]:
         """Yield the kill points to test. The body of the loop must take over the run whenever it is open."""
