@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-LONG = "Nov 21 03:14:07 2028 GMT"
+DISTANT_EXPIRY = "Nov 21 03:14:07 2028 GMT"
 NODE, CUSTOM, AUTHORITY = (
     "/etc/pve/local/pve-ssl.pem",
     "/etc/pve/local/pveproxy-ssl.pem",
@@ -11,7 +11,9 @@ NODE, CUSTOM, AUTHORITY = (
 ISSUER = "O=PVE Cluster Manager CA,OU=11111111-2222-3333-4444-555555555555,CN=Proxmox Virtual Environment"
 
 
-def shown(path: str, *, ends: str = LONG, mark: str = "AB", issuer: str = ISSUER, name: str = "pve01.lab.test") -> str:
+def shown(
+    path: str, *, ends: str = DISTANT_EXPIRY, mark: str = "AB", issuer: str = ISSUER, name: str = "pve01.lab.test"
+) -> str:
     """Return the text that the certificate source prints for one certificate.
 
     Args:

@@ -14,7 +14,7 @@ from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers, without_link
 from tests.support.waiting import wait_until
 
-SETTLES = 60.0
+RELOAD_TIMEOUT = 60.0
 """The seconds within which a configuration that a test installs must be running on every node."""
 _CONNECTED = re.compile(r":\s*connected$", re.MULTILINE)
 
@@ -93,12 +93,14 @@ def lay(lab: Lab, content: CorosyncConf) -> None:
     script = "cat >/etc/pve/corosync.conf.new && mv /etc/pve/corosync.conf.new /etc/pve/corosync.conf"
     serialised = corosync_conf.serialise(with_version(content, version))
     assert lab.exec("pve01", ["sh", "-c", script], stdin=serialised.encode())[0] == 0
-    assert wait_until(lambda: state(lab) == [(version,) * 3] * len(lab.names), SETTLES), state(lab)
+    assert wait_until(lambda: state(lab) == [(version,) * 3] * len(lab.names), RELOAD_TIMEOUT), state(lab)
     expected = dict.fromkeys(lab.names, len(link_numbers(content)) * (len(lab.names) - 1))
-    assert wait_until(lambda: connected(lab, lab.names) == expected, SETTLES), connected(lab, lab.names)
+    assert wait_until(lambda: count_connections(lab, lab.names) == expected, RELOAD_TIMEOUT), count_connections(
+        lab, lab.names
+    )
 
 
-def connected(lab: Lab, names: Iterable[str]) -> dict[str, int]:
+def count_connections(lab: Lab, names: Iterable[str]) -> dict[str, int]:
     """Return the number of connections that each of these nodes has to other nodes, summed over all links."""
     return {name: len(_CONNECTED.findall(text(lab, name, "corosync-cfgtool", "-s"))) for name in names}
 
@@ -142,7 +144,7 @@ def world(lab: Lab) -> dict[str, Any]:
             name: [line for line in lines if line.startswith(("Nodes:", "Expected votes:", "Quorate:"))]
             for name, lines in quorum.items()
         },
-        "links": connected(lab, running),
+        "links": count_connections(lab, running),
         "filters": {name: text(lab, name, "nft", "list", "tables") for name in running},
         "left behind": left_behind(lab, running),
     }

@@ -22,7 +22,7 @@ from tests.support.world import WorldNode
 ROUND = 10.0
 """The time between two rounds of the CRM."""
 _MIGRATION_TASK = "task guest-{}\nunit active\nsaid\n"
-BOOT = 60.0
+REBOOT_SECONDS = 60.0
 """The time for which a rebooting node is offline."""
 HA_SHUTDOWN_TIMEOUT = 60.0
 """Seconds after which HA kills a VM that is shutting down."""
@@ -328,7 +328,7 @@ class DrainStage(FailoverStage):
         world_node.unreachable, world_node.corosync = UnreachableReason.TIMEOUT, "stopped"
         self.world.ring += 4
         if again and node not in self.stays_down:
-            self.later(BOOT, partial(self.boots_again, node))
+            self.later(REBOOT_SECONDS, partial(self.boots_again, node))
         if not again:
             # The script that powers off the node removes its lease first.
             (self.root / "nodes" / node / "pvefleet" / "lease").unlink()

@@ -27,17 +27,17 @@ def main(argv: list[str]) -> int:
     system = f"https://{options['-H']}:{options['-p']}/redfish/v1/Systems/1"
     try:
         if argv[-1] == "off":
-            ask(f"{system}/Actions/ComputerSystem.Reset", login, b'{"ResetType": "ForceOff"}')
+            redfish_request(f"{system}/Actions/ComputerSystem.Reset", login, b'{"ResetType": "ForceOff"}')
             print("Chassis Power Control: Down/Off")
         else:
-            print(f"Chassis Power is {ask(system, login)['PowerState'].lower()}")
+            print(f"Chassis Power is {redfish_request(system, login)['PowerState'].lower()}")
     except urllib.error.HTTPError:
         print("Error: Unable to establish IPMI v2 / RMCP+ session", file=sys.stderr)
         return 1
     return 0
 
 
-def ask(url: str, login: str, body: bytes | None = None) -> dict[str, str]:
+def redfish_request(url: str, login: str, body: bytes | None = None) -> dict[str, str]:
     unverified_context = ssl.create_default_context()
     unverified_context.check_hostname, unverified_context.verify_mode = False, ssl.CERT_NONE
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}

@@ -188,10 +188,10 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
     if argv[:2] == ["pvecm", "updatecerts"]:
         stage.certified.add(name)
     if argv[:3] == ["systemctl", "restart", "corosync"]:
-        up(stage, name)
+        start_corosync(stage, name)
     if argv[:3] == ["pvecm", "qdevice", "setup"]:
         stage.tasks[name] = Task("qdevice", "")
-        stage.later(4.0, lambda: device_is_back(stage, name))
+        stage.later(4.0, lambda: finish_qdevice_setup(stage, name))
     if argv[:2] != ["pvecm", "add"]:
         return
     interruption = stage.breaks_off.pop(name, "")
@@ -224,14 +224,14 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
         if interruption == "outdated":
             after(3.1, lambda: stage.rewrite(but=name))
             return
-        after(5.0, lambda: up(stage, name))
+        after(5.0, lambda: start_corosync(stage, name))
         if interruption == "quorum":
             after(3.1, lambda: stage.end_task(name, ""))
         else:
             after(9.0, finish_join)
 
 
-def device_is_back(stage: JoinStage, name: str) -> None:
+def finish_qdevice_setup(stage: JoinStage, name: str) -> None:
     """Finish the QDevice setup, after which the QDevice votes on every node."""
     stage.world.device = Device()
     assert stage.world.expected is not None
@@ -240,7 +240,7 @@ def device_is_back(stage: JoinStage, name: str) -> None:
     stage.end_task(name, "OK")
 
 
-def up(stage: JoinStage, name: str) -> None:
+def start_corosync(stage: JoinStage, name: str) -> None:
     """Start corosync with the node's local configuration. pmxcfs becomes writable 2 seconds later."""
     node = stage.world[name]
     node.corosync = "running"
