@@ -277,7 +277,7 @@ class DrainStage(FailoverStage):
             if service.get("maintenance_node") == node and service["state"] == "started" and self._fails_back(sid):
                 self._start_ha_migration(sid, service, node)
 
-    def separate(self) -> None:
+    def enforce_negative_affinity(self) -> None:
         """Move the first of two guests that violate an enabled negative affinity rule, if a node is free."""
         rivals = placement.from_rules(section.parse(self.cluster.ha.rules or "")).rivals
         services = dict(self._services())
@@ -349,7 +349,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
     elif argv[:3] == ["ha-manager", "rules", "set"]:
         stage.cluster.ha.rules = _with_options(stage.cluster.ha.rules or "", argv[4], argv[5:])
-        stage.later(ROUND, stage.separate)
+        stage.later(ROUND, stage.enforce_negative_affinity)
     elif argv[:2] == ["ha-manager", "groupset"]:
         stage.cluster.ha.groups = _with_options(stage.cluster.ha.groups or "", argv[2], argv[3:])
     elif argv[0] == "ha-manager":

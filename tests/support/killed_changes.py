@@ -96,7 +96,7 @@ def points(names: Iterable[str], *phases: str) -> list[Point]:
     ]
 
 
-def killed(hosts: Path, directory: Path, point: Point) -> str:
+def start_and_kill(hosts: Path, directory: Path, point: Point) -> str:
     """Start the change, kill its process at *point*, and return the run ID."""
     change = CHANGES[point.name]
     fab = Changing(hosts, directory, *change.argv)
@@ -140,7 +140,7 @@ def taken_up(lab: Lab, directory: Path, point: Point, task: str) -> dict[str, An
         task: ``run.resume`` or ``run.undo``.
     """
     with bystander(lab) as quorum_losses:
-        run = killed(lab.hosts_toml, directory / "one", point)
+        run = start_and_kill(lab.hosts_toml, directory / "one", point)
         code, lines, err = Changing(lab.hosts_toml, directory / "two", task, run, "--yes").end()
     assert code == 0, (lines[-1:], err)
     assert not CHANGES[point.name].majority or quorum_losses == []

@@ -27,7 +27,7 @@ def living(directory: Path) -> LivingStage:
         world.vm(vmid, "pve02", f"onboot: 1\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         for number, target in enumerate(targets):
             world.job(f"{vmid}-{number}", target, on="pve02", exists=False)
-    stage = LivingStage(directory, world, does)
+    stage = LivingStage(directory, world, _apply_command)
     stage.proofs, stage.dead = (), set()
     for vmid in (100, 101):
         stage.disks[("pve02", vmid)] = ()
@@ -37,7 +37,7 @@ def living(directory: Path) -> LivingStage:
     return stage
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def _apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the cluster model and to the tracked disks."""
     assert isinstance(stage, LivingStage)
     if argv[:2] == ["pvesr", "schedule-now"]:
