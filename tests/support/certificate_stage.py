@@ -52,7 +52,7 @@ class CertificateStage(Stage):
 
     deaf: tuple[str, ...] = ()
     terms: bool = True
-    made: int = 0
+    issued_count: int = 0
     served: dict[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -94,8 +94,8 @@ class CertificateStage(Stage):
 
     def next(self) -> str:
         """Return two hex digits that no certificate uses yet."""
-        self.made += 1
-        return f"{self.made:02X}"
+        self.issued_count += 1
+        return f"{self.issued_count:02X}"
 
     def reload(self, node: str) -> None:
         """Emulate ``systemctl reload-or-restart pveproxy``."""

@@ -159,7 +159,7 @@ class DrainStage(FailoverStage):
         return seconds
 
     def can_start(self, vmid: int) -> bool:
-        """Return False for a guest that was passed to :meth:`fail_start_of`."""
+        """Return False for a guest that was passed to :meth:`fails`."""
         failing = self.root / "fails"
         return not failing.exists() or str(vmid) not in failing.read_text().split()
 

@@ -109,7 +109,7 @@ class GuestWorld(World):
         complete = follow_up_poll.with_missing_configs(poll, facts, ask) if second else poll
         return cluster_facts.assemble(complete)
 
-    def speaks(self, name: str) -> bool:
+    def reads_all_configs(self, name: str) -> bool:
         """Check whether the node reads all configurations, as the two members with the lowest IDs in its view do."""
         return name in [node.name for node in sorted(self.members(name), key=lambda member: member.nodeid)[:2]]
 
@@ -124,7 +124,7 @@ class GuestWorld(World):
         return 0, f"{'everything' if everything else 'own'} {name}\n".encode() + (archive(files) if files else b""), ""
 
     def _guest_configs(self, node: WorldNode) -> tuple[int, str | bytes, str]:
-        return self._read(node.name, everything=self.speaks(node.name))
+        return self._read(node.name, everything=self.reads_all_configs(node.name))
 
     def _guest_pools(self, _node: WorldNode) -> tuple[int, str, str]:
         return 0, self.user_cfg, ""

@@ -62,7 +62,7 @@ class JoinStage(MemberStage):
     """An in-memory cluster with nodes that have not joined yet.
 
     Attributes:
-        interruptions: how the next join of each node fails. With ``refused``, the task reports an error. With
+        breaks_off: how the next join of each node fails. With ``refused``, the task reports an error. With
             ``request``, the cluster lists the node, but the node has no configuration. With ``quorum``, the task is
             killed while it waits for quorum. With ``outdated``, the cluster's configuration changes during the join.
             With ``dies``, the node loses power as soon as it is listed.
@@ -94,11 +94,11 @@ class JoinStage(MemberStage):
         self.logins = tuple((name, "") for name in self.world.nodes)
         self.keys.write_text("ssh-rsa AAAAuser1 root@pve01\n")
         for name in self.world.alone:
-            self.own_keys(name).parent.mkdir()
-            self.own_keys(name).write_text("ssh-ed25519 AAAAours me@here\n")
+            self.standalone_authorized_keys(name).parent.mkdir()
+            self.standalone_authorized_keys(name).write_text("ssh-ed25519 AAAAours me@here\n")
         self.mirror(())
 
-    def own_keys(self, name: str) -> Path:
+    def standalone_authorized_keys(self, name: str) -> Path:
         """Return the authorized_keys file of a node that is not in a cluster."""
         return self.node(name) / "ssh" / "authorized_keys"
 
@@ -131,7 +131,7 @@ class JoinStage(MemberStage):
         MemberStage.mirror(self, fallbacks)
         for name, node in self.world.nodes.items():
             has_conf = self.own(name).exists()
-            keys = self.keys if has_conf else self.own_keys(name)
+            keys = self.keys if has_conf else self.standalone_authorized_keys(name)
             accepted = keys.read_text() if keys.exists() else ""
             public_keys = (
                 f"user ssh-rsa AAAAuser{node.nodeid} root@{name}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{name}\n"
@@ -162,7 +162,7 @@ class JoinStage(MemberStage):
         self.tasks[name].runs, self.tasks[name].status = False, status
         self.mirror(())
 
-    def take_in(self, name: str, said: str = "stopping pve-cluster service") -> None:
+    def add_to_nodelist(self, name: str, said: str = "stopping pve-cluster service") -> None:
         """Add the node to the cluster's nodelist."""
         self.world.alone.discard(name)
         assert self.world.expected is not None
@@ -214,7 +214,7 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
     if interruption == "refused":
         after(1.0, lambda: stage.end_task(name, "ERROR: 401 authentication failure"))
         return
-    after(1.0, lambda: stage.take_in(name))
+    after(1.0, lambda: stage.add_to_nodelist(name))
     if interruption == "dies":
         after(1.1, lambda: world.kill(name))
     elif interruption == "request":

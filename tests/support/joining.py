@@ -74,7 +74,7 @@ def has_a_guest(stage: JoinStage) -> None:
 def left_by(directory: Path, interruption: str, *others: str) -> JoinStage:
     """Return a cluster with a QDevice after a manual ``pvecm add`` on pve03, which ignores the QDevice.
 
-    *interruption* is a value of ``JoinStage.interruptions``, or empty for a join that completes.
+    *interruption* is a value of ``JoinStage.breaks_off``, or empty for a join that completes.
     """
     stage = staged(directory, 2, "pve03", *others, device=True, pve03=interruption)
     joins(stage, "pve03", ["pvecm", "add"])

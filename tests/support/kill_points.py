@@ -63,9 +63,7 @@ class KillPoints:
         if kill_point <= _AFTER_FIRST_SCRIPT:
             self._before = (self._before[0], self._stage.world.fingerprint)
         if not closed:
-            assert _snapshot(self._stage) == self._before, (
-                f"moment {kill_point}: the cluster changed without a journal"
-            )
+            assert _snapshot(self._stage) == self._before, f"moment {kill_point}: the cluster changed without a journal"
         elif all(closed):
             # Commands may have effects that are still due: the last node closes a shutdown before it powers off.
             commands, world = _snapshot(self._stage)
