@@ -1,4 +1,4 @@
-"""The agent starts the cluster once after a shutdown that has asked for it, and the status names a pending start."""
+"""The agent starts the cluster once after a shutdown with ``--auto-start``, and the status reports a pending start."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ UPTIME = 600.5
 
 class _Environment(StageEnvironment):
     def timestamp(self) -> str:
-        """Return the stage's time, so that run IDs sort as they would on a cluster."""
+        """Return the time of the in-memory cluster, so that run IDs sort as they would on a real cluster."""
         return f"{datetime.fromtimestamp(self.stage.now, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -89,7 +89,7 @@ def power_on(stage: SiteStage, *names: str, uptime: float = UPTIME) -> None:
 
 
 def poll(stage: SiteStage, node: str = "pve01") -> RunState | str:
-    """Run the agent's command. Return the state of its run, or why it has started none."""
+    """Run the agent's command. Return the state of its run, or the reason why it started no run."""
     try:
         report = auto_start_command.start_if_requested(host(stage, node), ChangeOptions())
     except Refused as refused:
@@ -146,7 +146,7 @@ def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
 
 
 @pytest.mark.slow
-def test_an_agent_that_was_ready_at_the_same_time_starts_nothing(
+def test_agent_does_not_start_the_cluster_when_another_agent_began_the_start_first(
     stage: SiteStage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shut_down(stage)
@@ -170,7 +170,7 @@ def test_an_agent_that_was_ready_at_the_same_time_starts_nothing(
 
 
 @pytest.mark.slow
-def test_without_the_request_the_status_leads_to_cluster_start(stage: SiteStage) -> None:
+def test_status_suggests_cluster_start_after_a_shutdown_without_auto_start(stage: SiteStage) -> None:
     shut_down(stage, auto_start=False)
     power_on(stage)
 
@@ -186,7 +186,7 @@ def test_without_the_request_the_status_leads_to_cluster_start(stage: SiteStage)
     assert "SIT-E-0020" not in findings(stage)
 
 
-def test_the_request_blocks_only_a_regular_shutdown_if_no_node_has_the_agent(tmp_path: Path) -> None:
+def test_auto_start_without_an_agent_blocks_a_regular_shutdown_but_not_an_emergency_one(tmp_path: Path) -> None:
     stage = site(tmp_path)
 
     assert plan(stage, ShutdownCluster(NODES, auto_start=True)).refusals == ("SIT-W-0021:lab",)
@@ -195,7 +195,7 @@ def test_the_request_blocks_only_a_regular_shutdown_if_no_node_has_the_agent(tmp
 
 
 @pytest.mark.slow
-def test_the_request_ends_after_a_change_or_after_too_long(stage: SiteStage) -> None:
+def test_auto_start_request_expires_after_12_hours_or_is_cancelled_by_a_later_change(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage, uptime=MAX_WAIT_HOURS * 3600 + 1)
     markers = {path: path.read_text() for path in stage.root.glob("nodes/*/pvefleet/last-shutdown")}
@@ -214,7 +214,7 @@ def test_the_request_ends_after_a_change_or_after_too_long(stage: SiteStage) -> 
 
 
 @pytest.mark.slow
-def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> None:
+def test_auto_start_skips_a_guest_that_was_shut_down_since_the_boot(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage)
     # Proxmox VE closes the task of guest 102, which the power-off has interrupted, after the boot.
@@ -235,7 +235,7 @@ def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_automatic", [True, False])
-def test_only_the_agent_that_a_reboot_has_interrupted_retries_its_start(
+def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that_began_it(
     stage: SiteStage, is_automatic: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shut_down(stage)
@@ -264,7 +264,7 @@ def test_only_the_agent_that_a_reboot_has_interrupted_retries_its_start(
 
 
 @pytest.mark.slow
-def test_a_second_power_failure_before_the_start_loses_no_guest(stage: SiteStage) -> None:
+def test_auto_start_starts_all_guests_after_two_consecutive_shutdowns(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage)
     shut_down(stage)
@@ -275,7 +275,7 @@ def test_a_second_power_failure_before_the_start_loses_no_guest(stage: SiteStage
 
 
 @pytest.mark.slow
-def test_discarding_cancels_the_request_and_restores_onboot_and_noout(stage: SiteStage) -> None:
+def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_noout(stage: SiteStage) -> None:
     assert isinstance(stage.world, DrainWorld)
     stage.world.ceph = ceph = Ceph(list(NODES), {str(number): NODES[number // 2] for number in range(6)})
     stage.cluster.vm(105, "pve03", f"{CONF.format(105)}onboot: 1\n", status="stopped")
@@ -292,7 +292,7 @@ def test_discarding_cancels_the_request_and_restores_onboot_and_noout(stage: Sit
     assert findings(stage)["HAV-W-0008"].commands == (f"{PROGRAM} ha.arm",)
 
 
-def test_the_agents_option_is_refused_with_plan_and_on_a_workstation(stage: SiteStage) -> None:
+def test_agent_start_command_is_refused_with_plan_and_on_a_workstation(stage: SiteStage) -> None:
     with pytest.raises(UsageError, match="cannot be combined"):
         auto_start_command.start_if_requested(host(stage, "pve01"), ChangeOptions(plan=True))
     with pytest.raises(UsageError, match="only on a cluster node"):
@@ -300,7 +300,10 @@ def test_the_agents_option_is_refused_with_plan_and_on_a_workstation(stage: Site
 
 
 def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
-    """Return a site that is on again. pve02 missed an emergency shutdown, whose caller had other node names."""
+    """Return a cluster that is powered on again after an emergency shutdown.
+
+    pve02 missed the shutdown, and the caller's inventory had different node names.
+    """
     stage = with_agents(site_back(folder))
     started, earlier = datetime.fromtimestamp(NOW - 1000, UTC), "20260101-000000-0001"
     run, at = f"{started:%Y%m%d-%H%M%S}-0001", f"{started:%Y-%m-%dT%H:%M:%SZ}"
@@ -338,7 +341,7 @@ def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
 
 
 @pytest.mark.slow
-def test_after_an_emergency_neither_a_lock_nor_the_node_that_missed_it_keeps_a_guest_off(tmp_path: Path) -> None:
+def test_auto_start_after_an_emergency_starts_locked_guests_and_those_of_a_missed_node(tmp_path: Path) -> None:
     stage = after_emergency(tmp_path / "stage", record_age=300)
     stage.world["pve02"].overrides["task-history"] = (124, "", "")
     assert "timed out on pve02" in poll(stage)
@@ -349,7 +352,7 @@ def test_after_an_emergency_neither_a_lock_nor_the_node_that_missed_it_keeps_a_g
     assert "lock" not in stage.cluster.shared.confs["pve01", "qemu", 110]
 
 
-def test_the_plan_keeps_a_held_lock_and_names_a_node_that_was_offline_for_long(tmp_path: Path) -> None:
+def test_cluster_start_plan_keeps_an_active_backup_lock_and_reports_a_long_offline_node(tmp_path: Path) -> None:
     stage = after_emergency(tmp_path / "stage", record_age=7200)
     stage.cluster.task("pve01", "vzdump", 110)
 

@@ -1,4 +1,4 @@
-"""After a cluster shutdown, HA guests end in the state that HA had them in."""
+"""After a cluster shutdown and start, each HA guest returns to its requested HA state."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.support.site_stage import SiteStage, site, site_back
 from tests.support.takeover import take_up
 
 
-def with_stopped_ha_vm(folder: Path, state: str, more: str = "") -> SiteStage:
-    stage = site(folder)
+def with_stopped_ha_vm(directory: Path, state: str, more: str = "") -> SiteStage:
+    stage = site(directory)
     stage.cluster.vm(105, "pve03", f"{CONF.format(105)}onboot: 1\n{more}", status="stopped")
     stage.cluster.add("vm:105", "pve03", state="stopped", wanted=state, running=False)
     return stage
@@ -40,7 +40,7 @@ def test_a_stopped_ha_guest_with_onboot_does_not_boot_with_its_node(tmp_path: Pa
     assert (running(stage), stage.cluster.shared.confs) == (HOME, before)
 
 
-def test_the_plan_names_a_guest_whose_onboot_cannot_be_cleared(tmp_path: Path) -> None:
+def test_cluster_shutdown_plan_warns_of_a_guest_whose_onboot_cannot_be_cleared(tmp_path: Path) -> None:
     planned = plan(with_stopped_ha_vm(tmp_path, "disabled", "lock: backup\n"), SHUTDOWN)
 
     assert planned.refusals == ()

@@ -1,4 +1,4 @@
-"""Nodes that are powering off: a disarmed LRM does not block them, and a late answer does not fail the run."""
+"""Test powering off nodes: a disarmed LRM does not block the power-off, and a late response does not fail the run."""
 
 from __future__ import annotations
 
@@ -62,14 +62,14 @@ def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = site(tmp_path)
-    play = Scheduler.run_lanes
+    run_lanes = Scheduler.run_lanes
 
-    def play_then_answer(*arguments: Any, **options: Any) -> Any:
-        stops = play(*arguments, **options)
+    def run_lanes_then_respond(*arguments: Any, **options: Any) -> Any:
+        stops = run_lanes(*arguments, **options)
         stage.world["pve03"].unreachable = None
         return stops
 
-    monkeypatch.setattr(Scheduler, "run_lanes", play_then_answer)
+    monkeypatch.setattr(Scheduler, "run_lanes", run_lanes_then_respond)
 
     report = run(stage, SHUTDOWN)
 

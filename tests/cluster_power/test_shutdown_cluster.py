@@ -1,4 +1,4 @@
-"""A whole site goes off in order, and comes back, in memory: nobody's guest goes down with its node."""
+"""Test ``cluster.shutdown`` and ``cluster.start`` on an in-memory cluster: guests stop before their nodes do."""
 
 from __future__ import annotations
 
@@ -28,20 +28,20 @@ def stage(tmp_path: Path) -> SiteStage:
     return site(tmp_path / "stage")
 
 
-def asked(stage: SiteStage, *programs: str) -> list[str]:
-    """What was asked of these programs, shortened."""
+def commands_run(stage: SiteStage, *programs: str) -> list[str]:
+    """Return the calls of *programs*, each shortened to the node and the first three arguments."""
     lines = [(node, line.split()) for node, line in stage.asked]
-    return [f"{node} {' '.join(words[:3])}" for node, words in lines if words[0] in programs]
+    return [f"{node} {' '.join(argv[:3])}" for node, argv in lines if argv[0] in programs]
 
 
-def test_it_all_goes_off_in_order(stage: SiteStage) -> None:
+def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_nodes(stage: SiteStage) -> None:
     report = run(stage, SHUTDOWN)
 
-    assert report.state is RunState.DONE, [one for one in report.steps if one.phase != "done"]
+    assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     assert report.notes == ()
     assert stage.is_dark
     assert stage.down_with == []
-    assert asked(stage, "ha-manager", "qm", "pct") == [
+    assert commands_run(stage, "ha-manager", "qm", "pct") == [
         "pve01 ha-manager crm-command disarm-ha",
         "pve02 pct shutdown 102",
         "pve02 qm shutdown 103",
@@ -55,7 +55,7 @@ def test_it_all_goes_off_in_order(stage: SiteStage) -> None:
 
 
 @pytest.mark.slow
-def test_it_all_comes_back(stage: SiteStage) -> None:
+def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
     stage.pass_time(5)
@@ -65,7 +65,7 @@ def test_it_all_comes_back(stage: SiteStage) -> None:
 
     assert report.state is RunState.DONE, report.steps
     assert running(stage) == HOME
-    assert asked(stage, "ha-manager", "qm", "pct") == [
+    assert commands_run(stage, "ha-manager", "qm", "pct") == [
         "pve01 qm start 110",
         "pve02 qm start 100",
         "pve02 pct start 102",
@@ -75,7 +75,7 @@ def test_it_all_comes_back(stage: SiteStage) -> None:
 
 
 @pytest.mark.slow
-def test_planned_while_the_nodes_still_boot_ha_is_armed_all_the_same(stage: SiteStage) -> None:
+def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
     stage.pass_time(5)
@@ -88,7 +88,7 @@ def test_planned_while_the_nodes_still_boot_ha_is_armed_all_the_same(stage: Site
 
 
 @pytest.mark.slow
-def test_before_9_2_the_services_of_ha_are_stopped_meanwhile(tmp_path: Path) -> None:
+def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_them_to_ha(tmp_path: Path) -> None:
     stage = old_site(tmp_path / "stage")
 
     report = run(stage, SHUTDOWN)
@@ -96,7 +96,7 @@ def test_before_9_2_the_services_of_ha_are_stopped_meanwhile(tmp_path: Path) -> 
     assert report.state is RunState.DONE, report.steps
     assert stage.is_dark
     assert stage.down_with == []
-    assert "pve02 qm shutdown 103" in asked(stage, "qm"), "one that HA ignores obeys"
+    assert "pve02 qm shutdown 103" in commands_run(stage, "qm"), "one that HA ignores obeys"
 
     stage.switch_on()
     stage.pass_time(5)
@@ -105,11 +105,11 @@ def test_before_9_2_the_services_of_ha_are_stopped_meanwhile(tmp_path: Path) -> 
 
     assert report.state is RunState.DONE, report.steps
     assert running(stage) == HOME
-    assert "pve02 qm start 103" not in asked(stage, "qm"), "HA starts its own"
+    assert "pve02 qm start 103" not in commands_run(stage, "qm"), "HA starts its own"
     assert "state started" in stage.cluster.ha.resources
 
 
-def test_the_plan_says_what_becomes_of_everybody(stage: SiteStage) -> None:
+def test_cluster_shutdown_plan_lists_the_impact_and_the_shutdown_order_of_guests(stage: SiteStage) -> None:
     planned = plan(stage, SHUTDOWN)
 
     assert planned.refusals == ()
@@ -119,23 +119,23 @@ def test_the_plan_says_what_becomes_of_everybody(stage: SiteStage) -> None:
         "shut down until cluster.start: VM 100, CT 102, VM 103, VM 104, VM 110",
         "powered off: pve01, pve02, pve03",
     )
-    assert [one.guest for one in planned.guests] == [102, 103, 104, 100, 110]
+    assert [row.guest for row in planned.guests] == [102, 103, 104, 100, 110]
     assert planned.steps[0].id == "ha/disarm"
 
 
-def test_a_guest_that_does_not_shut_down_keeps_everything_on(stage: SiteStage) -> None:
+def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(stage: SiteStage) -> None:
     stage.refuses("qm shutdown 100 ")
 
     report = run(stage, SHUTDOWN)
 
     assert report.state is RunState.STUCK
-    (stuck,) = [one for one in report.steps if one.phase == "stuck"]
+    (stuck,) = [step for step in report.steps if step.phase == "stuck"]
     assert (stuck.id, "VM 100 on pve02 did not shut down: it is busy" in stuck.why) == ("down/2", True)
     assert running(stage) == {100: "pve02", 110: "pve01"}
     assert not any(node.unreachable for node in stage.world.nodes.values())
 
 
-def test_it_is_stopped_only_if_that_is_asked_for(stage: SiteStage) -> None:
+def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(stage: SiteStage) -> None:
     run(stage, ShutdownCluster(nodes=NODES, stop_rest=True))
 
     assert [line for _, line in stage.asked if line.startswith("pct")] == [
@@ -144,29 +144,29 @@ def test_it_is_stopped_only_if_that_is_asked_for(stage: SiteStage) -> None:
 
 
 def with_ceph(stage: SiteStage, *monitors: str) -> Ceph:
-    """Give the site a Ceph: an OSD on each node, and these monitors."""
+    """Add Ceph to the cluster, with an OSD on each node and the given monitors."""
     assert isinstance(stage.world, DrainWorld)
     stage.world.ceph = Ceph(list(monitors), {str(number): name for number, name in enumerate(NODES)})
     return stage.world.ceph
 
 
-def test_the_machine_it_runs_on_goes_last_and_monitors_late(stage: SiteStage) -> None:
+def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(stage: SiteStage) -> None:
     with_ceph(stage, "pve02")
-    here = ShutdownCluster(nodes=NODES, here="pve01")
+    shutdown = ShutdownCluster(nodes=NODES, here="pve01")
 
-    planned = planning.plan(here, stage.process("one").site().observe(SHUTDOWN.reads), ())
+    planned = planning.plan(shutdown, stage.process("one").site().observe(SHUTDOWN.reads), ())
 
     assert planned.premise.turns == (("pve03",), ("pve02",), ("pve01",))
 
 
 @pytest.mark.slow
-def test_ceph_keeps_its_data_where_it_is_meanwhile(stage: SiteStage) -> None:
+def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting_guests(stage: SiteStage) -> None:
     ceph = with_ceph(stage, *NODES)
 
     report = run(stage, SHUTDOWN)
 
     assert report.state is RunState.DONE, report.steps
-    steps = [one.id for one in report.steps]
+    steps = [step.id for step in report.steps]
     assert steps.index("down/1") < steps.index("ceph/noout") < steps.index("off/1")
     assert "noout" in ceph.flags
 
@@ -175,13 +175,13 @@ def test_ceph_keeps_its_data_where_it_is_meanwhile(stage: SiteStage) -> None:
     report = run(stage, back(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
-    steps = [one.id for one in report.steps]
+    steps = [step.id for step in report.steps]
     assert steps.index("ceph/noout-off") < steps.index("up/1")
     assert "noout" not in ceph.flags
 
 
 @pytest.mark.slow
-def test_taken_back_before_a_node_is_off_everybody_runs_again(stage: SiteStage) -> None:
+def test_undo_of_a_cluster_shutdown_before_any_power_off_restarts_all_guests(stage: SiteStage) -> None:
     stage.refuses("qm shutdown 100 ")
     run(stage, SHUTDOWN)
 
@@ -195,7 +195,7 @@ def test_taken_back_before_a_node_is_off_everybody_runs_again(stage: SiteStage) 
 
 
 @pytest.mark.slow
-def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
+def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdown(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
     stage.pass_time(5)
@@ -203,11 +203,11 @@ def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
     stage.run_guest("pve02", 100)
     stage.asked.clear()
     procedure = back(stage)
-    rows = {one.guest: (one.how, one.why) for one in plan(stage, procedure).guests}
+    rows = {row.guest: (row.how, row.why) for row in plan(stage, procedure).guests}
 
     assert run(stage, procedure, 2).state is RunState.DONE
 
-    assert asked(stage, "qm", "pct") == ["pve02 pct start 102"]
+    assert commands_run(stage, "qm", "pct") == ["pve02 pct start 102"]
     assert rows == {
         100: ("runs already", ""),
         102: ("started", ""),
@@ -218,7 +218,7 @@ def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
 
 
 @pytest.mark.slow
-def test_one_guest_that_does_not_start_keeps_no_other(stage: SiteStage) -> None:
+def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
     stage.pass_time(5)
@@ -235,19 +235,19 @@ def test_one_guest_that_does_not_start_keeps_no_other(stage: SiteStage) -> None:
     assert running(stage) == HOME
 
 
-def test_without_a_record_it_starts_what_is_to_start_with_its_node(stage: SiteStage) -> None:
+def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: SiteStage) -> None:
     stage.world["pve03"].vms[104] = "stopped"
     stage.asked.clear()
 
     planned = plan(stage, StartCluster())
-    assert [one.code for one in planned.findings] == ["SIT-I-0006"]
+    assert [finding.code for finding in planned.findings] == ["SIT-I-0006"]
     assert run(stage, StartCluster()).state is RunState.DONE
 
-    assert asked(stage, "qm", "pct") == ["pve03 qm start 104"]
+    assert commands_run(stage, "qm", "pct") == ["pve03 qm start 104"]
 
 
 @pytest.mark.slow
-def test_with_a_node_missing_the_others_go_on_if_that_is_accepted(stage: SiteStage) -> None:
+def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_arm_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on("pve01", "pve02")
     stage.pass_time(5)
@@ -261,41 +261,41 @@ def test_with_a_node_missing_the_others_go_on_if_that_is_accepted(stage: SiteSta
 
     assert running(stage).keys() == {100, 102, 110}
     assert report.state is RunState.PARTLY
-    assert "pve03" in next(one.why for one in report.steps if one.id == "ha/arm"), "HA would start its guests twice"
+    assert "pve03" in next(step.why for step in report.steps if step.id == "ha/arm"), "HA would start its guests twice"
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_it_goes_off_and_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         planned = planning.plan(SHUTDOWN, process.site().observe(SHUTDOWN.reads), ())
         runs.start(planned, process.site(), "20261121-032104-0001")
 
-    def check(stage: SiteStage, moment: int) -> None:
+    def check(stage: SiteStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), ShutdownCluster)
         if report is None:
-            # The last node ends the run itself, three seconds before it goes off.
+            # The last node finishes the run itself, three seconds before it powers off.
             stage.pass_time(3)
         if report is None and not stage.is_dark:
-            assert running(stage) == HOME, moment
+            assert running(stage) == HOME, kill_point
             return
-        assert stage.is_dark, (moment, report)
-        assert stage.down_with == [], moment
+        assert stage.is_dark, (kill_point, report)
+        assert stage.down_with == [], kill_point
         stage.switch_on()
         stage.pass_time(5)
         stage.asked.clear()
-        # Whoever did not see its end brings it to one, and switches nothing off by that.
+        # A process that missed the end of the run closes it, and powers nothing off in doing so.
         take_up(stage.process("three"), ShutdownCluster)
-        assert asked(stage, "systemd-run", "qm", "pct", "ha-manager") == [], moment
-        assert run(stage, back(stage), 2).state is RunState.DONE, moment
-        assert running(stage) == HOME, moment
+        assert commands_run(stage, "systemd-run", "qm", "pct", "ha-manager") == [], kill_point
+        assert run(stage, back(stage), 2).state is RunState.DONE, kill_point
+        assert running(stage) == HOME, kill_point
 
     branches.sweep(tmp_path, site, begin, check)
 
 
 @pytest.mark.sweep
-def test_a_start_killed_at_any_moment_ends_as_an_undisturbed_one(tmp_path: Path) -> None:
-    def dark(folder: Path) -> SiteStage:
-        stage = site(folder)
+def test_resumed_cluster_start_starts_each_guest_once_at_every_kill_point(tmp_path: Path) -> None:
+    def powered_on_after_shutdown(directory: Path) -> SiteStage:
+        stage = site(directory)
         run(stage, SHUTDOWN)
         stage.switch_on()
         stage.pass_time(5)
@@ -309,12 +309,12 @@ def test_a_start_killed_at_any_moment_ends_as_an_undisturbed_one(tmp_path: Path)
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), "20261121-032104-0002")
 
-    def check(stage: SiteStage, moment: int) -> None:
+    def check(stage: SiteStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), StartCluster)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert running(stage) == HOME, moment
-        starts = asked(stage, "qm", "pct")
-        assert len(starts) == len(set(starts)), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert running(stage) == HOME, kill_point
+        starts = commands_run(stage, "qm", "pct")
+        assert len(starts) == len(set(starts)), kill_point
 
-    branches.sweep(tmp_path, dark, begin, check)
+    branches.sweep(tmp_path, powered_on_after_shutdown, begin, check)

@@ -1,4 +1,4 @@
-"""A site that goes off and comes back, from the command line's side: who is waited for, and which run is over."""
+"""Test the ``cluster.shutdown`` and ``cluster.start`` commands: waiting for nodes, BMCs and closing the earlier run."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ def stage(tmp_path: Path) -> SiteStage:
     return site(tmp_path / "stage")
 
 
-def off(stage: SiteStage, folder: Path) -> None:
-    fleet = fleet_on(stage, folder)
+def shut_down(stage: SiteStage, directory: Path) -> None:
+    fleet = fleet_on(stage, directory)
     report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
 
 
 @pytest.mark.slow
-def test_another_machine_waits_for_the_nodes_and_starts_what_ran(
+def test_cluster_start_on_another_workstation_waits_for_the_nodes_and_restarts_the_guests(
     stage: SiteStage, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    off(stage, tmp_path / "one")
+    shut_down(stage, tmp_path / "one")
     stage.later(300, stage.switch_on)
 
     report = cluster_command.start(fleet_on(stage, tmp_path / "two"), "10", YES)
@@ -50,8 +50,8 @@ def test_another_machine_waits_for_the_nodes_and_starts_what_ran(
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
     assert running(stage) == HOME
-    said = "power on pve01, pve02, pve03 now; waiting up to 10m for pve01, pve02, pve03"
-    assert said in capsys.readouterr().err
+    message = "power on pve01, pve02, pve03 now; waiting up to 10m for pve01, pve02, pve03"
+    assert message in capsys.readouterr().err
 
 
 _IPMITOOL = """\
@@ -65,51 +65,53 @@ esac
 """
 
 
-def with_bmc(fleet: Fleet, folder: Path, name: str) -> Fleet:
-    """Give a node a BMC that is a program on this machine."""
-    (folder / "ipmitool").write_text(_IPMITOOL)
-    (folder / "ipmitool").chmod(0o755)
-    variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{folder}:/usr/bin:/bin"}
+def with_bmc(fleet: Fleet, directory: Path, name: str) -> Fleet:
+    """Give a node a BMC that a local ``ipmitool`` script emulates."""
+    (directory / "ipmitool").write_text(_IPMITOOL)
+    (directory / "ipmitool").chmod(0o755)
+    variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{directory}:/usr/bin:/bin"}
     object.__setattr__(fleet.environment, "variables", variables)
     bmc = BmcEntry("ipmitool", Endpoint("127.0.0.1", 623), "fleet", PasswordSource("env", ("SECRET",)))
-    entries = tuple(replace(one, bmc=bmc) if one.name == name else one for one in fleet.entries)
+    entries = tuple(replace(entry, bmc=bmc) if entry.name == name else entry for entry in fleet.entries)
     return replace(fleet, entries=entries, targets=entries)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("where", ["one", "two"])
-def test_who_has_a_bmc_is_switched_on_where_the_shutdown_is_known(
-    stage: SiteStage, tmp_path: Path, where: str, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("workstation", ["one", "two"])
+def test_cluster_start_uses_the_bmc_only_on_the_workstation_that_recorded_the_shutdown(
+    stage: SiteStage, tmp_path: Path, workstation: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Another machine cannot know, while all is dark, that quorum was never set by hand since."""
-    off(stage, tmp_path / "one")
-    fleet = with_bmc(fleet_on(stage, tmp_path / where), tmp_path, "pve02")
+    """While all nodes are off, another workstation cannot know whether quorum was forced since the shutdown."""
+    shut_down(stage, tmp_path / "one")
+    fleet = with_bmc(fleet_on(stage, tmp_path / workstation), tmp_path, "pve02")
     stage.later(300, stage.switch_on)
 
     report = cluster_command.start(fleet, "10", YES)
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
-    assert (tmp_path / "power").exists() is (where == "one")
-    by_hand = "pve01, pve03" if where == "one" else "pve01, pve02, pve03"
+    assert (tmp_path / "power").exists() is (workstation == "one")
+    by_hand = "pve01, pve03" if workstation == "one" else "pve01, pve02, pve03"
     assert f"power on {by_hand} now; " in capsys.readouterr().err
 
 
 @pytest.mark.slow
-def test_the_last_node_knows_that_the_run_is_over(stage: SiteStage, tmp_path: Path) -> None:
-    off(stage, tmp_path / "one")
+def test_last_node_of_a_cluster_shutdown_records_the_run_as_done_and_releases_the_locks(
+    stage: SiteStage, tmp_path: Path
+) -> None:
+    shut_down(stage, tmp_path / "one")
     stage.switch_on()
 
     known = journal_copies.read_runs(run_context_for(fleet_on(stage, tmp_path / "two")))
 
-    assert [run_state(one.entries) for one in known.runs] == [RunState.DONE]
+    assert [run_state(run.entries) for run in known.runs] == [RunState.DONE]
     assert not known.leases
     assert not list((stage.root / "locks").iterdir()), "without quorum nobody could have taken the lock away"
 
 
 @pytest.mark.slow
-def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path: Path) -> None:
-    off(stage, tmp_path / "one")
+def test_cluster_start_times_out_waiting_for_a_node_that_stays_off(stage: SiteStage, tmp_path: Path) -> None:
+    shut_down(stage, tmp_path / "one")
     stage.later(60, lambda: stage.switch_on("pve01", "pve02"))
     began = stage.now
 
@@ -121,8 +123,8 @@ def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path
 
 
 @pytest.mark.slow
-def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_path: Path) -> None:
-    off(stage, tmp_path / "one")
+def test_cluster_start_with_plan_does_not_wait_for_powered_off_nodes(stage: SiteStage, tmp_path: Path) -> None:
+    shut_down(stage, tmp_path / "one")
     began = stage.now
 
     with pytest.raises(Refused, match="cannot reach pve01, pve02, pve03"):
@@ -136,22 +138,24 @@ def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_p
 
 
 @pytest.mark.slow
-def test_a_shutdown_whose_end_nobody_saw_is_brought_to_it(stage: SiteStage, tmp_path: Path) -> None:
-    """Somebody pulled the last plug by hand: that node still has the lease."""
+def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_power_off(
+    stage: SiteStage, tmp_path: Path
+) -> None:
+    """The last node lost power before it could close the run, so it still holds the lease."""
     fleet = fleet_on(stage, tmp_path / "one")
     goes_down = stage.goes_down
 
-    def pulled(node: str, *, again: bool) -> None:
+    def go_down_and_kill_after_last_node(node: str, *, again: bool) -> None:
         goes_down(node, again=again)
         if stage.is_dark:
             raise Killed
 
-    stage.goes_down = pulled  # type: ignore[method-assign]
+    stage.goes_down = go_down_and_kill_after_last_node  # type: ignore[method-assign]
     with pytest.raises(Killed):
         run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     for journal in stage.root.glob("nodes/*/pvefleet/runs/*/journal"):
         lines = journal.read_text().splitlines(keepends=True)
-        journal.write_text("".join(one for one in lines if '"phase":"done","why":"the last' not in one))
+        journal.write_text("".join(line for line in lines if '"phase":"done","why":"the last' not in line))
     run = next((stage.root / "nodes/pve03/pvefleet/runs").iterdir()).name
     (stage.root / "nodes/pve03/pvefleet/lease").write_text(f"{run}\t1\tsomebody\n")
     stage.goes_down = goes_down  # type: ignore[method-assign]
@@ -165,30 +169,34 @@ def test_a_shutdown_whose_end_nobody_saw_is_brought_to_it(stage: SiteStage, tmp_
     assert not journal_copies.read_runs(run_context_for(fleet_on(stage, tmp_path / "three"))).leases
 
 
-def test_both_are_about_the_whole_cluster(stage: SiteStage, tmp_path: Path) -> None:
+def test_cluster_shutdown_and_start_reject_a_node_selection_or_an_invalid_wait(
+    stage: SiteStage, tmp_path: Path
+) -> None:
     fleet = fleet_on(stage, tmp_path)
-    one = replace(fleet, targets=fleet.entries[:1], named=True)
+    single_node = replace(fleet, targets=fleet.entries[:1], named=True)
 
     with pytest.raises(UsageError, match=r"cluster\.shutdown applies to the whole cluster"):
-        cluster_command.shutdown(one, stop_rest=False)
+        cluster_command.shutdown(single_node, stop_rest=False)
     with pytest.raises(UsageError, match=r"cluster\.start applies to the whole cluster"):
-        cluster_command.start(one, "5", YES)
+        cluster_command.start(single_node, "5", YES)
     with pytest.raises(UsageError, match="--wait requires a whole number of minutes, not 'soon'"):
         cluster_command.start(fleet, "soon", YES)
 
 
-def test_the_machine_it_runs_on_is_known(stage: SiteStage, tmp_path: Path) -> None:
+def test_cluster_shutdown_command_passes_on_all_nodes_and_the_local_host_name(stage: SiteStage, tmp_path: Path) -> None:
     fleet = fleet_on(stage, tmp_path)
 
-    found = cluster_command.shutdown(fleet, stop_rest=True)
+    procedure = cluster_command.shutdown(fleet, stop_rest=True)
 
-    assert found == ShutdownCluster(
-        ("pve01", "pve02", "pve03"), stop_rest=True, here=fleet.environment.hostname(), key=found.key
+    assert procedure == ShutdownCluster(
+        ("pve01", "pve02", "pve03"), stop_rest=True, here=fleet.environment.hostname(), key=procedure.key
     )
 
 
 @pytest.mark.slow
-def test_a_node_that_was_dead_before_is_left_out_and_not_waited_for(stage: SiteStage, tmp_path: Path) -> None:
+def test_node_that_was_dead_before_the_cluster_shutdown_is_not_waited_for_at_the_start(
+    stage: SiteStage, tmp_path: Path
+) -> None:
     stage.cluster.ha = HaState(agents=stage.cluster.ha.agents)
     stage.cluster.armed.clear()
     stage.world.kill("pve03")

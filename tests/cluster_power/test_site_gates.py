@@ -17,18 +17,22 @@ SHUTDOWN = ShutdownCluster(nodes=("pve01", "pve02", "pve03"))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("node", ["pve01", "pve03"])
-def test_a_node_that_falls_silent_before_the_last_look_keeps_all_others_on(tmp_path: Path, node: str) -> None:
-    """Nobody has seen that nothing runs there."""
+def test_cluster_shutdown_powers_off_no_node_when_one_is_unreachable_at_the_final_check(
+    tmp_path: Path, node: str
+) -> None:
+    """The run cannot verify that no guest is running on the unreachable node."""
     stage = site(tmp_path)
     process = stage.process("one")
     plan = planned(process, SHUTDOWN)
 
-    def spoil(_: int) -> None:
+    def kill_node(_: int) -> None:
         if any(event.step == "down/1" and event.phase == "done" for event in process.events):
             stage.world.kill(node)
 
-    process.at_moment = spoil
+    process.at_moment = kill_node
     report = runs.start(plan, process.site(), RUN)
 
-    assert [(one.id, one.why) for one in report.steps if one.phase == "refused"] == [("idle", f"{node} is unreachable")]
+    assert [(step.id, step.why) for step in report.steps if step.phase == "refused"] == [
+        ("idle", f"{node} is unreachable")
+    ]
     assert not [line for _, line in stage.asked if "poweroff" in line]

@@ -34,7 +34,7 @@ def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Pat
     assert checks.nothing_runs(facts, node="pve03").met is not blocks
 
 
-def test_shutdown_disarms_ha_without_a_dead_node_if_that_is_accepted(stage: SiteStage) -> None:
+def test_cluster_shutdown_disarms_ha_when_a_dead_node_is_accepted(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
     context = stage.process("one").site()
     planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), (Accept("SIT-W-0001", "pve03", "dead"),))
@@ -46,7 +46,7 @@ def test_shutdown_disarms_ha_without_a_dead_node_if_that_is_accepted(stage: Site
     assert "disarm" in stage.manager
 
 
-def test_ha_is_disarmed_without_a_dead_node(stage: SiteStage) -> None:
+def test_ha_can_be_disarmed_while_a_node_without_ha_resources_is_dead(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
 
     assert run(stage, DisarmHa()).state is RunState.DONE
@@ -59,7 +59,7 @@ def test_ha_is_not_disarmed_before_it_has_recovered_the_guests_of_a_dead_node(st
 
 
 @pytest.mark.slow
-def test_a_drained_node_does_not_block_a_shutdown(stage: SiteStage) -> None:
+def test_drained_node_does_not_block_a_cluster_shutdown(stage: SiteStage) -> None:
     stage.cluster.maintenance("pve03")
 
     assert plan(stage, DisarmHa()).refusals == ()
@@ -81,7 +81,7 @@ def test_ha_is_not_disarmed_while_an_unreachable_node_is_still_a_member(stage: S
     assert "pve03 could not be read" in refusal
 
 
-def test_disarming_stops_if_the_dead_node_returns_after_the_plan(stage: SiteStage) -> None:
+def test_ha_disarm_stops_if_a_dead_node_returns_after_planning(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
     observe = stage.process("one").site().observe
     (step,) = planning.plan(DisarmHa(), observe(DisarmHa.reads), ()).lanes[0].steps
@@ -92,7 +92,7 @@ def test_disarming_stops_if_the_dead_node_returns_after_the_plan(stage: SiteStag
 
 
 @pytest.mark.slow
-def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: Path) -> None:
+def test_cluster_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: Path) -> None:
     """With ha-rebalance-on-start, the CRM chooses a new node for a resource that is no longer ignored."""
     stage = old_site.old_site(tmp_path)
     run(stage, SHUTDOWN)
@@ -112,7 +112,9 @@ def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("state", ["dead", "drained"])
-def test_before_9_2_a_dead_or_drained_node_blocks_neither_shutdown_nor_start(tmp_path: Path, state: str) -> None:
+def test_before_pve_9_2_a_dead_or_drained_node_blocks_neither_cluster_shutdown_nor_start(
+    tmp_path: Path, state: str
+) -> None:
     stage = old_site.old_site(tmp_path)
     stage.cluster.die("pve03") if state == "dead" else stage.cluster.maintenance("pve03")
     accepts = (Accept("SIT-W-0001", "pve03", "dead"),) if state == "dead" else ()

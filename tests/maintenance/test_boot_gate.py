@@ -1,4 +1,4 @@
-"""A certain boot failure stops ``node.reboot``, also if the upgrade causes it. A risk does not."""
+"""A certain boot failure stops ``node.reboot``, even if the upgrade causes it. A mere boot risk does not."""
 
 from __future__ import annotations
 
@@ -36,36 +36,36 @@ class HarmfulUpgrade(UpdateStage):
             self.harm(self.world)
 
 
-def stage_with(harm: Cause, folder: Path) -> HarmfulUpgrade:
-    return HarmfulUpgrade(folder / "stage", inhabited(), does, harm=harm)
+def stage_with_harmful_upgrade(harm: Cause, directory: Path) -> HarmfulUpgrade:
+    return HarmfulUpgrade(directory / "stage", inhabited(), does, harm=harm)
 
 
-def resume(stage: UpdateStage, folder: Path, *accepts: str) -> RunReport:
-    report = resume_run(fleet_on(stage, folder / "other"), "", ChangeOptions(yes=True, accept=accepts))
+def resume(stage: UpdateStage, directory: Path, *accepts: str) -> RunReport:
+    report = resume_run(fleet_on(stage, directory / "other"), "", ChangeOptions(yes=True, accept=accepts))
     assert isinstance(report, RunReport)
     return report
 
 
-def test_a_certain_failure_refuses_the_plan_until_it_is_accepted(tmp_path: Path) -> None:
+def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
     MISSING_DISK(stage.world)
     assert plan(stage, REBOOT).refusals == ("BOT-E-0006:pve02",)
     assert plan(stage, Reboot(("pve03",))).refusals == ()
 
-    site = stage.process("one").site()
-    planned = planning.plan(REBOOT, site.observe(REBOOT.reads), [Accept("BOT-E-0006", NODE, "at the console")])
+    context = stage.process("one").site()
+    planned = planning.plan(REBOOT, context.observe(REBOOT.reads), [Accept("BOT-E-0006", NODE, "at the console")])
 
-    assert runs.start(planned, site, "20261121-032104-0001").state is RunState.DONE
+    assert runs.start(planned, context, "20261121-032104-0001").state is RunState.DONE
 
 
-def test_a_failure_that_appears_after_the_plan_stops_the_reboot(tmp_path: Path) -> None:
+def test_reboot_stops_when_a_boot_failure_appears_after_planning(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
     stage.later(10, lambda: MISSING_DISK(stage.world))
 
     assert (run(stage, REBOOT).state, boots(stage)[NODE]) == (RunState.STOPPED, 1)
 
 
-def test_a_check_that_timed_out_must_be_accepted(tmp_path: Path) -> None:
+def test_reboot_plan_is_refused_for_a_timed_out_boot_check_unless_it_is_accepted(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
     stage.world[NODE].overrides["boot-files"] = (124, "", "")
 
@@ -74,8 +74,8 @@ def test_a_check_that_timed_out_must_be_accepted(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_failure_that_the_upgrade_causes_can_be_accepted_on_resume(tmp_path: Path) -> None:
-    stage = stage_with(NO_INITRD, tmp_path)
+def test_boot_failure_caused_by_the_upgrade_can_be_accepted_on_resume(tmp_path: Path) -> None:
+    stage = stage_with_harmful_upgrade(NO_INITRD, tmp_path)
     stopped = run(stage, UPDATE_AND_REBOOT)
     (refused,) = (step for step in stopped.steps if step.phase == "refused")
     assert (stopped.state, refused.id, boots(stage)[NODE]) == (RunState.STOPPED, "check-boot/pve02", 1)
@@ -93,8 +93,8 @@ def test_a_failure_that_the_upgrade_causes_can_be_accepted_on_resume(tmp_path: P
 
 
 @pytest.mark.slow
-def test_the_run_resumes_only_after_the_repair(tmp_path: Path) -> None:
-    stage = stage_with(NO_INITRD, tmp_path)
+def test_reboot_stopped_by_a_boot_failure_resumes_only_after_the_repair(tmp_path: Path) -> None:
+    stage = stage_with_harmful_upgrade(NO_INITRD, tmp_path)
     run(stage, UPDATE_AND_REBOOT)
     assert resume(stage, tmp_path).state is RunState.STOPPED
 
@@ -104,16 +104,16 @@ def test_the_run_resumes_only_after_the_repair(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_risk_that_the_upgrade_causes_is_only_noted(tmp_path: Path) -> None:
-    report = run(stage_with(CAUSES["BOT-W-0004"], tmp_path), UPDATE_AND_REBOOT)
+def test_boot_risk_caused_by_the_upgrade_is_reported_and_does_not_stop_the_reboot(tmp_path: Path) -> None:
+    report = run(stage_with_harmful_upgrade(CAUSES["BOT-W-0004"], tmp_path), UPDATE_AND_REBOOT)
 
     assert report.state is RunState.DONE
     assert [step.id for step in report.steps if "BOT-W-0004" in step.why] == ["check-boot/pve02"]
 
 
 @pytest.mark.slow
-def test_an_update_reports_that_the_next_boot_would_fail(tmp_path: Path) -> None:
-    report = run(stage_with(NO_INITRD, tmp_path), Update((NODE,)))
+def test_node_update_reports_that_the_next_boot_would_fail(tmp_path: Path) -> None:
+    report = run(stage_with_harmful_upgrade(NO_INITRD, tmp_path), Update((NODE,)))
 
     assert (report.state, report.next_command) == (RunState.DONE, "fab node.check-boot pve02")
     assert any("has no initrd (BOT-E-0001)" in note for note in report.notes)

@@ -1,4 +1,7 @@
-"""Nodes that run Ceph go down one after another, in memory: never without its word, and ``noout`` is never lost."""
+"""Test reboots and shutdowns of Ceph nodes on an in-memory cluster.
+
+A node goes down only after Ceph has confirmed that its daemons can stop, and every run keeps track of ``noout``.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 ALL = ("pve01", "pve02", "pve03")
-KEY = "pvefleet/noout"
+NOOUT_KEY = "pvefleet/noout"
 
 
 @pytest.fixture
@@ -34,40 +37,43 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 def ceph(stage: DrainStage) -> Ceph:
-    found = stage.cluster.ceph  # type: ignore[attr-defined]
-    assert isinstance(found, Ceph)
-    return found
+    model = stage.cluster.ceph  # type: ignore[attr-defined]
+    assert isinstance(model, Ceph)
+    return model
 
 
-def watched(stage: DrainStage) -> list[tuple[str, bool, bool]]:
-    """Of each node that goes down: was noout set, and was all data whole right before?"""
-    seen: list[tuple[str, bool, bool]] = []
+def record_outages(stage: DrainStage) -> list[tuple[str, bool, bool]]:
+    """Return a list that gets an entry just before each node goes down.
+
+    An entry holds the node's name, whether ``noout`` is set, and whether all placement groups are active+clean.
+    """
+    outages: list[tuple[str, bool, bool]] = []
     goes_down = stage.goes_down
 
-    def noted(node: str, *, again: bool) -> None:
-        alive = {one.name for one in stage.world.nodes.values() if one.unreachable is None}
-        told = ceph(stage)
-        seen.append((node, "noout" in told.flags, set(told._states(alive)) == {"active+clean"}))
+    def record_and_go_down(node: str, *, again: bool) -> None:
+        alive = {peer.name for peer in stage.world.nodes.values() if peer.unreachable is None}
+        model = ceph(stage)
+        outages.append((node, "noout" in model.flags, set(model._states(alive)) == {"active+clean"}))
         goes_down(node, again=again)
 
-    stage.goes_down = noted  # type: ignore[method-assign]
-    return seen
+    stage.goes_down = record_and_go_down  # type: ignore[method-assign]
+    return outages
 
 
 @pytest.mark.slow
-def test_noout_is_set_for_as_long_as_nodes_are_away(stage: DrainStage) -> None:
-    seen = watched(stage)
+def test_rolling_reboot_keeps_noout_set_while_nodes_are_down_and_then_clears_it(stage: DrainStage) -> None:
+    outages = record_outages(stage)
 
     report = run(stage, Reboot(ALL))
 
-    assert report.state is RunState.DONE, [one for one in report.steps if one.phase != "done"]
-    assert [(noout, whole) for _, noout, whole in seen] == [(True, True)] * 3
+    assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
+    assert [(noout, is_clean) for _, noout, is_clean in outages] == [(True, True)] * 3
     assert "noout" not in ceph(stage).flags
     assert ceph(stage).keys == {}
 
 
 @pytest.mark.slow
-def test_noout_that_somebody_else_has_set_stays(stage: DrainStage) -> None:
+def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: DrainStage) -> None:
     ceph(stage).flags.insert(0, "noout")
 
     report = run(stage, Reboot(("pve02",)))
@@ -78,56 +84,60 @@ def test_noout_that_somebody_else_has_set_stays(stage: DrainStage) -> None:
 
 
 @pytest.mark.slow
-def test_noout_that_somebody_sets_right_before_stays_too(stage: DrainStage) -> None:
+def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage: DrainStage) -> None:
     process = stage.process("one")
-    planned_ = planned(process, Reboot(("pve02",)))
+    run_plan = planned(process, Reboot(("pve02",)))
 
-    def spoil(_moment: int) -> None:
+    def set_noout(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")) and "noout" not in ceph(stage).flags:
             ceph(stage).flags.insert(0, "noout")
 
-    process.at_moment = spoil
+    process.at_moment = set_noout
 
-    assert runs.start(planned_, process.site(), RUN).state is RunState.DONE
+    assert runs.start(run_plan, process.site(), RUN).state is RunState.DONE
     assert "noout" in ceph(stage).flags
 
 
 def _start(process: Process, procedure: Any) -> None:
-    planned_ = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    runs.start(planned_, process.site(), RUN)
+    run_plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    runs.start(run_plan, process.site(), RUN)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("procedure", [Reboot(("pve02", "pve03")), Shutdown("pve02")], ids=lambda one: one.name)
-def test_killed_at_any_moment_and_resumed_no_flag_is_lost(tmp_path: Path, procedure: Any) -> None:
-    def check(stage: DrainStage, moment: int) -> None:
-        seen = watched(stage)
+@pytest.mark.parametrize(
+    "procedure", [Reboot(("pve02", "pve03")), Shutdown("pve02")], ids=lambda procedure: procedure.name
+)
+def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp_path: Path, procedure: Any) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
+        outages = record_outages(stage)
         report = take_up(stage.process("two"), type(procedure))
-        assert all(noout and whole for _, noout, whole in seen), (moment, seen)
+        assert all(noout and is_clean for _, noout, is_clean in outages), (kill_point, outages)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            stays = isinstance(procedure, Shutdown)
-            assert ("noout" in ceph(stage).flags, KEY in ceph(stage).keys) == (stays, stays), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            keeps_noout = isinstance(procedure, Shutdown)
+            assert ("noout" in ceph(stage).flags, NOOUT_KEY in ceph(stage).keys) == (keeps_noout, keeps_noout), (
+                kill_point
+            )
 
     branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("way", [runs.undo, runs.clean], ids=["undo", "clean"])
-@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
-def test_given_up_at_any_moment_noout_is_taken_back(tmp_path: Path, procedure: Any, way: Any) -> None:
-    def check(stage: DrainStage, moment: int) -> None:
-        report = take_up(stage.process("two"), type(procedure), way, sweep=way.__name__)
+@pytest.mark.parametrize("abort", [runs.undo, runs.clean], ids=["undo", "clean"])
+@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
+def test_undo_or_clean_clears_noout_at_every_kill_point(tmp_path: Path, procedure: Any, abort: Any) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), type(procedure), abort, sweep=abort.__name__)
         if report is not None:
-            assert "noout" not in ceph(stage).flags, moment
-            assert ceph(stage).keys == {}, moment
+            assert "noout" not in ceph(stage).flags, kill_point
+            assert ceph(stage).keys == {}, kill_point
 
     branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
 
 
 @pytest.mark.slow
-def test_of_a_node_that_does_not_come_back_ceph_copies_the_data_anew(stage: DrainStage) -> None:
-    """The flag is taken back through another node, although OSDs are down."""
+def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: DrainStage) -> None:
+    """Another node clears the flag although OSDs are down, so that Ceph rebuilds their data."""
     stage.stays_down.add("pve02")
     assert run(stage, Reboot(ALL)).state is RunState.STUCK
     assert "noout" in ceph(stage).flags
@@ -140,29 +150,29 @@ def test_of_a_node_that_does_not_come_back_ceph_copies_the_data_anew(stage: Drai
 
 
 @pytest.mark.slow
-def test_the_next_node_waits_until_all_data_is_whole(stage: DrainStage) -> None:
-    seen = watched(stage)
+def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: DrainStage) -> None:
+    outages = record_outages(stage)
     boots_again = stage.boots_again
 
-    def recovers(node: str) -> None:
+    def boot_with_degraded_data(node: str) -> None:
         boots_again(node)
         ceph(stage).states = {"active+recovering+degraded": 5}
         stage.later(900.0, ceph(stage).states.clear)
 
-    stage.boots_again = recovers  # type: ignore[method-assign]
+    stage.boots_again = boot_with_degraded_data  # type: ignore[method-assign]
 
     assert run(stage, Reboot(("pve02", "pve03"))).state is RunState.DONE
-    assert [whole for _, _, whole in seen] == [True, True]
+    assert [is_clean for _, _, is_clean in outages] == [True, True]
 
 
-def test_an_osd_that_does_not_start_again_stops_the_run(stage: DrainStage) -> None:
+def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: DrainStage) -> None:
     boots_again = stage.boots_again
 
-    def without_its_disk(node: str) -> None:
+    def boot_with_one_osd_down(node: str) -> None:
         boots_again(node)
-        ceph(stage).down.append(min(int(number) for number, its in ceph(stage).osds.items() if its == node))
+        ceph(stage).down.append(min(int(number) for number, host in ceph(stage).osds.items() if host == node))
 
-    stage.boots_again = without_its_disk  # type: ignore[method-assign]
+    stage.boots_again = boot_with_one_osd_down  # type: ignore[method-assign]
 
     report = run(stage, Reboot(("pve02", "pve03")))
 
@@ -172,50 +182,52 @@ def test_an_osd_that_does_not_start_again_stops_the_run(stage: DrainStage) -> No
 
 
 @pytest.mark.slow
-def test_a_node_whose_osds_are_down_may_be_rebooted_to_mend_them(stage: DrainStage) -> None:
+def test_only_the_node_whose_osds_are_down_may_be_rebooted(stage: DrainStage) -> None:
     ceph(stage).down += [2, 3]
     boots_again = stage.boots_again
 
-    def mended(node: str) -> None:
+    def boot_with_all_osds_up(node: str) -> None:
         boots_again(node)
         ceph(stage).down.clear()
 
-    stage.boots_again = mended  # type: ignore[method-assign]
+    stage.boots_again = boot_with_all_osds_up  # type: ignore[method-assign]
 
     assert plan(stage, Reboot(("pve01",))).refusals == ("CEP-E-0001:pve01",)
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
 
-def test_what_ceph_says_against_it_nobody_can_accept(stage: DrainStage) -> None:
+def test_ceph_refusal_to_stop_a_node_cannot_be_overridden_with_accept(stage: DrainStage) -> None:
     ceph(stage).min_size = 3
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("CEP-E-0001:pve02",)
     with pytest.raises(UsageError, match="cannot be overridden with --accept"):
-        plan(stage, Reboot(("pve02",)), NO)
+        plan(stage, Reboot(("pve02",)), ACCEPT_CEPH_REFUSAL)
 
 
-NO = Accept("CEP-E-0001", "pve02", "never mind")
-SILENT = (124, "", "")
+ACCEPT_CEPH_REFUSAL = Accept("CEP-E-0001", "pve02", "never mind")
+TIMED_OUT = (124, "", "")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
+@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 @pytest.mark.parametrize("source", ["ceph-daemons", "ceph-stop-osds", "ceph-stop-monitors", "every monitor"])
-def test_no_answer_is_no_yes_and_can_be_accepted(stage: DrainStage, procedure: Any, source: str) -> None:
+def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
+    stage: DrainStage, procedure: Any, source: str
+) -> None:
     names = ALL if source == "every monitor" else ("pve02",)
     sources = ("ceph-status", "ceph-osds", "ceph-noout") if source == "every monitor" else (source,)
     for name in names:
-        stage.world[name].overrides |= dict.fromkeys(sources, SILENT)
+        stage.world[name].overrides |= dict.fromkeys(sources, TIMED_OUT)
 
     assert plan(stage, procedure).refusals == ("DRN-W-0004:pve02",)
 
     process = stage.process("one")
     accepted = Accept("DRN-W-0004", "pve02", "Ceph is broken anyway")
-    planned_ = planning.plan(procedure, process.site().observe(procedure.reads), [accepted])
-    assert runs.start(planned_, process.site(), RUN).state is RunState.DONE
+    run_plan = planning.plan(procedure, process.site().observe(procedure.reads), [accepted])
+    assert runs.start(run_plan, process.site(), RUN).state is RunState.DONE
 
 
-def test_a_node_without_a_part_of_ceph_needs_none_of_it(tmp_path: Path) -> None:
+def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Path) -> None:
     stage = DrainStage(tmp_path / "stage", with_ceph(4), does)
     ceph(stage).osds = {number: node for number, node in ceph(stage).osds.items() if node != "pve04"}
 
@@ -223,7 +235,7 @@ def test_a_node_without_a_part_of_ceph_needs_none_of_it(tmp_path: Path) -> None:
     assert not [line for _, line in stage.asked if line.startswith("ceph ")]
 
 
-def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage) -> None:
+def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(stage: DrainStage) -> None:
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -232,38 +244,42 @@ def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage
     assert "ceph osd unset noout" in note
 
     stage.boots_again("pve02")
-    told = [one.code for one in plan(stage, Reboot(("pve03",))).findings]
-    assert told == ["RBT-I-0008", "CEP-W-0002"]
+    codes = [finding.code for finding in plan(stage, Reboot(("pve03",))).findings]
+    assert codes == ["RBT-I-0008", "CEP-W-0002"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["ceph/noout", "ceph/noout-off"])
-def test_without_an_answer_the_flag_is_left_alone(tmp_path: Path, step: str) -> None:
+def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path, step: str) -> None:
     for dropped in ("", "is_ceph_responding"):
         stage = ceph_cluster(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        planned_ = planned(process, without(Reboot(("pve02",)), step, dropped))
+        run_plan = planned(process, without(Reboot(("pve02",)), step, dropped))
         before = {"ceph/noout": "", "ceph/noout-off": "reboot/pve02"}[step]
 
-        def spoil(_moment: int, stage: DrainStage = stage, process: Any = process, before: str = before) -> None:
+        def time_out_osd_query(
+            _kill_point: int, stage: DrainStage = stage, process: Any = process, before: str = before
+        ) -> None:
             begun = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
-            if begun and (not before or any(one.step == before and one.phase == "done" for one in process.events)):
+            if begun and (
+                not before or any(event.step == before and event.phase == "done" for event in process.events)
+            ):
                 for name in ALL:
-                    stage.world[name].overrides["ceph-osds"] = SILENT
+                    stage.world[name].overrides["ceph-osds"] = TIMED_OUT
 
-        process.at_moment = spoil
-        runs.start(planned_, process.site(), RUN)
+        process.at_moment = time_out_osd_query
+        runs.start(run_plan, process.site(), RUN)
 
         acted = {event.step for event in process.events if event.phase == "intent"}
         assert (step in acted) is bool(dropped)
 
 
-def test_what_a_shutdown_has_left_is_taken_back_once_ceph_is_well(stage: DrainStage) -> None:
-    """By whoever sees the node on again."""
+def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: DrainStage) -> None:
+    """Any later process that finds the node online again can run the step that clears the flag."""
     assert run(stage, Shutdown("pve02")).state is RunState.DONE
     facts = stage.process("away").site().observe(ceph_steps.RECOVERY_READS)
-    through = ceph_steps.leftover_noout_nodes(facts)
-    step = ceph_steps.unset_noout_when_healthy(through)
+    noout_nodes = ceph_steps.leftover_noout_nodes(facts)
+    step = ceph_steps.unset_noout_when_healthy(noout_nodes)
     assert not first_unmet(step.gate, facts).met
 
     stage.boots_again("pve02")

@@ -1,4 +1,4 @@
-"""An answer that Ceph does not give never hides a refusal that it does give."""
+"""An unanswered ``ok-to-stop`` query never hides Ceph's refusal in another ``ok-to-stop`` query."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.recorded_ceph import ok_to_stop
         ("osd-down", None, ["CEP-E-0001"], False),
     ],
 )
-def test_only_a_missing_answer_can_be_accepted(
+def test_accept_overrides_an_unanswered_ceph_ok_to_stop_query_but_not_a_refusal(
     osds: str, monitors: str | None, findings: list[str], *, passes_if_accepted: bool
 ) -> None:
     world = with_ceph()

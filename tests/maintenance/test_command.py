@@ -1,4 +1,4 @@
-"""Drains and reboots from the command line's side: which nodes are meant, and what earlier runs have left."""
+"""Test how the drain and reboot commands build their procedures from the target nodes and from earlier runs."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from tests.support.staged_fleet import fleet_on
 
 
 @pytest.mark.slow
-def test_another_machine_brings_back_what_this_one_has_drained(tmp_path: Path) -> None:
+def test_undrain_on_another_workstation_finds_the_guests_that_the_drain_moved(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
     drained = run_change(fleet_on(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))
     assert isinstance(drained, RunReport)
     assert drained.state is RunState.DONE
     fleet = fleet_on(stage, tmp_path / "two")
-    there = replace(fleet, targets=tuple(one for one in fleet.entries if one.name == "pve02"))
+    targeting_pve02 = replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name == "pve02"))
 
-    assert command.undrain(there) == Undrain("pve02", ((100, "pve01"), (102, "pve01")), evacuated=(103,))
+    assert command.undrain(targeting_pve02) == Undrain("pve02", ((100, "pve01"), (102, "pve01")), evacuated=(103,))
 
 
-def test_a_reboot_is_of_the_nodes_that_are_named_and_knows_where_it_runs(tmp_path: Path) -> None:
+def test_reboot_command_passes_on_the_target_nodes_and_the_local_host_name(tmp_path: Path) -> None:
     fleet = fleet_on(cluster(tmp_path / "stage"), tmp_path)
 
     reboot = command.reboot(fleet, stop_rest=True, eject=False)
@@ -38,11 +38,11 @@ def test_a_reboot_is_of_the_nodes_that_are_named_and_knows_where_it_runs(tmp_pat
     assert reboot.here == fleet.environment.hostname()
 
 
-def test_maintenance_is_a_drain_or_its_end(tmp_path: Path) -> None:
+def test_maintenance_command_maps_on_to_drain_and_off_to_undrain(tmp_path: Path) -> None:
     fleet = fleet_on(cluster(tmp_path / "stage"), tmp_path)
-    there = replace(fleet, targets=tuple(one for one in fleet.entries if one.name == "pve02"))
+    targeting_pve02 = replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name == "pve02"))
 
-    assert command.maintenance(there, "on") == Drain("pve02")
-    assert command.maintenance(there, "off") == Undrain("pve02", (), ())
+    assert command.maintenance(targeting_pve02, "on") == Drain("pve02")
+    assert command.maintenance(targeting_pve02, "off") == Undrain("pve02", (), ())
     with pytest.raises(UsageError, match="on or off, not 'pause'"):
-        command.maintenance(there, "pause")
+        command.maintenance(targeting_pve02, "pause")

@@ -1,4 +1,4 @@
-"""A node is emptied and gets its guests back, in memory: nobody goes down with it, and nobody is left behind."""
+"""Test drain and undrain on an in-memory cluster: every running guest leaves the node and later returns."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def stage(tmp_path: Path) -> DrainStage:
     return cluster(tmp_path / "stage")
 
 
-def test_the_plan_has_a_verdict_for_each_guest(stage: DrainStage) -> None:
-    rows = {one.guest: (one.how, one.target) for one in plan(stage, Drain("pve02")).guests}
+def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: DrainStage) -> None:
+    rows = {guest.guest: (guest.how, guest.target) for guest in plan(stage, Drain("pve02")).guests}
 
     assert rows == {
         100: ("live", "pve01"),
@@ -38,7 +38,7 @@ def test_the_plan_has_a_verdict_for_each_guest(stage: DrainStage) -> None:
     }
 
 
-def test_everything_that_runs_leaves_and_comes_back(stage: DrainStage) -> None:
+def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: DrainStage) -> None:
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -46,8 +46,8 @@ def test_everything_that_runs_leaves_and_comes_back(stage: DrainStage) -> None:
     assert running(stage).keys() == {100, 102, 103, 110}
     assert "fab node.undrain pve02" in report.next[0]
 
-    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
-    report = run(stage, back, 2)
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    report = run(stage, undrain, 2)
 
     assert report.state is RunState.DONE, report.steps
     stage.pass_time(60)
@@ -55,7 +55,7 @@ def test_everything_that_runs_leaves_and_comes_back(stage: DrainStage) -> None:
     assert not stage.manager["node_request"]
 
 
-KEPT = {
+OBSTACLES = {
     "a device": ("hostpci0: 0000:01:00.0\n", "hostpci0 is a passed-through host device"),
     "an ISO": ("ide2: local:iso/a.iso,media=cdrom\n", "ide2 holds an ISO image on local storage"),
     "a backup": ("lock: backup\n", "the guest is locked (backup)"),
@@ -64,9 +64,11 @@ KEPT = {
 
 
 @pytest.mark.parametrize("managed", [False, True], ids=["plain", "under HA"])
-@pytest.mark.parametrize("kept", KEPT)
-def test_who_cannot_leave_keeps_everybody_until_that_is_seen_to(stage: DrainStage, kept: str, managed: bool) -> None:
-    line, why = KEPT[kept]
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_locked(
+    stage: DrainStage, obstacle: str, managed: bool
+) -> None:
+    line, reason = OBSTACLES[obstacle]
     stage.cluster.vm(105, "pve02", CONF.format(105).replace("memory: 512\n", "") + line, status="running")
     if managed:
         stage.cluster.add("vm:105", "pve02")
@@ -75,13 +77,13 @@ def test_who_cannot_leave_keeps_everybody_until_that_is_seen_to(stage: DrainStag
     allowed = plan(stage, Drain("pve02", stop_rest=True))
 
     assert refused.refusals == ("DRN-E-0001:pve02",)
-    (row,) = [one for one in refused.guests if one.guest == 105]
-    assert row.why.startswith(why)
-    assert (allowed.refusals == ()) == (kept != "a backup")
+    (row,) = [guest for guest in refused.guests if guest.guest == 105]
+    assert row.why.startswith(reason)
+    assert (allowed.refusals == ()) == (obstacle != "a backup")
 
 
 @pytest.mark.slow
-def test_what_cannot_leave_is_shut_down_for_the_time_and_started_again(stage: DrainStage) -> None:
+def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(stage: DrainStage) -> None:
     for vmid in (105, 106):
         stage.cluster.vm(vmid, "pve02", f"{CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
     stage.cluster.add("vm:106", "pve02", failback="0")
@@ -97,7 +99,7 @@ def test_what_cannot_leave_is_shut_down_for_the_time_and_started_again(stage: Dr
     assert "\tstate started\n\tfailback 0" in stage.cluster.ha.resources
 
 
-def test_an_iso_of_the_node_is_taken_out_where_that_is_allowed(stage: DrainStage) -> None:
+def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running")
 
     report = run(stage, Drain("pve02", eject=True))
@@ -107,56 +109,56 @@ def test_an_iso_of_the_node_is_taken_out_where_that_is_allowed(stage: DrainStage
     assert report.next[1].endswith("qm set 105 --ide2 local:iso/a.iso,media=cdrom")
 
 
-def test_a_machine_with_the_nodes_own_processor_goes_to_its_like_alone(stage: DrainStage) -> None:
+def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{CONF.format(105)}cpu: host,flags=+aes\n", status="running")
     stage.world.models = {"pve01": "Xeon 2"}  # type: ignore[attr-defined]
-    assert {one.target for one in plan(stage, Drain("pve02")).guests if one.guest == 105} == {"pve03"}
+    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.guest == 105} == {"pve03"}
 
     stage.world.models["pve03"] = "Xeon 2"  # type: ignore[attr-defined]
-    (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 105]
+    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 105]
     assert row.why == "the VM has CPU type host, and pve01 has a different CPU: Xeon 2 instead of Xeon 1"
 
 
-def test_a_guest_that_a_strict_rule_holds_cannot_leave(stage: DrainStage) -> None:
+def test_drain_cannot_move_a_guest_that_a_strict_ha_rule_pins_to_the_node(stage: DrainStage) -> None:
     stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
 
-    (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
+    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
     assert row.why == "a strict HA rule or group allows only pve02 (rule here)"
 
 
-def test_guests_that_are_kept_apart_need_a_node_each(stage: DrainStage) -> None:
+def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nodes(stage: DrainStage) -> None:
     for vmid, node in ((120, "pve01"), (121, "pve03")):
         stage.cluster.vm(vmid, node, CONF.format(vmid), status="running")
         stage.cluster.add(f"vm:{vmid}", node)
     stage.cluster.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
 
-    (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
+    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
     assert row.why == "a resource affinity rule keeps vm:103 apart from vm:120 on pve01, vm:121 on pve03 (rule apart)"
 
 
-def test_what_ha_will_need_is_left_free(stage: DrainStage) -> None:
-    """Each of the other nodes could take 40 GiB. HA's guest needs 30 on the one that HA chooses."""
+def test_drain_reserves_memory_for_the_guests_that_ha_will_move(stage: DrainStage) -> None:
+    """Each of the other nodes has 40 GiB of capacity. The HA guest needs 30 GiB on the node that HA chooses."""
     stage.cluster.vm(105, "pve02", big(30), status="running")
     stage.cluster.add("vm:105", "pve02")
     stage.cluster.vm(106, "pve02", big(30), status="running")
-    fits = plan(stage, Drain("pve02"))
+    fitting_plan = plan(stage, Drain("pve02"))
 
-    assert fits.refusals == ()
-    assert {one.target for one in fits.guests if one.guest in (105, 106)} == {"pve01", "pve03"}
+    assert fitting_plan.refusals == ()
+    assert {guest.target for guest in fitting_plan.guests if guest.guest in (105, 106)} == {"pve01", "pve03"}
 
     stage.cluster.vm(107, "pve02", big(15), status="running")
     assert plan(stage, Drain("pve02")).refusals == ("DRN-E-0001:pve02",)
 
 
-def test_where_ha_would_fill_a_small_node_it_is_said_what_would_help(stage: DrainStage) -> None:
-    """It goes by the number of guests: pve03 has one, which is large; pve01 has three small ones."""
+def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage: DrainStage) -> None:
+    """The basic HA scheduler counts guests: pve03 has one large guest, and pve01 has three small ones."""
     for vmid, node, gib in ((111, "pve01", 1), (112, "pve01", 1), (120, "pve03", 40), (105, "pve02", 20)):
         stage.cluster.vm(vmid, node, big(gib), status="running")
     stage.cluster.add("vm:105", "pve02")
     stage.world["pve03"].memory = 8 * 2**30
     refused = plan(stage, Drain("pve02"))
 
-    (row,) = [one for one in refused.guests if one.guest == 105]
+    (row,) = [guest for guest in refused.guests if guest.guest == 105]
     assert row.why.startswith(
         "HA would choose pve03 as the target, which is not possible: not enough capacity on pve03"
     )
@@ -164,20 +166,23 @@ def test_where_ha_would_fill_a_small_node_it_is_said_what_would_help(stage: Drai
     assert finding.evidence == ("the basic HA scheduler only counts guests; with crs: ha=static, HA could place 105",)
 
     stage.cluster.ha.datacenter = "crs: ha=static\n"
-    helped = plan(stage, Drain("pve02"))
-    assert (helped.refusals, {one.target for one in helped.guests if one.guest == 105}) == ((), {"pve01"})
+    static_plan = plan(stage, Drain("pve02"))
+    assert (static_plan.refusals, {guest.target for guest in static_plan.guests if guest.guest == 105}) == (
+        (),
+        {"pve01"},
+    )
 
 
-def test_where_ha_goes_by_load_the_plan_names_a_node_and_says_that_it_may_be_another(stage: DrainStage) -> None:
+def test_drain_plan_warns_that_the_dynamic_ha_scheduler_may_choose_another_target(stage: DrainStage) -> None:
     stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
 
-    (row,) = [one for one in plan(stage, Drain("pve02")).guests if one.guest == 103]
+    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
 
     assert row.target
     assert row.why == "HA may choose another node, depending on the current load"
 
 
-MOVED = {
+PLANNED_ACTIONS = {
     "it would have left": ("", Drain("pve02")),
     "it would have been shut down": ("hostpci0: 0000:01:00.0\n", Drain("pve02", stop_rest=True)),
     "its ISO would have been taken out": ("ide2: local:iso/a.iso,media=cdrom\n", Drain("pve02", eject=True)),
@@ -185,22 +190,22 @@ MOVED = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", MOVED)
-def test_a_guest_that_ha_has_moved_since_the_plan_is_left_where_it_is(stage: DrainStage, how: str) -> None:
-    """Dynamic balancing asks nobody. What kept the guest was seen to by somebody."""
-    line, procedure = MOVED[how]
+@pytest.mark.parametrize("planned_action", PLANNED_ACTIONS)
+def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainStage, planned_action: str) -> None:
+    """Dynamic balancing can move a guest at any time. The test assumes that the guest's obstacle has been removed."""
+    line, procedure = PLANNED_ACTIONS[planned_action]
     stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
     stage.cluster.vm(105, "pve02", CONF.format(105) + line, status="running")
     stage.cluster.add("vm:105", "pve02")
     process, moved = stage.process("one"), []
     planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
 
-    def balances(_moment: int) -> None:
+    def rebalance(_kill_point: int) -> None:
         if not moved and (not line or list(stage.root.glob("nodes/*/pvefleet/runs/*/journal"))):
             moved.append(105)
             stage.go("vm:105", "pve01")
 
-    process.at_moment = balances
+    process.at_moment = rebalance
     report = runs.start(planned, process.site(), "20261121-032104-0001")
 
     assert moved
@@ -211,20 +216,22 @@ def test_a_guest_that_ha_has_moved_since_the_plan_is_left_where_it_is(stage: Dra
 
 
 @pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
-def test_a_guest_that_ha_is_moving_away_already_is_waited_for(stage: DrainStage, procedure: Drain) -> None:
-    """So it is right after the undrain of another node."""
+def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: DrainStage, procedure: Drain) -> None:
+    """This state occurs right after the undrain of another node."""
     stage.cluster.vm(103, "pve02", f"{CONF.format(103)}lock: migrate\n", status="running")
     stage.manager["service_status"]["vm:103"] |= {"state": "migrate", "target": "pve01"}
 
     planned = plan(stage, procedure)
 
-    (row,) = [one for one in planned.guests if one.guest == 103]
+    (row,) = [guest for guest in planned.guests if guest.guest == 103]
     assert (planned.refusals, row.target, row.how) == ((), "pve01", "live, by HA")
 
 
-@pytest.mark.parametrize("how", ["disarmed", "no manager"])
-def test_nothing_is_moved_while_ha_takes_no_orders(stage: DrainStage, how: str) -> None:
-    if how == "disarmed":
+@pytest.mark.parametrize("ha_state", ["disarmed", "no manager"])
+def test_drain_and_undrain_are_refused_while_ha_is_disarmed_or_has_no_active_crm(
+    stage: DrainStage, ha_state: str
+) -> None:
+    if ha_state == "disarmed":
         stage.cluster.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
     else:
         stage.cluster.ha.manager_age = 300
@@ -233,14 +240,14 @@ def test_nothing_is_moved_while_ha_takes_no_orders(stage: DrainStage, how: str) 
     assert "DRN-E-0002:lab" in plan(stage, Undrain("pve02")).refusals
 
 
-def test_no_guest_goes_to_a_node_that_is_in_maintenance_itself(stage: DrainStage) -> None:
+def test_drain_does_not_choose_a_target_node_that_is_in_maintenance(stage: DrainStage) -> None:
     stage.cluster.maintenance("pve03")
 
-    assert {one.target for one in plan(stage, Drain("pve02")).guests if one.target} == {"pve01"}
+    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.target} == {"pve01"}
 
 
-def test_a_node_takes_no_guest_from_the_moment_that_its_maintenance_is_asked_for(stage: DrainStage) -> None:
-    """Its agent takes a round to take that up; until then the manager calls it online."""
+def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(stage: DrainStage) -> None:
+    """The LRM needs one round to process the request. Until then, the CRM reports the node as online."""
     stage.manager["node_request"] = {"pve03": {"maintenance": 1}}
 
     facts = stage.process("one").site().observe(Drain.reads)
@@ -248,18 +255,18 @@ def test_a_node_takes_no_guest_from_the_moment_that_its_maintenance_is_asked_for
     assert [accepts_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
 
 
-def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
+def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     stage.place(100, "pve01", "pve03")
 
-    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
-    rows = {one.guest: (one.target, one.why) for one in plan(stage, back).guests}
+    rows = {guest.guest: (guest.target, guest.why) for guest in plan(stage, undrain).guests}
     assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
 
 
 @pytest.mark.slow
-def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> None:
+def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert (
         run(
@@ -273,52 +280,52 @@ def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> N
     )
 
 
-def test_maintenance_that_somebody_ends_meanwhile_is_told(stage: DrainStage) -> None:
-    """HA has no other node for its guest; somebody gives up waiting, by the native command."""
+def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: DrainStage) -> None:
+    """HA does not move its guest, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
     stage.held.add("vm:103")
     stage.later(60.0, lambda: stage.maintain("pve02", begins=False))
 
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.PARTLY
-    assert {one.id: one.why for one in report.steps}[
+    assert {step.id: step.why for step in report.steps}[
         "left/pve02"
     ] == "maintenance mode on pve02 was disabled outside this run"
     assert running(stage)[100] != "pve02", "the others have left all the same"
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_everybody_has_left(tmp_path: Path) -> None:
+def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         procedure = Drain("pve02")
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), "20261121-032104-0001")
 
-    def check(stage: DrainStage, moment: int) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), Drain)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert "pve02" not in running(stage).values(), moment
-        assert running(stage).keys() == {100, 102, 103, 110}, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert "pve02" not in running(stage).values(), kill_point
+        assert running(stage).keys() == {100, 102, 103, 110}, kill_point
 
     branches.sweep(tmp_path, cluster, begin, check)
 
 
-def killed_after(stage: DrainStage, step: str) -> None:
+def kill_drain_after(stage: DrainStage, step: str) -> None:
     process = stage.process("one")
 
-    def dies(_moment: int) -> None:
+    def kill_if_step_is_done(_kill_point: int) -> None:
         if any(event.step == step and event.phase == "done" for event in process.events):
             process.die()
 
-    process.at_moment = dies
+    process.at_moment = kill_if_step_is_done
     planned = planning.plan(Drain("pve02"), process.site().observe(Drain.reads), ())
     with pytest.raises(Killed):
         runs.start(planned, process.site(), "20261121-032104-0001")
 
 
-def test_cleaned_the_node_is_in_service_again(stage: DrainStage) -> None:
-    killed_after(stage, "maintenance/pve02")
+def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: DrainStage) -> None:
+    kill_drain_after(stage, "maintenance/pve02")
 
     report = take_up(stage.process("two"), Drain, runs.clean, sweep="cleaned")
 
@@ -327,8 +334,8 @@ def test_cleaned_the_node_is_in_service_again(stage: DrainStage) -> None:
     assert not stage.manager["node_request"]
 
 
-def test_taken_back_everybody_is_home(stage: DrainStage) -> None:
-    killed_after(stage, "left/pve02")
+def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: DrainStage) -> None:
+    kill_drain_after(stage, "left/pve02")
 
     report = take_up(stage.process("two"), Drain, runs.undo, sweep="undone")
 
@@ -338,16 +345,16 @@ def test_taken_back_everybody_is_home(stage: DrainStage) -> None:
     assert running(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
 
 
-def test_what_ha_once_said_of_a_node_counts_no_more_where_nobody_manages(stage: DrainStage) -> None:
-    """The last guest has left HA long ago, while pve03 was away."""
+def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: DrainStage) -> None:
+    """The last HA resource was removed long ago, while pve03 was offline."""
     stage.cluster.ha.resources, stage.cluster.ha.manager_age = "", 10**6
     stage.manager["service_status"] = {}
     stage.manager["node_status"] |= {"pve03": "unknown"}
 
-    assert {one.target for one in plan(stage, Drain("pve02")).guests if one.target} == {"pve01", "pve03"}
+    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.target} == {"pve01", "pve03"}
 
 
-def test_maintenance_mode_is_known_without_the_workstation_and_the_node_that_enabled_it(stage: DrainStage) -> None:
+def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: DrainStage) -> None:
     def kill_after_the_request(_: int) -> None:
         if any("node-maintenance enable" in line for _, line in stage.asked):
             process.die()

@@ -19,8 +19,8 @@ from tests.support.scenarios.drain_reboot import boots
 GIB = 2**30
 
 
-def with_ha_container(folder: Path) -> DrainStage:
-    stage = cluster(folder)
+def with_ha_container(directory: Path) -> DrainStage:
+    stage = cluster(directory)
     stage.cluster.add("ct:102", "pve02")
     return stage
 
@@ -29,7 +29,9 @@ def with_ha_container(folder: Path) -> DrainStage:
 @pytest.mark.parametrize(
     "procedure", [Drain("pve02"), Reboot(("pve02", "pve01")), Shutdown("pve02")], ids=lambda procedure: procedure.name
 )
-def test_an_ha_guest_that_starts_on_no_other_node_fails_the_run(tmp_path: Path, procedure: Any) -> None:
+def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node(
+    tmp_path: Path, procedure: Any
+) -> None:
     stage = with_ha_container(tmp_path)
     stage.fails(102)
 
@@ -59,16 +61,16 @@ def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp
     assert "CT 102" in failures(report)
 
 
-def with_large_vm(folder: Path, **options: Any) -> DrainStage:
-    """The 30 GiB HA VM 105 is on pve02. pve01 has the CRM, and is rebooted last."""
+def with_large_vm(directory: Path, **options: Any) -> DrainStage:
+    """Return a cluster with the 30 GiB HA VM 105 on pve02. pve01 runs the CRM and is rebooted last."""
     world = with_storages(DrainWorld())
     world.vm(105, "pve02", big(30), status="running")
     world.add("vm:105", "pve02", **options)
-    return DrainStage(folder, world, does)
+    return DrainStage(directory, world, does)
 
 
 @pytest.mark.parametrize("options", [{"failback": "0"}, {"group": "sticky"}], ids=["failback 0", "nofailback group"])
-def test_the_plan_follows_a_guest_without_failback_from_node_to_node(tmp_path: Path, options: Any) -> None:
+def test_rolling_reboot_plan_tracks_a_guest_without_failback_from_node_to_node(tmp_path: Path, options: Any) -> None:
     stage = with_large_vm(tmp_path, **options)
     if "group" in options:
         stage.cluster.group("sticky", "pve01,pve02,pve03", more="\tnofailback 1\n")
@@ -80,7 +82,7 @@ def test_the_plan_follows_a_guest_without_failback_from_node_to_node(tmp_path: P
     assert "except 105" in {step.id: step.title for step in planned.steps}["service/pve02"]
 
 
-def test_the_plan_refuses_a_later_turn_that_a_guest_without_failback_overfills(tmp_path: Path) -> None:
+def test_rolling_reboot_is_refused_if_a_guest_without_failback_would_overfill_a_node_later(tmp_path: Path) -> None:
     """VM 105 stays on pve01 and could return to pve02. HA prefers pve03, which has fewer guests and no memory."""
     stage = with_large_vm(tmp_path, failback="0")
     for vmid in (120, 121):
@@ -94,7 +96,7 @@ def test_the_plan_refuses_a_later_turn_that_a_guest_without_failback_overfills(t
     assert "not enough capacity on pve03" in planned.guests[-1].why
 
 
-def test_capacity_is_checked_again_before_each_node(tmp_path: Path) -> None:
+def test_rolling_reboot_checks_capacity_again_before_each_node(tmp_path: Path) -> None:
     stage = with_large_vm(tmp_path)
     stage.cluster.vm(110, "pve01", big(30), status="running")
     stage.cluster.add("vm:110", "pve01")

@@ -45,7 +45,9 @@ def failed_migrations(*ages: int, running_again: bool = False) -> str:
     ],
     ids=["first failure", "second failure", "another attempt is running", "earlier failures"],
 )
-def test_a_failed_ha_migration_is_quoted_and_a_repeated_one_ends_the_wait(tasks: str, stops: bool) -> None:
+def test_drain_reports_a_failed_ha_migration_and_stops_waiting_after_a_repeated_failure(
+    tasks: str, stops: bool
+) -> None:
     world = inhabited()
     world.maintenance("pve02", drained=False)
     world["pve02"].overrides["guest-task-logs"] = (0, tasks, "")
@@ -56,7 +58,7 @@ def test_a_failed_ha_migration_is_quoted_and_a_repeated_one_ends_the_wait(tasks:
     assert (verdict.met, verdict.final) == (False, stops)
 
 
-def test_a_drain_sends_no_command_to_an_idle_crm_that_would_not_wake(tmp_path: Path) -> None:
+def test_drain_skips_maintenance_mode_when_an_idle_crm_would_not_process_the_request(tmp_path: Path) -> None:
     world = DrainWorld()
     world.vm(100, "pve02", CONF.format(100), status="running")
     world.ha.manager, world.armed = {}, set()
@@ -71,7 +73,7 @@ def test_a_drain_sends_no_command_to_an_idle_crm_that_would_not_wake(tmp_path: P
     assert running(stage)[100] != "pve02"
 
 
-def test_the_crm_is_quoted_when_it_rejects_a_move_for_negative_affinity(tmp_path: Path) -> None:
+def test_ha_move_reports_the_crm_log_line_when_negative_affinity_rejects_the_move(tmp_path: Path) -> None:
     line = (
         "crm command 'migrate vm:100 pve02' error - service 'vm:101' on node 'pve02' in negative affinity with "
         "service 'vm:100'"
@@ -88,7 +90,7 @@ def test_the_crm_is_quoted_when_it_rejects_a_move_for_negative_affinity(tmp_path
     assert (result.returncode, result.stdout.strip()) == (REFUSED, line)
 
 
-def test_a_guest_is_kept_apart_from_the_companion_of_its_rival() -> None:
+def test_negative_affinity_extends_to_guests_with_positive_affinity_to_the_other_guest() -> None:
     world = inhabited()
     world.vm(120, "pve03", CONF.format(120), status="running")
     world.add("vm:110", "pve01")
@@ -104,7 +106,7 @@ def test_a_guest_is_kept_apart_from_the_companion_of_its_rival() -> None:
 
 
 @pytest.mark.parametrize("vmid", [100, 103], ids=["non-HA guest", "HA guest"])
-def test_a_guest_is_not_started_again_while_another_node_runs_it(vmid: int) -> None:
+def test_stopped_guest_is_not_started_again_while_another_node_runs_it(vmid: int) -> None:
     world = inhabited()
     world["pve02"].vms[vmid] = "stopped"
     world["pve03"].ghosts.add(vmid)

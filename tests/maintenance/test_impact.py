@@ -1,4 +1,4 @@
-"""What a plan shows above its prompt, and the advice for guests that cannot leave a node."""
+"""Test the impact summary above a plan's prompt, and the advice for guests that cannot leave a node."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def add_vm(stage: DrainStage, vmid: int, lines: str) -> None:
         ),
     ],
 )
-def test_the_impact_names_each_guest_with_its_downtime(
+def test_plan_impact_lists_each_affected_guest_with_its_downtime(
     stage: DrainStage, procedure: Any, expected: tuple[str, ...]
 ) -> None:
     add_vm(stage, 105, DEVICE)
@@ -96,7 +96,7 @@ def test_a_refused_reboot_suggests_only_the_option_that_helps(
     assert objection(finding) == ""
 
 
-def test_the_suggested_command_keeps_the_options_that_were_given(stage: DrainStage) -> None:
+def test_command_suggested_by_a_refused_shutdown_keeps_the_given_options(stage: DrainStage) -> None:
     add_vm(stage, 105, ISO)
     add_vm(stage, 106, DEVICE)
 

@@ -1,4 +1,4 @@
-"""Nodes are rebooted one after another and switched off, in memory: nobody's guest goes down with its node."""
+"""Test rolling reboots and node shutdowns on an in-memory cluster: no running guest goes down with its node."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 @pytest.mark.slow
-def test_every_node_is_booted_once_and_every_guest_is_home_again(stage: DrainStage) -> None:
+def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: DrainStage) -> None:
     report = run(stage, Reboot(ALL))
 
-    assert report.state is RunState.DONE, [one for one in report.steps if one.phase != "done"]
+    assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     assert boots(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
     assert running(stage) == HOME
     assert stage.down_with == []
-    reboots = [one.id for one in report.steps if one.id.startswith("reboot/")]
+    reboots = [step.id for step in report.steps if step.id.startswith("reboot/")]
     assert reboots[-1] == "reboot/pve01", "the HA manager's is the last"
 
 
 @pytest.mark.slow
-def test_a_guest_goes_to_its_copy_and_home_by_the_same_job(stage: DrainStage) -> None:
-    """Whose disks are copied nowhere takes them along, both ways."""
+def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: DrainStage) -> None:
+    """VM 105 has no replica, so its local disks migrate with it in both directions."""
     for vmid in (104, 105):
         stage.cluster.vm(vmid, "pve02", f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         stage.cluster.pools.volume("pve02", f"vm-{vmid}-disk-0")
@@ -56,13 +56,13 @@ def test_a_guest_goes_to_its_copy_and_home_by_the_same_job(stage: DrainStage) ->
 
     report = run(stage, Reboot(("pve02",)))
 
-    assert report.state is RunState.DONE, [one for one in report.steps if one.phase != "done"]
+    assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     moves = [(node, line.split()[3]) for node, line in stage.asked if line.startswith("qm migrate 104 ")]
     assert moves == [("pve02", "pve03"), ("pve03", "pve02")]
     assert running(stage) == HOME | {104: "pve02", 105: "pve02"}
 
 
-def test_it_stops_at_the_first_node_that_does_not_come_back(stage: DrainStage) -> None:
+def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStage) -> None:
     stage.stays_down.add("pve02")
 
     report = run(stage, Reboot(("pve02", "pve01")))
@@ -73,7 +73,7 @@ def test_it_stops_at_the_first_node_that_does_not_come_back(stage: DrainStage) -
     assert any("fab node.power pve02 status" in line for line in report.next)
 
 
-def test_given_up_the_others_are_free_and_its_guests_come_back_later(stage: DrainStage) -> None:
+def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(stage: DrainStage) -> None:
     stage.stays_down.add("pve02")
     run(stage, Reboot(("pve02",)))
 
@@ -82,11 +82,11 @@ def test_given_up_the_others_are_free_and_its_guests_come_back_later(stage: Drai
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
     stage.boots_again("pve02")
-    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
-    assert [vmid for vmid, _ in back.away] == [100, 102]
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    assert [vmid for vmid, _ in undrain.away] == [100, 102]
 
 
-def test_a_node_that_was_in_maintenance_before_stays_so(stage: DrainStage) -> None:
+def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
 
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
@@ -96,17 +96,17 @@ def test_a_node_that_was_in_maintenance_before_stays_so(stage: DrainStage) -> No
     assert "pve02" not in running(stage).values()
 
 
-def two(folder: Path, device: bool = False) -> DrainStage:
-    """Two nodes, and none of their guests under HA: its watchdogs would be armed."""
+def two_node_cluster(directory: Path, device: bool = False) -> DrainStage:
+    """Return a two-node cluster without HA resources, because HA would arm the watchdogs."""
     world = inhabited(2)
     world.ha = HaState(agents=world.ha.agents)
     world.armed.clear()
     world.device = Device() if device else None
-    return DrainStage(folder, world, does)
+    return DrainStage(directory, world, does)
 
 
-def test_one_of_two_nodes_goes_down_only_if_that_is_accepted(tmp_path: Path) -> None:
-    stage = two(tmp_path / "stage")
+def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_path: Path) -> None:
+    stage = two_node_cluster(tmp_path / "stage")
     accept = Accept("DRN-W-0003", "lab", "at night")
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0003:lab",)
@@ -118,8 +118,8 @@ def test_one_of_two_nodes_goes_down_only_if_that_is_accepted(tmp_path: Path) -> 
     assert running(stage) == HOME
 
 
-def test_with_a_device_that_votes_one_of_two_may_go(tmp_path: Path) -> None:
-    stage = two(tmp_path / "stage", device=True)
+def test_reboot_in_a_two_node_cluster_needs_no_accept_while_the_qdevice_votes(tmp_path: Path) -> None:
+    stage = two_node_cluster(tmp_path / "stage", device=True)
     assert plan(stage, Reboot(("pve02",))).refusals == ()
 
     assert stage.world.device is not None
@@ -127,41 +127,41 @@ def test_with_a_device_that_votes_one_of_two_may_go(tmp_path: Path) -> None:
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0003:lab",)
 
 
-def test_without_the_votes_of_another_that_is_away_none_goes_down(stage: DrainStage) -> None:
+def test_reboot_is_refused_when_it_would_lose_quorum_because_another_node_is_down(stage: DrainStage) -> None:
     stage.world.kill("pve03")
 
-    assert any(one.startswith("VOT-E-") for one in plan(stage, Reboot(("pve02",))).refusals)
+    assert any(refusal.startswith("VOT-E-") for refusal in plan(stage, Reboot(("pve02",))).refusals)
 
 
-def test_ceph_is_told(stage: DrainStage) -> None:
+def test_reboot_is_refused_when_the_query_for_ceph_daemons_times_out(stage: DrainStage) -> None:
     assert isinstance(stage.world, DrainWorld)
     stage.world["pve02"].overrides["ceph-daemons"] = (124, "", "")
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0004:pve02",)
 
 
-def stands_on(stage: DrainStage, node: str, *, there: bool) -> None:
-    """We are on a node, or no more."""
+def set_local_node(stage: DrainStage, node: str, *, is_local: bool) -> None:
+    """Set whether *node* reports that pvefleet itself is running on it."""
     kernels = "running 6.14.8-2-pve\n"
-    stage.world[node].overrides["next-boot"] = (0, f"{kernels}here\n" if there else kernels, "")
+    stage.world[node].overrides["next-boot"] = (0, f"{kernels}here\n" if is_local else kernels, "")
 
 
 @pytest.mark.slow
-def test_the_node_that_we_stand_on_is_the_last_and_reboots_when_somebody_else_watches(stage: DrainStage) -> None:
-    """That goes before the HA manager's, pve01."""
-    stands_on(stage, "pve02", there=True)
-    nodes = Reboot(("pve02", "pve01", "pve03"), here="pve02")
-    (told,) = [one for one in plan(stage, nodes).findings if one.code == "RBT-I-0002"]
-    assert told.fix.endswith("fab run.resume")
+def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_host(stage: DrainStage) -> None:
+    """This rule takes precedence over the rule that the CRM's node, pve01, is rebooted last."""
+    set_local_node(stage, "pve02", is_local=True)
+    reboot = Reboot(("pve02", "pve01", "pve03"), here="pve02")
+    (notice,) = [finding for finding in plan(stage, reboot).findings if finding.code == "RBT-I-0002"]
+    assert notice.fix.endswith("fab run.resume")
 
-    report = run(stage, nodes)
+    report = run(stage, reboot)
 
     assert report.state is RunState.STOPPED
     assert boots(stage) == {"pve01": 2, "pve02": 1, "pve03": 2}
-    assert [one.id for one in report.steps if one.phase == "refused"] == ["reboot/pve02"]
+    assert [step.id for step in report.steps if step.phase == "refused"] == ["reboot/pve02"]
     assert report.next_command == f"fab run.resume {report.id}"
 
-    stands_on(stage, "pve02", there=False)
+    set_local_node(stage, "pve02", is_local=False)
     again = take_up(stage.process("two"), Reboot)
     assert again is not None
     assert again.state is RunState.DONE, again.steps
@@ -170,17 +170,17 @@ def test_the_node_that_we_stand_on_is_the_last_and_reboots_when_somebody_else_wa
 
 
 @pytest.mark.slow
-def test_a_backup_of_what_is_off_is_waited_for(stage: DrainStage) -> None:
+def test_reboot_waits_for_the_backup_of_a_stopped_guest(stage: DrainStage) -> None:
     stage.cluster.task("pve02", "vzdump", 101)
     stage.later(300.0, stage.cluster.tasks.clear)
     gone_down_at: list[float] = []
     goes_down = stage.goes_down
 
-    def noted(node: str, *, again: bool) -> None:
+    def record_and_go_down(node: str, *, again: bool) -> None:
         gone_down_at.append(stage.now)
         goes_down(node, again=again)
 
-    stage.goes_down = noted  # type: ignore[method-assign]
+    stage.goes_down = record_and_go_down  # type: ignore[method-assign]
     began = stage.now
 
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
@@ -188,7 +188,7 @@ def test_a_backup_of_what_is_off_is_waited_for(stage: DrainStage) -> None:
 
 
 @pytest.mark.slow
-def test_switched_off_it_is_empty_and_keeps_nobody_out(stage: DrainStage) -> None:
+def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undrain(stage: DrainStage) -> None:
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -198,32 +198,32 @@ def test_switched_off_it_is_empty_and_keeps_nobody_out(stage: DrainStage) -> Non
 
     stage.boots_again("pve02")
     assert not journal_copies.read_runs(stage.process("later").site()).leases
-    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
-    assert run(stage, back, 2).state is RunState.DONE
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    assert run(stage, undrain, 2).state is RunState.DONE
     stage.pass_time(60)
     assert running(stage) == HOME
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
-def test_killed_at_any_moment_and_resumed_nobody_went_down_with_a_node(tmp_path: Path, procedure: Any) -> None:
+@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
+def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_path: Path, procedure: Any) -> None:
     def begin(process: Process) -> None:
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), "20261121-032104-0001")
 
-    def check(stage: DrainStage, moment: int) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
-        assert stage.down_with == [], moment
+        assert stage.down_with == [], kill_point
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert running(stage).keys() == HOME.keys(), moment
-            assert boots(stage)["pve02"] == (2 if isinstance(procedure, Reboot) else 1), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert running(stage).keys() == HOME.keys(), kill_point
+            assert boots(stage)["pve02"] == (2 if isinstance(procedure, Reboot) else 1), kill_point
 
     branches.sweep(tmp_path, cluster, begin, check)
 
 
 @pytest.mark.slow
-def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: DrainStage) -> None:
+def test_undrain_has_no_guests_to_migrate_back_after_a_successful_reboot(stage: DrainStage) -> None:
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
     assert undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02") == Undrain(
@@ -232,12 +232,12 @@ def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: Drai
 
 
 @pytest.mark.slow
-def test_a_reboot_between_drain_and_undrain_forgets_no_guest(stage: DrainStage) -> None:
+def test_undrain_returns_all_guests_after_a_reboot_of_the_drained_node(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 
-    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
-    assert run(stage, back, 3).state is RunState.DONE
+    assert run(stage, undrain, 3).state is RunState.DONE
     stage.pass_time(60)
     assert running(stage) == HOME

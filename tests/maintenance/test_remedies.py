@@ -42,7 +42,9 @@ def refusal(world: DrainWorld) -> Finding:
     ],
     ids=lambda value: value.partition("\n")[0] if isinstance(value, str) else "",
 )
-def test_each_obstacle_has_its_own_remedy(lines: str, commands: list[str]) -> None:
+def test_drain_refusal_suggests_the_matching_command_for_each_migration_obstacle(
+    lines: str, commands: list[str]
+) -> None:
     world = inhabited()
     world.models["pve02"] = "Xeon 2"
     world.vm(105, "pve02", "scsi0: nas:105/vm-105-disk-0.qcow2,size=4G\n" + lines, status="running")
@@ -50,7 +52,7 @@ def test_each_obstacle_has_its_own_remedy(lines: str, commands: list[str]) -> No
     assert list(refusal(world).commands[:-1]) == commands
 
 
-def test_guests_with_the_same_obstacle_share_one_remedy() -> None:
+def test_drain_refusal_gives_one_remedy_for_guests_with_the_same_obstacle() -> None:
     world = inhabited()
     for node in ("pve01", "pve03"):
         world[node].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
@@ -61,14 +63,14 @@ def test_guests_with_the_same_obstacle_share_one_remedy() -> None:
     assert finding.commands[:-1] == ("pvesm status --storage nas",)
 
 
-def test_an_ha_guest_in_the_error_state_leads_to_ha_recover() -> None:
+def test_drain_refusal_suggests_ha_recover_for_an_ha_guest_in_the_error_state() -> None:
     world = inhabited()
     world.ha.manager["service_status"]["vm:103"]["state"] = "error"
 
     assert refusal(world).commands == ("fab ha.recover 103", "fab node.drain pve02 --plan")
 
 
-def test_an_ha_guest_that_ha_would_send_to_an_unfit_node_leads_to_ha_migrate() -> None:
+def test_drain_refusal_suggests_ha_migrate_when_ha_would_choose_an_unsuitable_node() -> None:
     world = inhabited()
     world.models["pve03"] = "Xeon 2"
     world.vm(103, "pve02", CONF.format(103) + "cpu: host\n", status="running")
@@ -76,7 +78,7 @@ def test_an_ha_guest_that_ha_would_send_to_an_unfit_node_leads_to_ha_migrate() -
     assert refusal(world).commands[0] == "fab ha.migrate 103 pve01"
 
 
-def test_ha_migrate_names_the_same_remedy() -> None:
+def test_ha_migrate_refusal_suggests_detaching_a_passed_through_device() -> None:
     world = inhabited()
     world.vm(103, "pve02", CONF.format(103) + DEVICE, status="running")
 

@@ -24,15 +24,15 @@ DRAIN = Drain("pve02", stop_rest=True)
 DEVICE = "hostpci0: 0000:01:00.0\n"
 
 
-def with_slow_vm(folder: Path, *, managed: bool = True, seconds: int = 400) -> DrainStage:
-    """VM 106 is alone on pve02, cannot leave, and has ``down=600``."""
+def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -> DrainStage:
+    """Return a cluster in which VM 106 is the only guest on pve02, cannot migrate, and has ``down=600``."""
     world = with_storages(DrainWorld())
     world.vm(106, "pve02", f"{CONF.format(106)}{DEVICE}startup: down=600\n", status="running")
     world.vm(110, "pve01", CONF.format(110), status="running")
     world.add("vm:110", "pve01")
     if managed:
         world.add("vm:106", "pve02")
-    stage = DrainStage(folder, world, does)
+    stage = DrainStage(directory, world, does)
     stage.shuts_down_in(106, seconds)
     return stage
 
@@ -45,7 +45,7 @@ def begin(process: Process, procedure: Any = DRAIN) -> None:
 def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
     process = stage.process("one")
 
-    def die(_moment: int) -> None:
+    def die(_kill_point: int) -> None:
         if any((event.step, event.phase) == (step, "done") for event in process.events):
             process.die()
 
@@ -60,7 +60,9 @@ def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
     [(DRAIN, False), (DRAIN, True), (Reboot(("pve02",), stop_rest=True), True), (Shutdown("pve02", True), True)],
     ids=["drain without HA", "drain", "reboot", "shutdown"],
 )
-def test_a_slow_vm_gets_its_down_timeout_and_is_not_killed(tmp_path: Path, procedure: Any, managed: bool) -> None:
+def test_stop_rest_gives_a_slow_vm_its_down_timeout_and_does_not_kill_it(
+    tmp_path: Path, procedure: Any, managed: bool
+) -> None:
     stage = with_slow_vm(tmp_path, managed=managed)
 
     report = run(stage, procedure)
@@ -74,7 +76,7 @@ def test_a_slow_vm_gets_its_down_timeout_and_is_not_killed(tmp_path: Path, proce
         assert stage.ha_options("vm:106")["state"] == ("started" if restarted else "stopped")
 
 
-def test_a_slow_ha_container_does_not_end_in_error(tmp_path: Path) -> None:
+def test_stop_rest_does_not_put_a_slow_ha_container_into_the_error_state(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
     stage.cluster.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/fuse\n", status="running")
     stage.cluster.add("ct:107", "pve02")
@@ -86,7 +88,7 @@ def test_a_slow_ha_container_does_not_end_in_error(tmp_path: Path) -> None:
     assert stage.manager["service_status"]["ct:107"]["state"] == "stopped"  # type: ignore[index]
 
 
-def test_an_ha_vm_that_misses_its_timeout_keeps_running_under_ha(tmp_path: Path) -> None:
+def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, seconds=10**6)
 
     report = run(stage, DRAIN)
@@ -100,13 +102,13 @@ def test_an_ha_vm_that_misses_its_timeout_keeps_running_under_ha(tmp_path: Path)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("procedure", [DRAIN, Reboot(("pve02",), stop_rest=True)], ids=["drain", "reboot"])
-@pytest.mark.parametrize("how", [runs.undo, runs.clean], ids=["undo", "clean"])
-def test_an_aborted_run_returns_the_guest_to_ha(tmp_path: Path, procedure: Any, how: Any) -> None:
+@pytest.mark.parametrize("abort", [runs.undo, runs.clean], ids=["undo", "clean"])
+def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path, procedure: Any, abort: Any) -> None:
     stage = with_slow_vm(tmp_path, seconds=0)
     kill_after(stage, procedure, "shutdown/106")
     assert stage.ha_options("vm:106")["state"] == "ignored"
 
-    report = take_up(stage.process("two"), type(procedure), how, sweep="undone" if how is runs.undo else "cleaned")
+    report = take_up(stage.process("two"), type(procedure), abort, sweep="undone" if abort is runs.undo else "cleaned")
 
     assert report is not None
     assert report.exit_code == 0, report.steps
@@ -132,7 +134,7 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
 def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
     process = stage.process("one")
-    process.at_moment = lambda _moment: process.die() if "poweroff" in str(stage.asked) else None
+    process.at_moment = lambda _kill_point: process.die() if "poweroff" in str(stage.asked) else None
     with pytest.raises(Killed):
         begin(process, Shutdown("pve02", stop_rest=True))
     stage.pass_time(30)
@@ -153,22 +155,22 @@ def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path
 
     (known,) = journal_copies.read_runs(stage.process("later").site()).runs
     shown = build_run_report(known.header, known.entries, runs.lanes_of(known.header, DRAIN), DRAIN)
-    for seen in (report, shown):
-        assert (seen.state, seen.exit_code) == (RunState.PARTLY, 20)
-        assert seen.next_command == "fab node.undrain pve02"
-        assert any("VM 105" in note for note in seen.next)
+    for run_report in (report, shown):
+        assert (run_report.state, run_report.exit_code) == (RunState.PARTLY, 20)
+        assert run_report.next_command == "fab node.undrain pve02"
+        assert any("VM 105" in note for note in run_report.next)
     assert run(stage, undrain_from_journals([known], "pve02"), 2).state is RunState.DONE
     assert running(stage)[105] == "pve02"
 
 
 @pytest.mark.sweep
 def test_a_drain_killed_at_any_moment_never_forces_the_ha_vm(tmp_path: Path) -> None:
-    def check(stage: DrainStage, moment: int) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), Drain)
-        assert stage.killed == [], moment
-        assert report is None or report.state is RunState.DONE, (moment, report)
+        assert stage.killed == [], kill_point
+        assert report is None or report.state is RunState.DONE, (kill_point, report)
         state = stage.ha_options("vm:106")["state"]
         untouched = report is None and not stage.asked
-        assert (state, 106 in running(stage)) == (("started", True) if untouched else ("stopped", False)), moment
+        assert (state, 106 in running(stage)) == (("started", True) if untouched else ("stopped", False)), kill_point
 
-    branches.sweep(tmp_path, lambda folder: with_slow_vm(folder, seconds=90), begin, check)
+    branches.sweep(tmp_path, lambda directory: with_slow_vm(directory, seconds=90), begin, check)

@@ -31,8 +31,8 @@ NODES = ("pve01", "pve02", "pve03")
 DRAIN, REBOOT = Drain("pve02", suspend_rules=True), Reboot(("pve02",), suspend_rules=True)
 
 
-def kept_apart(directory: Path) -> DrainStage:
-    """Three HA guests are kept apart on three nodes."""
+def cluster_with_negative_affinity(directory: Path) -> DrainStage:
+    """Return a cluster in which a negative affinity rule keeps three HA guests on three different nodes."""
     stage = cluster(directory)
     stage.cluster.vm(120, "pve03", CONF.format(120), status="running")
     stage.cluster.add("vm:110", "pve01")
@@ -43,7 +43,7 @@ def kept_apart(directory: Path) -> DrainStage:
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return kept_apart(tmp_path / "stage")
+    return cluster_with_negative_affinity(tmp_path / "stage")
 
 
 def rules(stage: DrainStage) -> dict[str, dict[str, str]]:
@@ -63,7 +63,7 @@ def warnings(stage: DrainStage) -> list[tuple[str, ...]]:
     ("procedure", "task"),
     [(Drain("pve02"), "node.drain"), (Reboot(("pve02",)), "node.reboot"), (Shutdown("pve02"), "node.drain")],
 )
-def test_the_refusal_offers_suspend_rules_before_stop_rest(stage: DrainStage, procedure: Any, task: str) -> None:
+def test_drain_refusal_suggests_suspend_rules_before_stop_rest(stage: DrainStage, procedure: Any, task: str) -> None:
     (finding,) = plan(stage, procedure).blocking_findings
 
     assert finding.commands == (f"fab {task} pve02 --suspend-rules --plan",)
@@ -71,7 +71,7 @@ def test_the_refusal_offers_suspend_rules_before_stop_rest(stage: DrainStage, pr
     assert objection(finding) == ""
 
 
-def test_a_refusal_for_several_nodes_has_one_fix_with_the_options_of_all(stage: DrainStage) -> None:
+def test_reboot_refusal_for_several_nodes_suggests_one_command_with_all_needed_options(stage: DrainStage) -> None:
     stage.cluster.vm(111, "pve01", CONF.format(111) + "ide2: local:iso/a.iso,media=cdrom\n", status="running")
     stage.cluster.vm(121, "pve03", CONF.format(121) + "hostpci0: 0000:01:00.0\n", status="running")
 
@@ -86,13 +86,13 @@ def test_a_refusal_for_several_nodes_has_one_fix_with_the_options_of_all(stage: 
     assert plan(stage, Reboot(NODES, suspend_rules=True, eject=True, stop_rest=True)).refusals == ()
 
 
-def test_a_rule_that_does_not_block_the_drain_stays_enabled(stage: DrainStage) -> None:
+def test_suspend_rules_leaves_an_ha_rule_enabled_that_does_not_block_the_drain(stage: DrainStage) -> None:
     stage.cluster.ha.rules = HARMLESS + SPREAD
 
     assert suspended(stage, DRAIN) == ["spread"]
 
 
-def test_a_rule_is_suspended_in_preference_to_a_shutdown(stage: DrainStage) -> None:
+def test_drain_prefers_suspending_an_ha_rule_to_shutting_down_the_guest(stage: DrainStage) -> None:
     steps = plan(stage, Drain("pve02", stop_rest=True, suspend_rules=True)).steps
 
     assert "suspend/pve02/spread" in {step.id for step in steps}
@@ -132,11 +132,11 @@ def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage:
 
 
 @pytest.mark.slow
-def test_a_resumed_reboot_leaves_the_rule_suspended_for_the_node_in_turn(stage: DrainStage) -> None:
+def test_resumed_reboot_keeps_the_ha_rule_suspended_until_the_current_node_is_done(stage: DrainStage) -> None:
     before, process = rules(stage), stage.process("one")
     procedure = Reboot(("pve02", "pve03"), suspend_rules=True)
 
-    def die(_moment: int) -> None:
+    def die(_kill_point: int) -> None:
         if running(stage).get(120, "pve03") != "pve03":
             process.die()
 
@@ -155,7 +155,7 @@ def test_a_resumed_reboot_leaves_the_rule_suspended_for_the_node_in_turn(stage: 
 
 
 @pytest.mark.slow
-def test_a_rule_stays_suspended_if_it_would_send_a_guest_to_an_unfit_node(stage: DrainStage) -> None:
+def test_undrain_keeps_an_ha_rule_suspended_that_would_move_a_guest_to_an_unsuitable_node(stage: DrainStage) -> None:
     stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, DRAIN)
     stage.world["pve02"].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
@@ -168,34 +168,36 @@ def test_a_rule_stays_suspended_if_it_would_send_a_guest_to_an_unfit_node(stage:
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [DRAIN, REBOOT], ids=["drain", "reboot"])
-def test_a_killed_and_resumed_run_never_loses_the_rule(tmp_path: Path, procedure: Any) -> None:
+def test_resumed_drain_or_reboot_keeps_track_of_the_suspended_ha_rule_at_every_kill_point(
+    tmp_path: Path, procedure: Any
+) -> None:
     def begin(process: Process) -> None:
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), "20261121-032104-0001")
 
-    def check(stage: DrainStage, moment: int) -> None:
+    def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
-        assert report is None or report.state is RunState.DONE, (moment, report.steps)
+        assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
         if procedure is DRAIN and running(stage)[103] != "pve02":
-            assert warnings(stage), moment
+            assert warnings(stage), kill_point
             if report is None:
                 return  # The drain had finished.
-            assert run(stage, Undrain("pve02"), 2).state is RunState.DONE, moment
-        assert rules(stage) == {"spread": dict(section.parse(SPREAD)["spread"].options)}, moment
-        assert (running(stage)[103], stage.down_with) == ("pve02", []), moment
+            assert run(stage, Undrain("pve02"), 2).state is RunState.DONE, kill_point
+        assert rules(stage) == {"spread": dict(section.parse(SPREAD)["spread"].options)}, kill_point
+        assert (running(stage)[103], stage.down_with) == ("pve02", []), kill_point
 
-    branches.sweep(tmp_path, kept_apart, begin, check)
+    branches.sweep(tmp_path, cluster_with_negative_affinity, begin, check)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("procedure", [DRAIN, REBOOT], ids=["drain", "reboot"])
-@pytest.mark.parametrize(("how", "sweep"), [(runs.undo, "undone"), (runs.clean, "cleaned")])
-def test_an_aborted_run_restores_the_rule_after_the_guest_is_back(
-    stage: DrainStage, procedure: Any, how: Any, sweep: str
+@pytest.mark.parametrize(("abort", "sweep"), [(runs.undo, "undone"), (runs.clean, "cleaned")])
+def test_undo_or_clean_restores_the_suspended_ha_rule_after_the_guest_is_back(
+    stage: DrainStage, procedure: Any, abort: Any, sweep: str
 ) -> None:
     before, process = rules(stage), stage.process("one")
 
-    def die(_moment: int) -> None:
+    def die(_kill_point: int) -> None:
         if running(stage).get(103, "pve02") != "pve02":
             process.die()
 
@@ -204,7 +206,7 @@ def test_an_aborted_run_restores_the_rule_after_the_guest_is_back(
     with pytest.raises(Killed):
         runs.start(planned, process.site(), "20261121-032104-0001")
 
-    take_up(stage.process("two"), type(procedure), how, sweep=sweep)
+    take_up(stage.process("two"), type(procedure), abort, sweep=sweep)
 
     assert (rules(stage), running(stage)[103]) == (before, "pve02")
 
@@ -231,7 +233,7 @@ def test_a_restricted_group_of_proxmox_ve_8_is_suspended_and_restored(stage: Dra
     assert stage.cluster.ha.groups == "group: only\n\tnodes pve02\n\trestricted 1\n\n"
 
 
-def test_a_suspended_group_that_has_become_a_rule_is_made_strict_again(stage: DrainStage) -> None:
+def test_undrain_makes_a_suspended_ha_group_strict_again_after_its_conversion_to_a_rule(stage: DrainStage) -> None:
     stage.cluster.ha.rules = PINNED.replace("strict 1", "comment [unrestricted by pvefleet for pve02]")
     assert warnings(stage) == [("fab node.undrain pve02",)]
 
@@ -239,7 +241,7 @@ def test_a_suspended_group_that_has_become_a_rule_is_made_strict_again(stage: Dr
     assert rules(stage) == {"pinned": {"nodes": "pve02", "resources": "vm:103", "strict": "1"}}
 
 
-def test_the_rule_of_a_removed_node_is_restored_by_hand(stage: DrainStage) -> None:
+def test_ha_rule_suspended_for_a_removed_node_is_reported_with_the_command_to_enable_it(stage: DrainStage) -> None:
     stage.cluster.ha.rules = SPREAD.replace("\tcomment", "\tdisable 1\n\tcomment [suspended by pvefleet for pve09]")
 
     assert warnings(stage) == [("fab ha.set-rule spread --on",)]

@@ -1,4 +1,4 @@
-"""``node.undrain`` exits 0 only when every guest is back, and the next one finishes what is left."""
+"""``node.undrain`` exits 0 only when every guest is back, and another undrain finishes the remaining work."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) 
 
 
 @pytest.mark.slow
-def test_a_guest_on_an_unreachable_node_is_not_forgotten(stage: DrainStage) -> None:
+def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     stage.world["pve01"].unreachable = UnreachableReason.TIMEOUT
 
@@ -57,7 +57,7 @@ def test_a_guest_on_an_unreachable_node_is_not_forgotten(stage: DrainStage) -> N
 
 
 @pytest.mark.slow
-def test_a_guest_without_failback_stays_and_the_plan_says_so(stage: DrainStage) -> None:
+def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_plan(stage: DrainStage) -> None:
     stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, Drain("pve02"))
 
@@ -94,7 +94,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
     assert commands == ["pve01: ha-manager crm-command migrate vm:103 pve02"]
 
 
-def test_the_verification_does_not_wait_for_a_node_that_is_still_in_maintenance(stage: DrainStage) -> None:
+def test_undrain_verification_fails_at_once_while_the_node_is_still_in_maintenance(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     procedure = undrain(stage)
     facts = stage.process("plan").site().observe(procedure.reads | guest_state.READS)

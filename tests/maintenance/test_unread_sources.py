@@ -1,4 +1,4 @@
-"""A source that times out is not an obstacle: no guest is shut down or called stuck because of it."""
+"""A fact source that times out is not a migration obstacle: it causes no guest to be shut down or blocked."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SOURCE_NAMES = sorted(
 )
 
 
-def slow(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
+def time_out_source(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
     for node in nodes:
         world[node].overrides[source] = TIMED_OUT
     return world
@@ -34,7 +34,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
     for nodes in (("pve02",), ("pve03",), ("pve01", "pve03"), ("pve01", "pve02", "pve03")):
         world = inhabited()
         world.guest(104, {"pve03": 60})
-        facts = slow(world, source, *nodes).facts(*DRAIN.reads)
+        facts = time_out_source(world, source, *nodes).facts(*DRAIN.reads)
         try:
             verdicts = guest_verdicts(facts, "pve02", DRAIN.drain_options)
         except Refused:
@@ -46,7 +46,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
 
 
 def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> None:
-    world = slow(inhabited(), "room-storages", "pve01", "pve03")
+    world = time_out_source(inhabited(), "room-storages", "pve01", "pve03")
 
     report = planning.plan(DRAIN, world.facts(*DRAIN.reads), ()).report
 
@@ -58,18 +58,18 @@ def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> N
 def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
     assert isinstance(stage.world, DrainWorld)
-    slow(stage.world, "room-storages", "pve01", "pve03")
-    site = stage.process("drain").site()
-    planned = planning.plan(DRAIN, site.observe(DRAIN.reads), [Accept("FOV-W-0026", "", "NFS is slow")])
+    time_out_source(stage.world, "room-storages", "pve01", "pve03")
+    context = stage.process("drain").site()
+    planned = planning.plan(DRAIN, context.observe(DRAIN.reads), [Accept("FOV-W-0026", "", "NFS is slow")])
 
-    report = runs.start(planned, site, "20261121-032104-0001")
+    report = runs.start(planned, context, "20261121-032104-0001")
 
     assert report.state is RunState.DONE
     assert (stage.world["pve02"].vms, stage.world["pve02"].containers) == ({101: "stopped"}, {})
 
 
-def test_drain_prefers_a_node_that_was_verified() -> None:
-    world = slow(inhabited(), "room-storages", "pve01")
+def test_drain_prefers_a_target_node_whose_storages_could_be_verified() -> None:
+    world = time_out_source(inhabited(), "room-storages", "pve01")
 
     verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DrainOptions())
 
@@ -80,13 +80,15 @@ def test_drain_cannot_accept_unread_pools_when_a_replication_job_would_run() -> 
     world = inhabited()
     world.guest(104, {"pve01": 60, "pve03": 60})
 
-    report = planning.plan(DRAIN, slow(world, "zfs-datasets", "pve01", "pve03").facts(*DRAIN.reads), ()).report
+    report = planning.plan(
+        DRAIN, time_out_source(world, "zfs-datasets", "pve01", "pve03").facts(*DRAIN.reads), ()
+    ).report
 
     assert report.refusals == ("FOV-E-0027:pve02",)
 
 
-def test_a_known_obstacle_counts_although_another_source_timed_out() -> None:
-    world = slow(inhabited(), "room-storages", "pve01", "pve03")
+def test_drain_honours_a_known_migration_obstacle_although_another_source_timed_out() -> None:
+    world = time_out_source(inhabited(), "room-storages", "pve01", "pve03")
     world.vm(104, "pve02", CONF.format(104) + "hostpci0: 0000:01:00.0\n", status="running")
 
     verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.drain_options)

@@ -1,4 +1,4 @@
-"""``node.update`` upgrades nodes with their guests, and ``node.reboot --if-needed`` skips idle nodes."""
+"""``node.update`` upgrades nodes without a drain, and ``node.reboot --if-needed`` skips nodes that need no reboot."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
 
 
 @pytest.mark.slow
-def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> None:
+def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: UpdateStage) -> None:
     stage.later(30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")}))
 
     report = run(stage, Update(("pve03", "pve01")))
@@ -92,7 +92,7 @@ def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("attempts", "state"), [(20, RunState.DONE), (21, RunState.PARTLY)])
-def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
+def test_apt_update_waits_five_minutes_for_the_package_list_lock(
     stage: UpdateStage, attempts: int, state: RunState
 ) -> None:
     set_apt(stage, "pve02", mirror="", locked="\n" * attempts)
@@ -104,10 +104,10 @@ def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
 
 
 @pytest.mark.slow
-def test_the_next_node_is_not_upgraded_while_a_member_is_missing(stage: UpdateStage) -> None:
+def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_missing(stage: UpdateStage) -> None:
     process = stage.process("one")
 
-    def stop_corosync(_moment: int) -> None:
+    def stop_corosync(_kill_point: int) -> None:
         if any(event.step == "lists/pve02" for event in process.events):
             stage.world["pve01"].corosync = "stopped"
 
@@ -120,26 +120,26 @@ def test_the_next_node_is_not_upgraded_while_a_member_is_missing(stage: UpdateSt
 
 @pytest.mark.sweep
 @pytest.mark.parametrize(("procedure", "boot"), [(Update(NODES), 1), (IF_NEEDED, 2)], ids=["update", "if-needed"])
-def test_a_killed_run_resumes_upgrades_once_and_leaves_the_idle_node_alone(
+def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kill_point(
     tmp_path: Path, procedure: Update | Reboot, boot: int
 ) -> None:
-    def fresh(folder: Path) -> UpdateStage:
-        stage = cluster(folder)
+    def make_stage(directory: Path) -> UpdateStage:
+        stage = cluster(directory)
         set_apt(stage, "pve02", mirror="")
         return stage
 
     def begin(process: Process) -> None:
         runs.start(planned(process, procedure), process.site(), RUN)
 
-    def check(stage: UpdateStage, moment: int) -> None:
+    def check(stage: UpdateStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert [row.changes for row in report.packages] == [(), MANAGER], moment
-            assert [stage.upgrades(node) for node in NODES] == [0, 1], moment
-            assert (boots(stage), running(stage)) == ({"pve01": 1, "pve02": 1, "pve03": boot}, HOME), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert [row.changes for row in report.packages] == [(), MANAGER], kill_point
+            assert [stage.upgrades(node) for node in NODES] == [0, 1], kill_point
+            assert (boots(stage), running(stage)) == ({"pve01": 1, "pve02": 1, "pve03": boot}, HOME), kill_point
 
-    branches.sweep(tmp_path, fresh, begin, check)
+    branches.sweep(tmp_path, make_stage, begin, check)
 
 
 def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
@@ -152,7 +152,7 @@ def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(
 
 
 @pytest.mark.slow
-def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
+def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
     set_apt(stage, "pve02", mirror="")
     set_apt(stage, "pve03", lists="", broken="")
     assert run(stage, IF_NEEDED).state is RunState.STUCK
@@ -169,7 +169,7 @@ def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(s
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR, RunState.PARTLY)])
-def test_a_guest_that_cannot_leave_blocks_only_a_node_that_is_not_skipped(
+def test_unmovable_guest_blocks_reboot_if_needed_only_when_the_node_is_not_skipped(
     stage: UpdateStage, mirror: str, state: RunState
 ) -> None:
     stage.cluster.vm(104, "pve02", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
@@ -195,7 +195,7 @@ def test_reboot_advises_node_update_only_if_that_suffices(stage: UpdateStage, li
     assert any(finding.fix.endswith("fab node.update pve02") for finding in findings) is advised
 
 
-def test_if_needed_without_update_goes_by_the_kernel_and_refuses_an_unknown_one(stage: UpdateStage) -> None:
+def test_reboot_if_needed_without_update_checks_the_kernel_and_refuses_if_it_is_unknown(stage: UpdateStage) -> None:
     reboot = Reboot(NODES, if_needed=True)
     assert plan(stage, reboot).idle == "no kernel is pending on pve02, pve03"
     stage.world["pve03"].overrides["next-boot"] = PENDING_KERNEL
@@ -205,7 +205,7 @@ def test_if_needed_without_update_goes_by_the_kernel_and_refuses_an_unknown_one(
 
 
 @pytest.mark.slow
-def test_guests_return_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
+def test_reboot_returns_guests_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
     stage.maintain("pve02", begins=True)
     stage.pass_time(30)
 
@@ -213,13 +213,13 @@ def test_guests_return_to_a_node_that_was_already_in_maintenance(stage: UpdateSt
     assert running(stage)[100] == "pve02"
 
 
-def test_the_timers_for_reboot_and_power_off_are_accurate() -> None:
+def test_reboot_and_power_off_timers_use_an_accuracy_of_100_ms() -> None:
     for command in (node_outage.reboot("pve02"), node_outage.power_off("pve02")):
         assert "--timer-property=AccuracySec=100ms" in command.argv
 
 
 @pytest.mark.slow
-def test_an_open_reboot_advises_run_clean_before_ha_recover(stage: UpdateStage) -> None:
+def test_unfinished_reboot_advises_run_clean_before_ha_recover(stage: UpdateStage) -> None:
     stage.cluster.add("ct:102", "pve02")
     stage.fails(102)
 

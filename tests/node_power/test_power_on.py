@@ -1,4 +1,4 @@
-"""``node.power on`` and ``cycle`` as they are typed, with a BMC that is a program on this machine."""
+"""Test ``node.power on`` and ``cycle`` against a BMC that a local ``ipmitool`` script emulates."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ UNPLUGGED = "QUO-W-0003:pve02=its cluster network is unplugged"
 
 
 @dataclass
-class Noting:
-    """A node whose journal is a list."""
+class JournalingNode:
+    """A node that records its system journal in a list."""
 
     node: Node
     journal: list[str]
@@ -47,19 +47,19 @@ class Noting:
         return self.node.name
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Take a line for the journal; the node answers the rest."""
+        """Record a ``logger`` call in the journal, and pass any other command to the wrapped node."""
         if argv[0] != "logger":
             return self.node.run(argv, timeout=timeout, stdin=stdin)
         self.journal.append(f"{self.name}: {argv[-1]}")
         return CommandResult(0, b"", b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because there is no connection to close."""
 
 
 @dataclass
-class Site:
-    """A cluster whose pve02 has a BMC."""
+class ClusterWithBmc:
+    """An in-memory cluster in which pve02 has a BMC."""
 
     stage: Stage
     folder: Path
@@ -73,16 +73,16 @@ class Site:
 
     @property
     def orders(self) -> list[str]:
-        """What the BMC was told to do."""
+        """Return the power commands that the BMC has received."""
         return (self.folder / "orders").read_text().split() if (self.folder / "orders").exists() else []
 
     def fleet(self) -> Fleet:
         fleet = fleet_on(self.stage, self.folder / "state")
         bmc = BmcEntry("ipmitool", Endpoint("127.0.0.1", 623), "fleet", PasswordSource("env", ("SECRET",)))
-        entries = tuple(replace(one, bmc=bmc) if one.name == "pve02" else one for one in fleet.entries)
+        entries = tuple(replace(entry, bmc=bmc) if entry.name == "pve02" else entry for entry in fleet.entries)
         variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{self.folder}:/usr/bin:/bin"}
         object.__setattr__(fleet.environment, "variables", variables)
-        nodes = tuple(Noting(node, self.journal) for node in fleet.nodes)
+        nodes = tuple(JournalingNode(node, self.journal) for node in fleet.nodes)
         return replace(fleet, entries=entries, targets=(entries[1],), nodes=nodes)  # type: ignore[arg-type]
 
     def type(self, action: str, *, confirm: str = "", plan: bool = False, accept: Sequence[str] = ()) -> PowerReport:
@@ -90,16 +90,19 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Site:
-    """pve02 was shut down, and its cluster goes on by a majority."""
+def cluster(tmp_path: Path) -> ClusterWithBmc:
+    """Return a cluster in which pve02 is off and the other two nodes are quorate."""
     stage = Stage(tmp_path / "stage", Cluster(3), votequorum)
     stage.world.kill("pve02")
-    return Site(stage, tmp_path / "bmc")
+    return ClusterWithBmc(stage, tmp_path / "bmc")
 
 
 @pytest.fixture
-def forced(tmp_path: Path) -> Site:
-    """Without pve02 and pve03 the votes were lowered; pve03 is back since, and the votes are as they should be."""
+def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
+    """Return a cluster whose expected votes were lowered while pve02 and pve03 were off.
+
+    pve03 has since returned, and the expected votes are back to normal.
+    """
     stage = Stage(tmp_path / "stage", Cluster(3), votequorum)
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
@@ -110,131 +113,135 @@ def forced(tmp_path: Path) -> Site:
     runs.start(plan, process.site(), RUN)
     stage.world["pve03"].unreachable, stage.world["pve03"].corosync = None, "running"
     stage.world.expected = None
-    return Site(stage, tmp_path / "bmc")
+    return ClusterWithBmc(stage, tmp_path / "bmc")
 
 
-def test_a_node_of_the_cluster_is_switched_on_and_the_others_note_it(site: Site) -> None:
-    report = site.type("on", confirm="pve02")
+def test_power_on_switches_the_node_on_and_logs_it_on_the_other_nodes(cluster: ClusterWithBmc) -> None:
+    report = cluster.type("on", confirm="pve02")
 
     assert (report.outcome, report.power, report.exit_code) == (PowerOutcome.ON, Power.ON, ExitCode.OK)
-    assert site.orders == ["on"]
-    assert [line.partition(" (")[0] for line in site.journal] == [
-        f"{node}: powering on pve02{said}" for said in (" through its BMC", ": on") for node in ("pve01", "pve03")
+    assert cluster.orders == ["on"]
+    assert [line.partition(" (")[0] for line in cluster.journal] == [
+        f"{node}: powering on pve02{suffix}" for suffix in (" through its BMC", ": on") for node in ("pve01", "pve03")
     ]
 
 
-def test_a_plan_says_what_to_type_and_does_nothing(site: Site) -> None:
-    report = site.type("on", plan=True)
+def test_power_on_sends_no_bmc_command_with_plan_or_a_wrong_confirmation(cluster: ClusterWithBmc) -> None:
+    report = cluster.type("on", plan=True)
     assert (report.outcome, report.confirmation, report.exit_code) == (PowerOutcome.WOULD_ON, "pve02", ExitCode.OK)
     with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
-        site.type("on", confirm="pve03")
-    assert site.orders == []
+        cluster.type("on", confirm="pve03")
+    assert cluster.orders == []
 
 
-def test_what_is_on_already_is_left_alone(site: Site) -> None:
-    (site.folder / "power").write_text("on\n")
-    assert site.type("on").outcome is PowerOutcome.ALREADY_ON
-    assert site.orders == []
+def test_power_on_sends_no_bmc_command_to_a_node_that_is_already_on(cluster: ClusterWithBmc) -> None:
+    (cluster.folder / "power").write_text("on\n")
+    assert cluster.type("on").outcome is PowerOutcome.ALREADY_ON
+    assert cluster.orders == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("action", ["on", "cycle"])
-def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(forced: Site, action: str) -> None:
-    assert forced.type(action, plan=True).exit_code is ExitCode.REFUSED
+def test_power_on_after_forced_quorum_is_refused_until_the_network_is_declared_unplugged(
+    after_forced_quorum: ClusterWithBmc, action: str
+) -> None:
+    assert after_forced_quorum.type(action, plan=True).exit_code is ExitCode.REFUSED
     with pytest.raises(Refused, match="quorum was forced without pve02") as refused:
-        forced.type(action, confirm="pve02")
+        after_forced_quorum.type(action, confirm="pve02")
     fix = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
     assert refused.value.hint.endswith(fix)
     with pytest.raises(Refused, match="quorum was forced without pve02"):
-        forced.type(action)  # before anything is asked
-    assert forced.orders == []
+        after_forced_quorum.type(action)  # The refusal comes before the confirmation prompt.
+    assert after_forced_quorum.orders == []
 
-    assert forced.type(action, confirm="pve02", accept=[UNPLUGGED]).outcome is PowerOutcome.ON
+    assert after_forced_quorum.type(action, confirm="pve02", accept=[UNPLUGGED]).outcome is PowerOutcome.ON
 
-    assert forced.orders == ["on"]
-    assert "accepted QUO-W-0003:pve02: its cluster network is unplugged" in forced.journal[0]
+    assert after_forced_quorum.orders == ["on"]
+    assert "accepted QUO-W-0003:pve02: its cluster network is unplugged" in after_forced_quorum.journal[0]
 
 
-def test_a_removed_node_stays_off_whatever_is_accepted(site: Site) -> None:
-    site.stage.world.alone.add("pve02")
-    site.stage.world.left.append("pve02")
+def test_power_on_of_a_removed_node_is_refused_even_with_accept(cluster: ClusterWithBmc) -> None:
+    cluster.stage.world.alone.add("pve02")
+    cluster.stage.world.left.append("pve02")
     with pytest.raises(Refused, match="pve02 was removed from the cluster"):
-        site.type("on", confirm="pve02")
+        cluster.type("on", confirm="pve02")
     with pytest.raises(UsageError, match="REM-W-0006:pve02 cannot be overridden"):
-        site.type("on", confirm="pve02", accept=["REM-W-0006:pve02=why not"])
-    assert site.orders == []
+        cluster.type("on", confirm="pve02", accept=["REM-W-0006:pve02=why not"])
+    assert cluster.orders == []
 
 
-def test_what_went_wrong_while_somebody_was_asked_is_seen(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    fleet = site.fleet()
+def test_power_on_is_refused_when_quorum_is_forced_during_the_confirmation_prompt(
+    cluster: ClusterWithBmc, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fleet = cluster.fleet()
 
-    class Slow(str):
-        """A text that is typed after a while: others have lowered the votes meanwhile."""
+    class SlowConfirmation(str):
+        """A confirmation text that simulates expected votes being lowered while the operator types it."""
 
         __slots__ = ()
 
         def __bool__(self) -> bool:
-            site.stage.world.expected = 2
+            cluster.stage.world.expected = 2
             return True
 
     with pytest.raises(Refused, match="quorum was forced"):
-        node_power(fleet, "on", confirm=Slow("pve02"), plan=False)
-    assert site.orders == []
+        node_power(fleet, "on", confirm=SlowConfirmation("pve02"), plan=False)
+    assert cluster.orders == []
 
 
-def test_a_cycle_asks_for_all_that_a_cut_asks_for(site: Site) -> None:
-    """pve02 lives, and is needed for quorum."""
-    site.stage.world["pve02"].unreachable, site.stage.world["pve02"].corosync = None, "running"
-    site.stage.world.kill("pve03")
-    (site.folder / "power").write_text("on\n")
+def test_power_cycle_of_a_running_node_needs_the_same_confirmation_as_a_power_off(cluster: ClusterWithBmc) -> None:
+    """pve02 is running, and the cluster needs its vote for quorum."""
+    cluster.stage.world["pve02"].unreachable, cluster.stage.world["pve02"].corosync = None, "running"
+    cluster.stage.world.kill("pve03")
+    (cluster.folder / "power").write_text("on\n")
 
-    plan = site.type("cycle", plan=True)
+    plan = cluster.type("cycle", plan=True)
     assert (plan.outcome, plan.confirmation) == (PowerOutcome.WOULD_CYCLE, "kill pve02 and quorum")
-    assert {one.code for one in plan.findings} == {"EVD-E-0006", "EVD-E-0007"}
+    assert {finding.code for finding in plan.findings} == {"EVD-E-0006", "EVD-E-0007"}
     for typed in ("pve02", "kill pve02"):
         with pytest.raises(Refused, match="does not match the confirmation text 'kill pve02 and quorum'"):
-            site.type("cycle", confirm=typed)
-    assert site.orders == []
+            cluster.type("cycle", confirm=typed)
+    assert cluster.orders == []
 
-    assert site.type("cycle", confirm="kill pve02 and quorum").outcome is PowerOutcome.ON
-    assert site.orders == ["off", "on"]
+    assert cluster.type("cycle", confirm="kill pve02 and quorum").outcome is PowerOutcome.ON
+    assert cluster.orders == ["off", "on"]
 
 
-def test_a_cycle_of_what_is_off_asks_as_on_does(site: Site) -> None:
+def test_power_cycle_of_a_powered_off_node_needs_the_same_confirmation_as_a_power_on(cluster: ClusterWithBmc) -> None:
     with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
-        site.type("cycle", confirm="pve03")
-    assert site.orders == []
+        cluster.type("cycle", confirm="pve03")
+    assert cluster.orders == []
 
 
-def test_what_does_not_go_off_is_not_switched_on(site: Site) -> None:
-    (site.folder / "power").write_text("on\n")
-    (site.folder / "deaf").touch()
-    report = site.type("cycle", confirm="pve02")
+def test_power_cycle_sends_no_power_on_when_the_node_does_not_power_off(cluster: ClusterWithBmc) -> None:
+    (cluster.folder / "power").write_text("on\n")
+    (cluster.folder / "deaf").touch()
+    report = cluster.type("cycle", confirm="pve02")
     assert (report.outcome, report.exit_code) == (PowerOutcome.STILL_ON, ExitCode.NEEDS_HANDS)
-    assert site.orders == ["off"]
+    assert cluster.orders == ["off"]
 
 
-def test_what_stays_off_is_told(site: Site) -> None:
-    (site.folder / "deaf").touch()
-    report = site.type("on", confirm="pve02")
+def test_power_on_reports_a_node_that_stays_off(cluster: ClusterWithBmc) -> None:
+    (cluster.folder / "deaf").touch()
+    report = cluster.type("on", confirm="pve02")
     assert (report.outcome, report.exit_code) == (PowerOutcome.STILL_OFF, ExitCode.NEEDS_HANDS)
 
 
-def test_where_nobody_else_answers_this_machine_notes_what_was_accepted(site: Site) -> None:
+def test_power_on_logs_accepted_risks_on_the_workstation_when_no_node_is_reachable(cluster: ClusterWithBmc) -> None:
     for name in ("pve01", "pve03"):
-        site.stage.world.kill(name)
-    (site.folder / "logger").write_text('#!/bin/sh\necho "$*" >>"${0%/*}/log"\n')
-    (site.folder / "logger").chmod(0o755)
+        cluster.stage.world.kill(name)
+    (cluster.folder / "logger").write_text('#!/bin/sh\necho "$*" >>"${0%/*}/log"\n')
+    (cluster.folder / "logger").chmod(0o755)
 
-    site.type("on", confirm="pve02", accept=["QUO-W-0003:pve02=the whole site was off"])
+    cluster.type("on", confirm="pve02", accept=["QUO-W-0003:pve02=the whole site was off"])
 
-    assert "QUO-W-0003:pve02: the whole site was off" in (site.folder / "log").read_text()
+    assert "QUO-W-0003:pve02: the whole site was off" in (cluster.folder / "log").read_text()
 
 
-def test_words_that_fit_nothing_are_errors(site: Site) -> None:
+def test_node_power_rejects_an_unknown_action_and_an_inapplicable_accept(cluster: ClusterWithBmc) -> None:
     with pytest.raises(UsageError, match=r"invalid action 'reset': .* status, on, off, cycle"):
-        site.type("reset")
+        cluster.type("reset")
     with pytest.raises(UsageError, match="only applies to the actions on and cycle"):
-        site.type("off", accept=[UNPLUGGED])
+        cluster.type("off", accept=[UNPLUGGED])
     with pytest.raises(UsageError, match="does not match any finding"):
-        site.type("on", confirm="pve02", accept=[UNPLUGGED])
+        cluster.type("on", confirm="pve02", accept=[UNPLUGGED])

@@ -1,4 +1,4 @@
-"""At the end of what is said of a node's power stands what to type next, whole, on the narrowest terminal."""
+"""The output of ``node.power`` ends with the next command to run, unwrapped even on an 80-column terminal."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ REMOVED = MUST_NOT_BOOT_AGAIN.finding("pve02", "it was removed")
 FOREIGN = BMC_OF_ANOTHER_SERVER.finding("pve02", "it is another machine's")
 
 
-def shown(outcome: PowerOutcome, **more: Any) -> str:
+def render(outcome: PowerOutcome, **fields: Any) -> str:
     out = io.StringIO()
     reading = PowerReading(1.0, Power.OFF, "PowerState Off")
-    report = PowerReport("lab", "pve02", "pve02", "redfish b:443", outcome, (reading,), **more)
+    report = PowerReport("lab", "pve02", "pve02", "redfish b:443", outcome, (reading,), **fields)
     present(report, as_json=False, out=out, width=80)
     return out.getvalue()
 
 
 @pytest.mark.parametrize(
-    ("outcome", "against", "then"),
+    ("outcome", "refusal", "next_command"),
     [
         (PowerOutcome.WOULD_ON, FORCED, UNPLUGGED),
         (PowerOutcome.WOULD_CYCLE, FORCED, UNPLUGGED),
@@ -45,16 +45,18 @@ def shown(outcome: PowerOutcome, **more: Any) -> str:
         (PowerOutcome.WOULD, FOREIGN, "fab node.power pve02 status"),
     ],
 )
-def test_a_plan_that_is_refused_asks_for_nothing(outcome: PowerOutcome, against: Finding, then: str) -> None:
-    keys = () if outcome is PowerOutcome.WOULD else (f"{against.code}:pve02",)
-    text = shown(outcome, findings=(against,), refusals=keys, confirmation="pve02")
+def test_refused_power_plan_shows_the_next_command_and_no_confirmation_prompt(
+    outcome: PowerOutcome, refusal: Finding, next_command: str
+) -> None:
+    keys = () if outcome is PowerOutcome.WOULD else (f"{refusal.code}:pve02",)
+    text = render(outcome, findings=(refusal,), refusals=keys, confirmation="pve02")
     assert "Result   refused; no changes were made\n" in text
     assert "Confirm  type" not in text
-    assert text.rpartition("\nnext: ")[2].endswith(f"{then}\n")
+    assert text.rpartition("\nnext: ")[2].endswith(f"{next_command}\n")
 
 
 @pytest.mark.parametrize(
-    ("outcome", "then"),
+    ("outcome", "next_command"),
     [
         (PowerOutcome.OFF, "fab node.evidence pve02"),
         (PowerOutcome.ON, "fab cluster.status"),
@@ -63,19 +65,19 @@ def test_a_plan_that_is_refused_asks_for_nothing(outcome: PowerOutcome, against:
         (PowerOutcome.NOT_PROVEN, "fab node.power pve02 status"),
     ],
 )
-def test_what_was_done_ends_in_what_comes_next(outcome: PowerOutcome, then: str) -> None:
-    assert shown(outcome).endswith(f"\nnext: {then}\n")
+def test_power_report_ends_with_the_next_command_for_its_outcome(outcome: PowerOutcome, next_command: str) -> None:
+    assert render(outcome).endswith(f"\nnext: {next_command}\n")
 
 
-def test_a_node_that_came_back_without_its_network_is_compared_first() -> None:
+def test_power_on_with_an_unplugged_cluster_network_suggests_cluster_compare() -> None:
     risk = TakenRisk("QUO-W-0003", "pve02", "its cluster network is unplugged")
-    text = shown(PowerOutcome.ON, findings=(FORCED,), accepted=(risk,))
+    text = render(PowerOutcome.ON, findings=(FORCED,), accepted=(risk,))
     assert "Accepted QUO-W-0003:pve02: its cluster network is unplugged\n" in text
     assert text.endswith("\nnext: fab cluster.compare\n")
 
 
 @pytest.mark.parametrize(
-    ("power", "minimum", "says"),
+    ("power", "minimum", "advice"),
     [
         ((), Level.E3, "add --off pve02='how you verified it'"),
         ((), Level.E4, "evidence = 'E3' in the cluster's policy"),
@@ -83,24 +85,26 @@ def test_a_node_that_came_back_without_its_network_is_compared_first() -> None:
         ((PowerReading(1.0, Power.OFF, "off"),), Level.E4, "has reported power off only once"),
     ],
 )
-def test_evidence_that_is_too_weak_says_how_it_gets_stronger(
-    power: tuple[PowerReading, ...], minimum: Level, says: str
+def test_finding_for_weak_node_down_evidence_explains_how_to_meet_the_required_level(
+    power: tuple[PowerReading, ...], minimum: Level, advice: str
 ) -> None:
-    (found,) = evaluate_evidence(silent(power=power, statement=WORD if minimum is Level.E4 else None), minimum).findings
-    assert says in found.fix
+    (finding,) = evaluate_evidence(
+        silent(power=power, statement=WORD if minimum is Level.E4 else None), minimum
+    ).findings
+    assert advice in finding.fix
 
 
-def test_who_is_not_looked_for_well_enough_is_helped_by_more_nodes() -> None:
-    (found,) = evaluate_evidence(silent("pve01"), Level.E3).findings
-    assert found.code == "EVD-E-0002"
-    assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in found.fix
+def test_finding_for_a_node_probed_from_too_few_hosts_suggests_more_nodes() -> None:
+    (finding,) = evaluate_evidence(silent("pve01"), Level.E3).findings
+    assert finding.code == "EVD-E-0002"
+    assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in finding.fix
 
 
 def test_planned_power_off_ends_with_its_impact_on_the_guests() -> None:
-    text = shown(PowerOutcome.WOULD, guests=("100 (qemu)", "105 (lxc)"), confirmation="pve02")
+    text = render(PowerOutcome.WOULD, guests=("100 (qemu)", "105 (lxc)"), confirmation="pve02")
 
     assert text.splitlines()[-2:] == [
         "Impact: running guests on pve02 are stopped hard and lose unsaved data",
         "        guests on pve02: 100 (qemu), 105 (lxc)",
     ]
-    assert "Impact" not in shown(PowerOutcome.OFF, guests=("100 (qemu)",))
+    assert "Impact" not in render(PowerOutcome.OFF, guests=("100 (qemu)",))

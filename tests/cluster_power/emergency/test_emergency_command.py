@@ -1,4 +1,7 @@
-"""The caller of an emergency shutdown. Its nodes answer the poll from a world, and run the job on a simulated site."""
+"""Test the command that starts an emergency shutdown.
+
+The nodes answer the poll from a cluster model, and run the shutdown job on simulated hosts.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,9 @@ CONFIRMED = ChangeOptions(confirm="lab")
 
 @dataclass
 class Cluster:
-    """The jobs run to their end at the first exchange of records, so the caller's threads cannot change the result.
+    """A cluster model together with the simulated hosts that run the shutdown job.
+
+    The jobs run to completion at the first exchange of records, so the caller's threads cannot change the result.
 
     Attributes:
         hanging: the nodes that accept no connection and report no error either.
@@ -129,7 +134,7 @@ STATES: dict[str, Callable[[DrainWorld], object]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_no_state_of_the_cluster_refuses_the_plan(cluster: Cluster, state: str) -> None:
+def test_emergency_shutdown_plan_is_not_refused_in_any_degraded_cluster_state(cluster: Cluster, state: str) -> None:
     STATES[state](cluster.world)
 
     # No node has the agent that --auto-start needs.
@@ -143,7 +148,7 @@ def test_no_state_of_the_cluster_refuses_the_plan(cluster: Cluster, state: str) 
 
 
 @pytest.mark.parametrize("problem", ["host name", "cluster name", "confirmation", "no confirmation"])
-def test_a_wrong_identity_or_confirmation_changes_nothing(cluster: Cluster, problem: str) -> None:
+def test_emergency_shutdown_changes_nothing_on_a_wrong_identity_or_confirmation(cluster: Cluster, problem: str) -> None:
     fleet = cluster.fleet
     options = ChangeOptions(yes=True, confirm={"confirmation": "prod", "no confirmation": ""}.get(problem, "lab"))
     if problem == "host name":
@@ -157,12 +162,14 @@ def test_a_wrong_identity_or_confirmation_changes_nothing(cluster: Cluster, prob
 
 
 @pytest.mark.parametrize(("emergency", "deadline"), [(True, ""), (True, "9"), (True, "5m"), (False, "300")])
-def test_the_deadline_is_required_and_checked(cluster: Cluster, emergency: bool, deadline: str) -> None:
+def test_emergency_shutdown_rejects_a_missing_invalid_or_misplaced_deadline(
+    cluster: Cluster, emergency: bool, deadline: str
+) -> None:
     with pytest.raises(UsageError, match="--deadline"):
         emergency_request(cluster.fleet, emergency=emergency, deadline=deadline, auto_start=False)
 
 
-def test_the_report_and_the_journal_say_what_was_forced_and_left_out(cluster: Cluster) -> None:
+def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(cluster: Cluster) -> None:
     """The dead node never answers, so this also shows that the hand-over does not wait for it."""
     kill(cluster, "pve03")
     cluster.hanging.add("pve03")
@@ -185,7 +192,9 @@ def test_the_report_and_the_journal_say_what_was_forced_and_left_out(cluster: Cl
     assert set(report.notes) <= set(runs.run_details(context, stored).notes)
 
 
-def test_the_time_at_the_prompt_does_not_count(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_at_the_confirmation_prompt_does_not_count_against_the_emergency_deadline(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(command, "confirm_plan", lambda *_args, **_options: "lab")
     cluster.site.nodes["pve02"].guests[100] = FakeGuest(10)
     fleet = cluster.fleet
@@ -197,7 +206,7 @@ def test_the_time_at_the_prompt_does_not_count(cluster: Cluster, monkeypatch: py
     assert (report.state, report.notes) == (RunState.DONE, ())
 
 
-def test_a_member_that_is_missing_from_the_inventory_gets_the_job_from_the_other_nodes(cluster: Cluster) -> None:
+def test_node_missing_from_the_inventory_gets_the_emergency_job_from_its_peers(cluster: Cluster) -> None:
     cluster.world.listed.remove("pve03")
     cluster.site.nodes["pve03"].guests[200] = FakeGuest(inf)
 
@@ -208,7 +217,7 @@ def test_a_member_that_is_missing_from_the_inventory_gets_the_job_from_the_other
     assert report.notes == ("pve03: forced off: VM 200",)
 
 
-def test_a_node_that_refuses_the_job_is_a_failure_but_the_others_power_off(cluster: Cluster) -> None:
+def test_emergency_shutdown_reports_a_node_that_refuses_the_job_and_powers_off_the_rest(cluster: Cluster) -> None:
     cluster.site.nodes["pve03"].write("/proc/sys/kernel/random/boot_id", "rebooted")
 
     report = cluster.shut_down()
@@ -220,7 +229,7 @@ def test_a_node_that_refuses_the_job_is_a_failure_but_the_others_power_off(clust
     ]
 
 
-def test_a_second_command_reports_the_shutdown_that_is_in_progress(cluster: Cluster) -> None:
+def test_second_emergency_command_reports_the_shutdown_that_is_in_progress(cluster: Cluster) -> None:
     fleet = cluster.fleet
     first = emergency_request(fleet, emergency=True, deadline="600", auto_start=False).procedure
     premise = first.premise(cluster.world.facts(*first.reads))
@@ -248,7 +257,7 @@ def test_a_second_command_reports_the_shutdown_that_is_in_progress(cluster: Clus
     assert cluster.site.now <= 121
 
 
-def test_an_overridden_lease_is_released_on_a_node_that_was_down_unless_the_run_was_resumed(tmp_path: Path) -> None:
+def test_lease_overridden_by_an_emergency_shutdown_is_released_unless_its_run_was_resumed(tmp_path: Path) -> None:
     stage = staged_site(tmp_path / "stage")
     leases = {"pve01": "other\t4\tops@desk\n", "pve02": "third\t3\tops@desk\n", "pve03": "other\t3\tops@desk\n"}
     for name, lease in leases.items():
@@ -261,7 +270,7 @@ def test_an_overridden_lease_is_released_on_a_node_that_was_down_unless_the_run_
     assert sorted(path.parents[1].name for path in stage.root.glob("nodes/*/pvefleet/lease")) == ["pve01", "pve02"]
 
 
-def test_the_plan_shows_the_limit_of_each_startup_order_and_guest(cluster: Cluster) -> None:
+def test_emergency_plan_shows_the_time_limit_of_each_startup_order_and_guest(cluster: Cluster) -> None:
     cluster.world.vm(120, "pve01", "startup: order=1,down=20\n", status="running")
 
     impact = cluster.shut_down(ChangeOptions(plan=True)).impact

@@ -1,4 +1,4 @@
-"""How an emergency shutdown stops each guest."""
+"""Test how an emergency shutdown stops each guest."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ def site(tmp_path: Path) -> Site:
     ("kind", "lock", "method"),
     [("qemu", "", "qm"), ("qemu", "backup", "qm"), ("lxc", "", "pct"), ("lxc", "backup", "lxc-stop")],
 )
-def test_a_guest_is_asked_once_and_natively_where_that_works(site: Site, kind: str, lock: str, method: str) -> None:
+def test_emergency_job_sends_one_shutdown_request_with_the_native_tool_for_the_guest(
+    site: Site, kind: str, lock: str, method: str
+) -> None:
     guest = FakeGuest(6, kind, config={"lock": lock} if lock else {})
     node = site.add("pve01", {100: guest})
     site.shut_down(60)
@@ -30,7 +32,7 @@ def test_a_guest_is_asked_once_and_natively_where_that_works(site: Site, kind: s
     assert (guest.requests, node.signals) == ([method], [])
 
 
-def test_native_commands_are_limited_to_save_memory(site: Site) -> None:
+def test_emergency_job_limits_concurrent_qm_commands_to_16_to_save_memory(site: Site) -> None:
     node = site.add("pve01", {vmid: FakeGuest() for vmid in range(100, 118)})
     node.latency = 1
     site.shut_down(60)
@@ -41,7 +43,9 @@ def test_native_commands_are_limited_to_save_memory(site: Site) -> None:
 @pytest.mark.parametrize(
     ("enabled", "responds", "method"), [("1", True, "agent"), ("1", False, "ACPI"), ("0", True, "ACPI")]
 )
-def test_a_vm_is_asked_directly_if_qm_fails(site: Site, enabled: str, responds: bool, method: str) -> None:
+def test_emergency_job_falls_back_to_the_guest_agent_or_acpi_when_qm_fails(
+    site: Site, enabled: str, responds: bool, method: str
+) -> None:
     guest = FakeGuest(6, config={"agent": enabled}, has_agent=responds, is_frozen=True)
     node = site.add("pve01", {100: guest})
     node.failing, node.latency = ("qm shutdown",), 3
@@ -50,7 +54,7 @@ def test_a_vm_is_asked_directly_if_qm_fails(site: Site, enabled: str, responds: 
     assert (guest.requests, node.signals) == ([method], [])
 
 
-def test_a_vm_is_asked_directly_if_pmxcfs_hangs_while_qm_runs(site: Site) -> None:
+def test_emergency_job_falls_back_to_acpi_when_pmxcfs_hangs_while_qm_runs(site: Site) -> None:
     guest = FakeGuest()
     node = site.add("pve01", {100: guest})
     node.hanging = ("qm shutdown",)
@@ -65,7 +69,7 @@ def test_a_vm_is_asked_directly_if_pmxcfs_hangs_while_qm_runs(site: Site) -> Non
 
 
 @pytest.mark.parametrize("state", ["inmigrate", "paused"])
-def test_a_vm_whose_migration_finishes_is_shut_down_and_recorded_as_running(site: Site, state: str) -> None:
+def test_emergency_job_shuts_down_an_incoming_vm_and_records_it_as_running(site: Site, state: str) -> None:
     guest = FakeGuest(state=state, is_owned=False)
     site.add("pve01", {100: guest})
     site.hand_over(60)
@@ -77,7 +81,7 @@ def test_a_vm_whose_migration_finishes_is_shut_down_and_recorded_as_running(site
     assert (record.was_running, record.outcome) == (True, GuestOutcome.SHUT_DOWN)
 
 
-def test_a_vm_gets_time_to_flush_its_disks_before_it_is_killed(site: Site) -> None:
+def test_emergency_job_lets_a_vm_flush_its_disks_between_sigterm_and_sigkill(site: Site) -> None:
     guest = FakeGuest(inf, config={"startup": "down=5"}, fatal_signals=(signal.SIGKILL,))
     node = site.add("pve01", {100: guest})
     site.shut_down(60)
@@ -86,8 +90,8 @@ def test_a_vm_gets_time_to_flush_its_disks_before_it_is_killed(site: Site) -> No
     assert guest.stops_at == guest.asked_at + 5 + 2
 
 
-def test_a_container_is_never_forced_off_by_a_signal(site: Site) -> None:
-    """Its PID is recorded as 0, so the signal would kill the job."""
+def test_emergency_job_never_forces_a_container_off_with_a_signal(site: Site) -> None:
+    """A container's PID is recorded as 0, so the signal would kill the job itself."""
     node = site.add("pve01", {200: FakeGuest(inf, "lxc", config={"startup": "down=5"})})
     node.delays = {"--kill": 4}
     site.shut_down(60)
@@ -95,7 +99,7 @@ def test_a_container_is_never_forced_off_by_a_signal(site: Site) -> None:
     assert (node.signals, site.records()["pve01"].notes) == ([], ("forced off: CT 200",))
 
 
-def test_a_vm_that_cannot_be_killed_is_reported_and_stays_locked(site: Site) -> None:
+def test_emergency_job_reports_an_unkillable_vm_and_leaves_it_locked(site: Site) -> None:
     site.add("pve01", {100: FakeGuest(inf, config={"lock": "backup"}, fatal_signals=())})
     site.shut_down(20)
 
@@ -106,7 +110,7 @@ def test_a_vm_that_cannot_be_killed_is_reported_and_stays_locked(site: Site) -> 
     )
 
 
-def test_the_node_waits_for_an_unlock_and_keeps_the_lock_of_a_hibernating_vm(site: Site) -> None:
+def test_emergency_job_waits_for_qm_unlock_and_keeps_the_lock_of_a_hibernating_vm(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(config={"lock": "backup"}), 101: FakeGuest(config={"lock": "suspending"})})
     node.delays = {"qm unlock": 5}
     site.shut_down(60)
@@ -114,7 +118,7 @@ def test_the_node_waits_for_an_unlock_and_keeps_the_lock_of_a_hibernating_vm(sit
     assert site.records()["pve01"].notes == ("unlocked: VM 100 (backup)", "still locked: VM 101 (suspending)")
 
 
-def test_onboot_is_cleared_only_for_stopped_ha_guests_that_would_start(site: Site) -> None:
+def test_emergency_job_clears_onboot_only_for_stopped_ha_guests_that_would_start(site: Site) -> None:
     node = site.add("pve01", {vmid: FakeGuest(config={"onboot": "1"}, stops_at=0) for vmid in range(100, 106)})
     site.resources = dict.fromkeys(range(100, 104), "stopped") | {104: "started"}
     node.guests[100].type = "lxc"
@@ -125,7 +129,7 @@ def test_onboot_is_cleared_only_for_stopped_ha_guests_that_would_start(site: Sit
     assert [command for command in node.commands if "--onboot" in command] == ["pct set 100 --onboot 0"]
 
 
-def test_a_task_without_a_process_group_is_aborted_too(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_job_aborts_a_task_that_has_no_process_group(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     node = site.add("pve01")
     node.tasks, kill = [("qmigrate", 4000)], node.kill
     monkeypatch.setattr(node, "kill", lambda pid, number: pid > 0 and kill(pid, number))
@@ -135,7 +139,7 @@ def test_a_task_without_a_process_group_is_aborted_too(site: Site, monkeypatch: 
 
 
 @pytest.mark.parametrize("pmxcfs_hangs", [False, True])
-def test_a_paused_vm_that_another_node_owns_is_never_resumed(site: Site, pmxcfs_hangs: bool) -> None:
+def test_emergency_job_never_resumes_a_paused_vm_that_another_node_owns(site: Site, pmxcfs_hangs: bool) -> None:
     """The target of a live migration is paused from the end of the transfer until it owns the configuration."""
     target = FakeGuest(state="paused", is_owned=False)
     node = site.add("pve01", {100: target})
@@ -152,7 +156,7 @@ def test_a_paused_vm_that_another_node_owns_is_never_resumed(site: Site, pmxcfs_
     ("options", "state", "is_resumed"),
     [("-incoming\0defer\0-S", "paused", False), ("-incoming\0defer\0-S", "suspended", True), ("-S", "paused", True)],
 )
-def test_without_pmxcfs_a_vm_is_resumed_unless_it_may_be_a_migration_target(
+def test_emergency_job_without_pmxcfs_resumes_a_vm_unless_it_may_be_a_migration_target(
     site: Site, options: str, state: str, is_resumed: bool
 ) -> None:
     guest = FakeGuest(state=state)
@@ -164,7 +168,7 @@ def test_without_pmxcfs_a_vm_is_resumed_unless_it_may_be_a_migration_target(
     assert (guest.state == "running", node.signals) == (is_resumed, [] if is_resumed else [(100, signal.SIGTERM)])
 
 
-def test_a_vm_is_terminated_even_if_the_deadline_has_passed(site: Site) -> None:
+def test_emergency_job_terminates_a_vm_even_if_the_deadline_has_passed(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(inf)})
     site.shut_down(0)
 
@@ -173,7 +177,7 @@ def test_a_vm_is_terminated_even_if_the_deadline_has_passed(site: Site) -> None:
 
 
 @pytest.mark.parametrize("broken", ["running_tasks", "is_upgrading", "remove"])
-def test_an_internal_error_is_reported_and_the_guests_still_shut_down(
+def test_emergency_job_logs_an_internal_error_and_still_shuts_down_the_guests(
     site: Site, monkeypatch: pytest.MonkeyPatch, broken: str
 ) -> None:
     node, log = site.add("pve01", {100: FakeGuest()}), []
@@ -187,7 +191,7 @@ def test_an_internal_error_is_reported_and_the_guests_still_shut_down(
     assert "internal error: ValueError()" in log
 
 
-def test_a_guest_without_a_limit_uses_the_time_that_later_guests_do_not_need(site: Site) -> None:
+def test_emergency_job_gives_a_guest_without_a_timeout_the_time_later_guests_do_not_need(site: Site) -> None:
     storage, database = FakeGuest(30, config={"startup": "order=1,down=60"}), FakeGuest(400)
     node = site.add("pve01", {100: storage, 101: database})
     site.hand_over(600)
@@ -200,7 +204,7 @@ def test_a_guest_without_a_limit_uses_the_time_that_later_guests_do_not_need(sit
     assert node.signals == []
 
 
-def test_a_vm_whose_agent_is_not_running_gets_the_acpi_request(site: Site) -> None:
+def test_emergency_job_uses_acpi_for_a_vm_whose_guest_agent_is_not_running(site: Site) -> None:
     guest = FakeGuest(6, config={"agent": "1"}, has_agent=False)
     site.add("pve01", {100: guest})
     site.shut_down(60)

@@ -1,4 +1,4 @@
-"""The I/O of the emergency job, on a directory that stands for the node. No process gets a signal."""
+"""Test the I/O of the emergency job in a directory that represents the node. No real process receives a signal."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def host(tmp_path: Path) -> Host:
     return Host(str(tmp_path))
 
 
-def test_a_pid_file_counts_only_if_its_process_is_that_vm(host: Host) -> None:
+def test_vm_counts_as_running_only_if_its_pid_file_points_to_its_own_kvm_process(host: Host) -> None:
     for vmid, pid in {100: "50\n", 101: "51\n", 102: "52\n", 103: ""}.items():
         host.write(f"/run/qemu-server/{vmid}.pid", pid)
     host.write("/proc/50/cmdline", "kvm -id 100 ".replace(" ", "\0"))
@@ -38,7 +38,7 @@ def test_a_pid_file_counts_only_if_its_process_is_that_vm(host: Host) -> None:
     assert host.running_guests() == {100: ("qemu", 50), 200: ("lxc", 0)}
 
 
-def test_a_task_counts_only_if_its_own_worker_is_alive(host: Host) -> None:
+def test_task_counts_as_running_only_if_its_own_worker_process_is_alive(host: Host) -> None:
     upids = (f"UPID:pve01:{pid:08X}:000000FF:65000000:vzdump::root@pam: 0\n" for pid in range(50, 54))
     host.write("/var/log/pve/tasks/active", "".join(upids))
     for pid, state, started in ((50, "S", 255), (51, "S", 999), (52, "Z", 255)):
@@ -47,7 +47,9 @@ def test_a_task_counts_only_if_its_own_worker_is_alive(host: Host) -> None:
     assert host.running_tasks() == [("vzdump", 50)]
 
 
-def test_a_write_is_durable_and_reports_its_failure(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_host_write_syncs_to_disk_and_returns_false_on_failure(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     synced = record_syncs(monkeypatch)
 
     assert host.write("/runs/1/journal", "a")
@@ -56,20 +58,22 @@ def test_a_write_is_durable_and_reports_its_failure(host: Host, monkeypatch: pyt
     assert synced == [b"a", ["journal"], b"ab", ["journal"]]
 
 
-def test_the_lease_is_linked_on_a_node_that_has_never_had_a_run(host: Host) -> None:
+def test_emergency_host_links_the_lease_on_a_node_without_a_state_directory(host: Host) -> None:
     host.write("/run/lease", "run")
     host.link("/var/lib/pvefleet/lease", "/run/lease")
 
     assert host.read("/var/lib/pvefleet/lease") == "run"
 
 
-def test_background_work_returns_its_result_or_its_error(host: Host) -> None:
+def test_emergency_host_background_work_returns_its_result_or_its_error(host: Host) -> None:
     assert host.start("sh", "-c", "cat; exit 3", seconds=HANGS, stdin="text").result(HANGS) == (3, "text")
     assert host.run((str(host.path("missing")),), HANGS) == (FAILED, "")
     assert isinstance(host.background(lambda: int("text")).exception(HANGS), ValueError)
 
 
-def test_a_command_that_times_out_is_killed_with_its_children(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_host_kills_a_timed_out_command_with_its_children(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     process = Mock(pid=50, communicate=Mock(side_effect=subprocess.TimeoutExpired("true", 1)))
     monkeypatch.setattr("subprocess.Popen", popen := Mock(return_value=process))
     monkeypatch.setattr("os.kill", kill := Mock())
@@ -79,7 +83,7 @@ def test_a_command_that_times_out_is_killed_with_its_children(host: Host, monkey
     kill.assert_called_once_with(-50, signal.SIGKILL)
 
 
-def test_a_detached_job_leaves_the_ssh_session(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_host_detaches_the_job_from_the_ssh_session(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("subprocess.Popen", popen := Mock())
 
     host.detach(("true",))
@@ -87,7 +91,7 @@ def test_a_detached_job_leaves_the_ssh_session(host: Host, monkeypatch: pytest.M
     assert popen.call_args.kwargs["start_new_session"]
 
 
-def test_kill_reports_whether_the_process_exists(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_host_kill_reports_whether_the_process_exists(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.kill", Mock(side_effect=[None, ProcessLookupError]))
 
     assert (host.kill(50, 0), host.kill(51, 0)) == (True, False)
@@ -103,7 +107,7 @@ def test_kill_reports_whether_the_process_exists(host: Host, monkeypatch: pytest
         ("qga", "guest-shutdown", b"", {}),
     ],
 )
-def test_a_vm_command_returns_its_reply_and_skips_events(
+def test_qmp_or_guest_agent_command_returns_its_reply_and_skips_events(
     host: Host, monkeypatch: pytest.MonkeyPatch, channel: str, command: str, replies: bytes, result: object
 ) -> None:
     monkeypatch.setattr(host_program, "socket", sockets := MagicMock())
@@ -118,7 +122,7 @@ def test_a_vm_command_returns_its_reply_and_skips_events(
     connection.settimeout.assert_called_once()
 
 
-def test_a_job_that_is_started_twice_runs_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_job_that_is_started_twice_runs_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(tmp_path)
     node, pids = site.add("pve01"), []
     site.hand_over(60)
@@ -143,7 +147,7 @@ def test_a_job_that_is_started_twice_runs_once(tmp_path: Path, monkeypatch: pyte
     assert "/usr/sbin" in system.environ["PATH"]
 
 
-def test_the_options_of_a_snapshot_are_ignored() -> None:
+def test_guest_config_parser_of_the_emergency_job_ignores_snapshot_sections() -> None:
     empty = "".join(
         f"\n@@{name}\n" for name in ("ha/manager_status", "local/lrm_status", "ha/resources.cfg", "ha/crm_commands")
     )
@@ -155,19 +159,21 @@ def test_the_options_of_a_snapshot_are_ignored() -> None:
     assert files.configs == {200: {"type": "lxc", "onboot": "1"}}
 
 
-def test_every_corosync_link_is_a_route_to_a_peer() -> None:
+def test_emergency_job_finds_the_address_of_a_peer_on_every_corosync_link() -> None:
     conf = "nodelist {\n node {\n name: pve02\n ring0_addr: 192.0.2.2\n ring1_addr: 198.51.100.2\n }\n}\n"
 
     assert corosync_addresses(conf) == {"pve02": ["192.0.2.2", "198.51.100.2"]}
 
 
-def test_a_damaged_record_does_not_hide_the_records_after_it() -> None:
+def test_damaged_emergency_record_does_not_hide_the_records_after_it() -> None:
     record = NodeRecord(RUN, "pve01", "boot")
 
     assert read_records(["{", record.line]) == (record,)
 
 
-def test_two_hand_overs_cannot_start_the_job_at_the_same_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_receiving_node_holds_a_file_lock_while_it_starts_the_emergency_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     site = Site(tmp_path)
     node = site.add("pve01")
     detach = node.detach
@@ -182,7 +188,9 @@ def test_two_hand_overs_cannot_start_the_job_at_the_same_time(tmp_path: Path, mo
     assert site.hand_over(60)["pve01"]["run"] == RUN
 
 
-def test_another_run_loses_its_lease_even_if_the_link_fails(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emergency_host_removes_the_old_lease_even_if_linking_the_new_one_fails(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host.write("/lease", "other")
     monkeypatch.setattr(Path, "symlink_to", Mock(side_effect=OSError))
 

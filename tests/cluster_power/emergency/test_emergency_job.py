@@ -1,4 +1,4 @@
-"""The job that an emergency shutdown runs on each node."""
+"""Test the job that an emergency shutdown runs on each node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def site(tmp_path: Path) -> Site:
     return Site(tmp_path)
 
 
-def test_guests_shut_down_in_reverse_startup_order_across_nodes(site: Site) -> None:
+def test_emergency_job_stops_guests_in_reverse_startup_order_across_nodes(site: Site) -> None:
     database, web = FakeGuest(config={"startup": "order=1"}), FakeGuest(20, config={"startup": "order=2"})
     site.add("pve01", {100: database})
     site.add("pve02", {101: web})
@@ -41,7 +41,7 @@ def test_guests_shut_down_in_reverse_startup_order_across_nodes(site: Site) -> N
     assert run_state(read_entries("\n".join(site.records()["pve01"].entries))) == "done"
 
 
-def test_a_guest_that_ignores_the_request_is_forced_and_leaves_time_for_the_next(site: Site) -> None:
+def test_emergency_job_forces_off_an_unresponsive_guest_in_time_for_the_next_guest(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(config={"startup": "order=1"}), 101: FakeGuest(inf)})
     site.shut_down(60)
 
@@ -51,7 +51,7 @@ def test_a_guest_that_ignores_the_request_is_forced_and_leaves_time_for_the_next
     assert node.off_at <= 60
 
 
-def test_a_backup_is_aborted_and_its_vm_is_not_recorded_as_running(site: Site) -> None:
+def test_emergency_job_aborts_a_backup_and_does_not_record_its_vm_as_running(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(state="prelaunch")})
     node.tasks = [("vzdump", 4000), ("vncproxy", 4001)]
     site.shut_down(60)
@@ -60,7 +60,7 @@ def test_a_backup_is_aborted_and_its_vm_is_not_recorded_as_running(site: Site) -
     assert as_shutdown_premise("lab", [*site.records().values()]).guests == ()
 
 
-def test_locked_and_paused_guests_shut_down_cleanly(site: Site) -> None:
+def test_emergency_job_shuts_down_locked_and_paused_guests_cleanly(site: Site) -> None:
     locked = FakeGuest(type="lxc", config={"lock": "backup"})
     site.add("pve01", {100: FakeGuest(state="paused"), 200: locked})
     site.shut_down(60)
@@ -69,7 +69,7 @@ def test_locked_and_paused_guests_shut_down_cleanly(site: Site) -> None:
     assert "lock" not in locked.config
 
 
-def test_guests_wait_until_ha_is_disarmed(site: Site) -> None:
+def test_emergency_job_disarms_ha_before_it_shuts_down_guests(site: Site) -> None:
     guest, site.resources = FakeGuest(), {100: "started"}
     site.add("pve01", {100: guest}).is_armed = True
     site.shut_down(300)
@@ -78,7 +78,7 @@ def test_guests_wait_until_ha_is_disarmed(site: Site) -> None:
     assert as_shutdown_premise("lab", [*site.records().values()]).through == "pve01"
 
 
-def test_the_lrm_is_stopped_if_disarming_does_not_finish(site: Site) -> None:
+def test_emergency_job_stops_the_lrm_if_disarming_ha_does_not_finish(site: Site) -> None:
     site.resources, site.disarm_seconds = {100: "started"}, inf
     node = site.add("pve01", {100: FakeGuest()})
     node.is_armed = True
@@ -91,7 +91,7 @@ def test_the_lrm_is_stopped_if_disarming_does_not_finish(site: Site) -> None:
 
 
 @pytest.mark.parametrize("fault", ["no quorum", "hung pmxcfs"])
-def test_a_node_powers_off_before_its_watchdog_and_leaves_ha_alone(site: Site, fault: str) -> None:
+def test_emergency_job_powers_off_before_the_watchdog_fires_when_pmxcfs_is_unusable(site: Site, fault: str) -> None:
     site.resources, site.quorate = {100: "started"}, fault != "no quorum"
     node = site.add("pve01", {100: FakeGuest(inf)})
     node.is_armed, node.is_hung = True, fault == "hung pmxcfs"
@@ -104,7 +104,7 @@ def test_a_node_powers_off_before_its_watchdog_and_leaves_ha_alone(site: Site, f
     assert f"resets it within {WATCHDOG_SECONDS} s" in site.records()["pve01"].notes[0]
 
 
-def test_a_node_without_quorum_and_without_a_watchdog_uses_the_whole_deadline(site: Site) -> None:
+def test_emergency_job_uses_the_full_deadline_without_quorum_if_no_watchdog_is_armed(site: Site) -> None:
     site.quorate = False
     node = site.add("pve01", {100: FakeGuest(100, config={"lock": "snapshot"})})
     site.shut_down(300)
@@ -115,7 +115,9 @@ def test_a_node_without_quorum_and_without_a_watchdog_uses_the_whole_deadline(si
 
 
 @pytest.mark.parametrize(("enabled", "to_restart"), [("enabled", ("pve01",)), ("disabled", ())])
-def test_before_9_2_the_lrm_is_stopped_and_disabled(site: Site, enabled: str, to_restart: tuple[str, ...]) -> None:
+def test_emergency_job_stops_and_disables_the_lrm_before_pve_9_2(
+    site: Site, enabled: str, to_restart: tuple[str, ...]
+) -> None:
     guest, site.resources = FakeGuest(), {100: "started"}
     node = site.add("pve01", {100: guest})
     node.is_armed, node.lrm_enabled = True, enabled
@@ -127,7 +129,7 @@ def test_before_9_2_the_lrm_is_stopped_and_disabled(site: Site, enabled: str, to
     assert as_shutdown_premise("lab", [*site.records().values()]).services == to_restart
 
 
-def test_a_stopped_ha_guest_does_not_start_at_the_next_boot(site: Site) -> None:
+def test_emergency_job_clears_onboot_of_a_stopped_ha_guest_and_records_it(site: Site) -> None:
     guest, site.resources = FakeGuest(config={"onboot": "1"}, stops_at=0), {100: "stopped"}
     site.add("pve01", {100: guest})
     site.shut_down(300)
@@ -136,7 +138,7 @@ def test_a_stopped_ha_guest_does_not_start_at_the_next_boot(site: Site) -> None:
     assert [kept.vmid for kept in as_shutdown_premise("lab", [*site.records().values()]).kept_off] == [100]
 
 
-def test_a_node_stays_on_while_another_needs_quorum_but_not_for_a_dead_node(site: Site) -> None:
+def test_emergency_job_keeps_an_idle_node_on_for_quorum_but_does_not_wait_for_a_dead_node(site: Site) -> None:
     idle, guest = site.add("pve01"), FakeGuest(40)
     site.add("pve02", {100: guest})
     site.add("pve03").off_at = 0
@@ -146,7 +148,7 @@ def test_a_node_stays_on_while_another_needs_quorum_but_not_for_a_dead_node(site
     assert guest.stops_at <= idle.off_at < 60
 
 
-def test_a_node_forwards_the_job_to_members_but_not_to_a_node_of_another_cluster(site: Site) -> None:
+def test_emergency_job_is_forwarded_to_members_but_not_to_a_node_of_another_cluster(site: Site) -> None:
     member, stranger = site.add("pve02", {100: FakeGuest()}), site.add("pve03", {101: FakeGuest()})
     stranger.write("/etc/corosync/authkey", "another key")
     site.add("pve01")
@@ -158,7 +160,7 @@ def test_a_node_forwards_the_job_to_members_but_not_to_a_node_of_another_cluster
 
 
 @pytest.mark.parametrize("file", ["hostname", "random/boot_id"])
-def test_another_host_or_a_rebooted_node_refuses_the_job(site: Site, file: str) -> None:
+def test_node_with_a_different_host_name_or_boot_id_refuses_the_emergency_job(site: Site, file: str) -> None:
     node = site.add("pve01")
     node.write(f"/proc/sys/kernel/{file}", "other")
 
@@ -166,7 +168,7 @@ def test_another_host_or_a_rebooted_node_refuses_the_job(site: Site, file: str) 
     assert (node.commands, node.read(f"{guard.BASE}/lease")) == ([], "")
 
 
-def test_the_job_starts_without_systemd(site: Site) -> None:
+def test_emergency_job_still_starts_when_systemd_run_fails(site: Site) -> None:
     node = site.add("pve01")
     node.failing = ("systemd-run",)
     site.shut_down(60)
@@ -175,7 +177,9 @@ def test_the_job_starts_without_systemd(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("first", "second"), [(600, 50), (60, 600)])
-def test_a_second_shutdown_joins_the_first_with_the_earlier_deadline(site: Site, first: int, second: int) -> None:
+def test_second_emergency_shutdown_joins_the_first_and_the_earlier_deadline_applies(
+    site: Site, first: int, second: int
+) -> None:
     node = site.add("pve01", {100: FakeGuest(inf)})
     site.add("pve02")
     site.hand_over(first)
@@ -188,7 +192,7 @@ def test_a_second_shutdown_joins_the_first_with_the_earlier_deadline(site: Site,
     assert site.records()["pve01"].overridden_run == ""
 
 
-def test_each_of_two_simultaneous_shutdowns_records_all_guests(site: Site) -> None:
+def test_each_of_two_simultaneous_emergency_shutdowns_records_all_guests(site: Site) -> None:
     site.add("pve01", {100: FakeGuest()})
     site.add("pve02", {101: FakeGuest()})
     site.hand_over(300, to=("pve01",))
@@ -200,7 +204,7 @@ def test_each_of_two_simultaneous_shutdowns_records_all_guests(site: Site) -> No
         assert [guest.vmid for guest in as_shutdown_premise("lab", [*site.records(run).values()]).guests] == [100, 101]
 
 
-def test_the_lease_of_another_run_is_overridden_until_the_next_boot(site: Site) -> None:
+def test_emergency_job_overrides_the_lease_of_another_run_until_the_next_boot(site: Site) -> None:
     node, lease = site.add("pve01"), f"{guard.BASE}/lease"
     node.write(lease, "other\t3\tops@desk\n")
     site.shut_down(60)
@@ -213,7 +217,7 @@ def test_the_lease_of_another_run_is_overridden_until_the_next_boot(site: Site) 
     assert node.read(lease) == ""
 
 
-def test_a_backup_that_starts_during_the_shutdown_is_aborted_once(site: Site) -> None:
+def test_emergency_job_aborts_a_backup_that_starts_during_the_shutdown_once(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(30)})
     site.hand_over(300)
     site.run_jobs(until=10)
@@ -223,7 +227,7 @@ def test_a_backup_that_starts_during_the_shutdown_is_aborted_once(site: Site) ->
     assert node.signals == [(-4000, signal.SIGTERM)]
 
 
-def test_a_failure_to_set_noout_is_reported_and_does_not_stop_the_shutdown(site: Site) -> None:
+def test_emergency_job_reports_a_failure_to_set_noout_and_still_powers_off(site: Site) -> None:
     node = site.add("pve01")
     node.write("/var/lib/ceph/osd/ceph-0/whoami", "0")
     node.failing = ("osd set noout",)
@@ -234,7 +238,7 @@ def test_a_failure_to_set_noout_is_reported_and_does_not_stop_the_shutdown(site:
 
 
 @pytest.mark.parametrize(("reaches_peers", "earliest", "latest"), [(True, 40, 60), (False, 95, 100)])
-def test_a_ceph_node_waits_for_all_guests_or_the_deadline(
+def test_emergency_job_keeps_a_ceph_node_on_until_all_guests_stop_or_the_deadline(
     site: Site, reaches_peers: bool, earliest: float, latest: float
 ) -> None:
     storage, compute = site.add("pve01"), site.add("pve02", {100: FakeGuest(40)})
@@ -246,7 +250,7 @@ def test_a_ceph_node_waits_for_all_guests_or_the_deadline(
     assert site.records()["pve01"].set_noout
 
 
-def test_a_peer_stores_the_record_of_a_node_with_a_read_only_disk(site: Site) -> None:
+def test_peer_stores_the_emergency_record_of_a_node_with_a_read_only_disk(site: Site) -> None:
     site.add("pve01", {100: FakeGuest()}).is_read_only = True
     site.add("pve02")
     site.shut_down(60)
@@ -254,14 +258,14 @@ def test_a_peer_stores_the_record_of_a_node_with_a_read_only_disk(site: Site) ->
     assert [guest.vmid for guest in site.records()["pve01"].guests] == [100]
 
 
-def test_the_reader_skips_damaged_records_and_refuses_a_newer_format() -> None:
+def test_emergency_record_reader_skips_damaged_records_and_refuses_a_newer_format() -> None:
     old, new = NodeRecord("run", "pve01", "boot", 1), NodeRecord("run", "pve01", "boot", 2)
     assert read_records([new.line, old.line, new.line[:20], ""]) == (new,)
     with pytest.raises(NewerFormat):
         read_records([json.dumps({"format": FORMAT + 1})])
 
 
-def test_the_modules_load_on_a_bare_python() -> None:
+def test_emergency_job_modules_load_with_only_the_python_standard_library() -> None:
     """The last module replaces the entry point, so nothing is received or run."""
     bundle = {"modules": [*module_sources(), ("probe", "def main(action, bundle): print(action)")]}
     argv = (sys.executable, "-ISBc", BOOTSTRAP, "loaded")
@@ -269,6 +273,6 @@ def test_the_modules_load_on_a_bare_python() -> None:
     assert (result.stdout, result.stderr) == ("loaded\n", "")
 
 
-def test_the_job_uses_the_same_constants_as_the_engine() -> None:
+def test_emergency_job_uses_the_same_constants_as_the_engine() -> None:
     assert (job_state.BASE, job.CLUSTER_LOCK, job.NOOUT_KEY) == (guard.BASE, guard.CLUSTER_LOCK, NOOUT_KEY)
     assert guest_stopper.DEFAULT_SHUTDOWN_TIMEOUT == DEFAULT_SHUTDOWN_TIMEOUT

@@ -1,4 +1,4 @@
-"""What an emergency shutdown waits for on slow nodes: HA, the watchdog, the disk and the other nodes."""
+"""Test how an emergency shutdown waits on slow nodes for HA, the watchdog, the disk and the other nodes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def add_ha_node(site: Site, name: str = "pve01", vmid: int = 100) -> FakeHost:
     return node
 
 
-def test_all_nodes_keep_quorum_until_the_last_watchdog_is_released(site: Site) -> None:
+def test_emergency_job_keeps_all_nodes_on_until_the_last_watchdog_is_released(site: Site) -> None:
     node, peer = add_ha_node(site), site.add("pve02")
     node.release_lag = 10
     site.shut_down(300)
@@ -42,7 +42,7 @@ def test_all_nodes_keep_quorum_until_the_last_watchdog_is_released(site: Site) -
 
 
 @pytest.mark.parametrize("is_master", [False, True])
-def test_a_disarmed_lrm_is_killed_before_the_power_off_can_arm_it_again(site: Site, is_master: bool) -> None:
+def test_emergency_job_kills_a_disarmed_lrm_before_the_power_off_can_rearm_it(site: Site, is_master: bool) -> None:
     node = add_ha_node(site)
     node.delays, node.is_master = {KILL_LRM: 2}, is_master
     site.shut_down(300)
@@ -50,7 +50,7 @@ def test_a_disarmed_lrm_is_killed_before_the_power_off_can_arm_it_again(site: Si
     assert [command for command in node.commands if command.startswith("systemctl")] == [KILL_LRM, POWER_OFF]
 
 
-def test_an_lrm_that_holds_the_watchdog_is_not_killed(site: Site) -> None:
+def test_emergency_job_does_not_kill_an_lrm_that_holds_the_watchdog(site: Site) -> None:
     node = add_ha_node(site)
     node.release_lag = inf
     site.shut_down(30)
@@ -58,7 +58,7 @@ def test_an_lrm_that_holds_the_watchdog_is_not_killed(site: Site) -> None:
     assert [command for command in node.commands if command.startswith("systemctl")] == [FORCE_OFF]
 
 
-def test_guests_wait_until_the_local_lrm_is_disarmed(site: Site) -> None:
+def test_emergency_job_stops_guests_only_after_the_local_lrm_is_disarmed(site: Site) -> None:
     node = add_ha_node(site)
     node.lrm_lag = 5
     site.shut_down(300)
@@ -66,7 +66,7 @@ def test_guests_wait_until_the_local_lrm_is_disarmed(site: Site) -> None:
     assert node.guests[100].asked_at == pytest.approx(site.disarmed_at + 5, abs=1)
 
 
-def test_guests_stop_waiting_for_ha_when_quorum_is_lost(site: Site) -> None:
+def test_emergency_job_stops_waiting_for_the_ha_disarm_when_quorum_is_lost(site: Site) -> None:
     node, site.disarm_seconds = add_ha_node(site), inf
     site.hand_over(300)
     site.run_jobs(until=3)
@@ -77,14 +77,14 @@ def test_guests_stop_waiting_for_ha_when_quorum_is_lost(site: Site) -> None:
     assert not {STOP_LRM, ARM} & set(node.commands)
 
 
-def test_only_the_first_node_requests_the_disarm(site: Site) -> None:
+def test_emergency_job_requests_the_ha_disarm_only_on_the_first_node(site: Site) -> None:
     nodes = add_ha_node(site), add_ha_node(site, "pve02", 101)
     site.shut_down(300)
 
     assert [[command for command in node.commands if "ha-manager" in command] for node in nodes] == [[DISARM], []]
 
 
-def test_an_unprocessed_disarm_request_is_withdrawn(site: Site) -> None:
+def test_emergency_job_withdraws_an_unprocessed_ha_disarm_request(site: Site) -> None:
     node, site.disarm_seconds = add_ha_node(site), inf
     node.delays = {ARM: 1.5}
     site.shut_down(30)
@@ -93,7 +93,9 @@ def test_an_unprocessed_disarm_request_is_withdrawn(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("mode", "method"), [("ignore", DisarmMethod.NONE), ("freeze", DisarmMethod.COMMAND)])
-def test_an_earlier_disarm_is_reversed_only_if_it_froze_the_guests(site: Site, mode: str, method: str) -> None:
+def test_emergency_job_records_an_earlier_ha_disarm_for_reversal_only_in_freeze_mode(
+    site: Site, mode: str, method: str
+) -> None:
     site.disarmed_at, site.disarm_mode, site.resources = 0, mode, {100: "stopped"}
     site.add("pve01", {100: FakeGuest(config={"onboot": "1"}, stops_at=0)})
     site.shut_down(60)
@@ -102,7 +104,7 @@ def test_an_earlier_disarm_is_reversed_only_if_it_froze_the_guests(site: Site, m
     assert (record.disarmed_by, record.kept_off) == (method, ())
 
 
-def test_the_node_does_not_wait_for_an_lrm_that_can_never_stop(site: Site) -> None:
+def test_emergency_job_does_not_wait_for_an_lrm_that_can_never_stop(site: Site) -> None:
     node = add_ha_node(site)
     node.lrm_lag, node.hanging = inf, (STOP_LRM,)
     site.shut_down(60)
@@ -110,7 +112,7 @@ def test_the_node_does_not_wait_for_an_lrm_that_can_never_stop(site: Site) -> No
     assert node.ran_at[FORCE_OFF] < node.guests[100].stops_at + 2
 
 
-def test_before_9_2_guests_wait_for_restart_mode_and_the_node_waits_for_the_lrm(site: Site) -> None:
+def test_emergency_job_before_pve_9_2_waits_for_the_lrm_to_enter_restart_mode_and_to_stop(site: Site) -> None:
     node = add_ha_node(site)
     node.delays, node.is_master = {STOP_LRM: 15}, True
     site.hand_over(300, supports_disarm=False)
@@ -123,7 +125,7 @@ def test_before_9_2_guests_wait_for_restart_mode_and_the_node_waits_for_the_lrm(
     assert (KILL_LRM in node.commands, site.records()["pve01"].notes) == (False, ())
 
 
-def test_a_slow_node_notices_that_its_lrm_was_already_disabled(site: Site) -> None:
+def test_emergency_job_on_a_slow_node_detects_that_the_lrm_was_already_disabled(site: Site) -> None:
     node = add_ha_node(site)
     node.lrm_enabled, node.latency = "disabled", 1
     site.shut_down(300, supports_disarm=False)
@@ -132,7 +134,7 @@ def test_a_slow_node_notices_that_its_lrm_was_already_disabled(site: Site) -> No
 
 
 @pytest.mark.parametrize("command", [DISARM, STOP_LRM])
-def test_the_disarm_is_on_disk_before_it_begins(site: Site, command: str) -> None:
+def test_emergency_job_records_the_ha_disarm_on_disk_before_it_disarms(site: Site, command: str) -> None:
     node = add_ha_node(site)
     node.latency, node.delays = 0.5, {command: 0}
     site.hand_over(300, supports_disarm=command == DISARM)
@@ -142,7 +144,7 @@ def test_the_disarm_is_on_disk_before_it_begins(site: Site, command: str) -> Non
     assert site.records()["pve01"].disarmed_by
 
 
-def test_a_slow_etc_pve_is_read_before_any_guest_is_stopped(site: Site) -> None:
+def test_emergency_job_reads_a_slow_etc_pve_before_it_stops_any_guest(site: Site) -> None:
     node = add_ha_node(site)
     node.delays = {"manager_status": 3}
     site.shut_down(300)
@@ -150,14 +152,14 @@ def test_a_slow_etc_pve_is_read_before_any_guest_is_stopped(site: Site) -> None:
     assert site.disarmed_at <= node.guests[100].asked_at < inf
 
 
-def test_an_armed_watchdog_does_not_shorten_the_deadline_of_a_quorate_node(site: Site) -> None:
+def test_armed_watchdog_does_not_shorten_the_emergency_deadline_of_a_quorate_node(site: Site) -> None:
     add_ha_node(site)
     site.shut_down(300)
 
     assert site.records()["pve01"].notes == ()
 
 
-def test_a_slow_node_stores_everything_that_the_next_start_needs(site: Site) -> None:
+def test_emergency_job_on_a_slow_node_stores_everything_that_cluster_start_needs(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest()})
     node.latency, site.header = 1, "header"
     node.write("/var/lib/ceph/osd/ceph-0/whoami", "0")
@@ -172,7 +174,7 @@ def test_a_slow_node_stores_everything_that_the_next_start_needs(site: Site) -> 
     assert any(f"rmdir {CLUSTER_LOCK}" in command for command in node.commands)
 
 
-def test_the_node_waits_for_a_package_upgrade(site: Site) -> None:
+def test_emergency_job_waits_for_a_running_dpkg_before_it_powers_off(site: Site) -> None:
     node = site.add("pve01")
     node.write("/proc/50/comm", "dpkg\n")
     site.hand_over(60)
@@ -183,7 +185,7 @@ def test_the_node_waits_for_a_package_upgrade(site: Site) -> None:
     assert node.off_at == 5
 
 
-def test_a_ceph_node_waits_for_a_member_that_never_got_the_job(site: Site) -> None:
+def test_emergency_job_keeps_a_ceph_node_on_for_a_member_that_never_got_the_job(site: Site) -> None:
     node = site.add("pve01")
     node.write("/var/lib/ceph/osd/ceph-0/whoami", "0")
     node.reaches_peers = False
@@ -195,7 +197,7 @@ def test_a_ceph_node_waits_for_a_member_that_never_got_the_job(site: Site) -> No
     assert "guests may have been running on pve02" in site.records()["pve01"].notes[0]
 
 
-def test_a_ceph_node_waits_for_its_own_vm_that_cannot_be_killed(site: Site) -> None:
+def test_emergency_job_keeps_a_ceph_node_on_until_the_deadline_for_an_unkillable_local_vm(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(inf, fatal_signals=())})
     node.write("/var/lib/ceph/osd/ceph-0/whoami", "0")
     site.shut_down(40)
@@ -203,7 +205,7 @@ def test_a_ceph_node_waits_for_its_own_vm_that_cannot_be_killed(site: Site) -> N
     assert 37 <= node.off_at <= 40
 
 
-def test_the_startup_order_holds_if_ssh_works_in_one_direction_only(site: Site) -> None:
+def test_emergency_job_honours_the_startup_order_if_ssh_works_in_one_direction_only(site: Site) -> None:
     database, web = FakeGuest(config={"startup": "1"}), FakeGuest(8, config={"startup": "2"})
     site.add("pve01", {101: web}).reaches_peers = False
     site.add("pve02", {100: database})
@@ -213,7 +215,7 @@ def test_the_startup_order_holds_if_ssh_works_in_one_direction_only(site: Site) 
 
 
 @pytest.mark.parametrize(("fault", "forced_at"), [("failing", 0), ("ineffective", 18)])
-def test_an_orderly_power_off_is_forced_only_if_it_fails_or_time_runs_out(
+def test_emergency_job_forces_the_power_off_only_if_the_orderly_one_fails_or_times_out(
     site: Site, fault: str, forced_at: int
 ) -> None:
     node = site.add("pve01")
@@ -224,7 +226,7 @@ def test_an_orderly_power_off_is_forced_only_if_it_fails_or_time_runs_out(
     assert node.ran_at["poweroff --force --no-sync"] == forced_at + 4
 
 
-def test_a_job_that_has_died_is_replaced_although_its_pid_is_in_use(site: Site) -> None:
+def test_dead_emergency_job_is_replaced_although_its_pid_has_been_reused(site: Site) -> None:
     node = site.add("pve01")
     site.hand_over(60)
     node.write("/proc/7/cmdline", "bash")
@@ -236,7 +238,7 @@ def test_a_job_that_has_died_is_replaced_although_its_pid_is_in_use(site: Site) 
     assert node.read(f"{STATE_DIRECTORY}/bootstrap.py") == BOOTSTRAP
 
 
-def test_a_job_that_does_not_start_is_reported_and_releases_the_lease(
+def test_emergency_job_that_fails_to_start_is_reported_and_releases_the_lease(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = site.add("pve01")
@@ -249,7 +251,9 @@ def test_a_job_that_does_not_start_is_reported_and_releases_the_lease(
 
 
 @pytest.mark.parametrize("failing", [("receive",), ("receive", "inbox")], ids=["hand-over", "all SSH"])
-def test_an_earlier_deadline_reaches_a_peer_after_a_failed_attempt(site: Site, failing: tuple[str, ...]) -> None:
+def test_earlier_emergency_deadline_reaches_a_peer_after_a_failed_ssh_attempt(
+    site: Site, failing: tuple[str, ...]
+) -> None:
     peer, node = site.add("pve01", {100: FakeGuest(inf)}), site.add("pve02")
     site.hand_over(600)
     site.run_jobs(until=2)
@@ -262,7 +266,7 @@ def test_an_earlier_deadline_reaches_a_peer_after_a_failed_attempt(site: Site, f
     assert peer.off_at <= 30
 
 
-def test_a_deadline_that_is_brought_forward_twice_reaches_a_peer(site: Site) -> None:
+def test_emergency_deadline_that_is_shortened_twice_reaches_a_peer(site: Site) -> None:
     peer = site.add("pve01", {100: FakeGuest(inf)})
     site.add("pve02", {101: FakeGuest(inf)})
     for seconds in (600, 300, 26):
@@ -272,7 +276,7 @@ def test_a_deadline_that_is_brought_forward_twice_reaches_a_peer(site: Site) -> 
     assert float(peer.read(f"{STATE_DIRECTORY}/deadline")) <= 30
 
 
-def test_guests_wait_for_the_startup_order_of_a_member_that_gets_the_job_late(site: Site) -> None:
+def test_emergency_job_honours_the_startup_order_of_a_member_that_gets_the_job_late(site: Site) -> None:
     database, web = FakeGuest(config={"startup": "1"}), FakeGuest(config={"startup": "2"})
     site.add("pve01", {100: database})
     site.add("pve02", {101: web})
@@ -282,7 +286,7 @@ def test_guests_wait_for_the_startup_order_of_a_member_that_gets_the_job_late(si
     assert web.stops_at <= database.asked_at < inf
 
 
-def test_the_final_record_reaches_a_peer_over_a_slow_link(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_final_emergency_record_reaches_a_peer_over_a_slow_link(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     node, peer = site.add("pve01", {100: FakeGuest()}), site.add("pve02")
     peer.reaches_peers, peer.ineffective = False, (POWER_OFF,)
     # Only SSH is slow, so the node's own disk does not delay the power-off.
