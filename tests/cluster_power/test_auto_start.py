@@ -299,12 +299,12 @@ def test_agent_start_command_is_refused_with_plan_and_on_a_workstation(stage: Si
         auto_start_command.start_if_requested(host(stage), ChangeOptions())
 
 
-def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
+def after_emergency(root: Path, *, record_age: float) -> SiteStage:
     """Return a cluster that is powered on again after an emergency shutdown.
 
     pve02 missed the shutdown, and the caller's inventory had different node names.
     """
-    stage = with_agents(site_back(folder))
+    stage = with_agents(site_back(root))
     started, earlier = datetime.fromtimestamp(NOW - 1000, UTC), "20260101-000000-0001"
     run, at = f"{started:%Y%m%d-%H%M%S}-0001", f"{started:%Y-%m-%dT%H:%M:%SZ}"
     premise = json.dumps({"hostnames": {f"prod-{name}": name for name in NODES}})

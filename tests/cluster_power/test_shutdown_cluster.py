@@ -96,7 +96,7 @@ def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_the
     assert report.state is RunState.DONE, report.steps
     assert stage.is_dark
     assert stage.down_with == []
-    assert "pve02 qm shutdown 103" in commands_run(stage, "qm"), "one that HA ignores obeys"
+    assert "pve02 qm shutdown 103" in commands_run(stage, "qm"), "qm shuts down a guest that HA ignores"
 
     stage.switch_on()
     stage.pass_time(5)
@@ -105,7 +105,7 @@ def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_the
 
     assert report.state is RunState.DONE, report.steps
     assert running(stage) == HOME
-    assert "pve02 qm start 103" not in commands_run(stage, "qm"), "HA starts its own"
+    assert "pve02 qm start 103" not in commands_run(stage, "qm"), "HA starts the HA guests"
     assert "state started" in stage.cluster.ha.resources
 
 
@@ -261,7 +261,9 @@ def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_
 
     assert running(stage).keys() == {100, 102, 110}
     assert report.state is RunState.PARTLY
-    assert "pve03" in next(step.why for step in report.steps if step.id == "ha/arm"), "HA would start its guests twice"
+    assert "pve03" in next(step.why for step in report.steps if step.id == "ha/arm"), (
+        "HA could start the guests of pve03 a second time"
+    )
 
 
 @pytest.mark.sweep

@@ -106,7 +106,7 @@ def test_last_node_of_a_cluster_shutdown_records_the_run_as_done_and_releases_th
 
     assert [run_state(run.entries) for run in known.runs] == [RunState.DONE]
     assert not known.leases
-    assert not list((stage.root / "locks").iterdir()), "without quorum nobody could have taken the lock away"
+    assert not list((stage.root / "locks").iterdir()), "the lock could not be removed later, without quorum"
 
 
 @pytest.mark.slow

@@ -212,7 +212,7 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
     assert report.state is RunState.DONE, report.steps
     assert running(stage)[105] == "pve01"
     assert "pve02" not in running(stage).values()
-    assert not [line for _, line in stage.asked if "105" in line], "nobody has touched it"
+    assert not [line for _, line in stage.asked if "105" in line], "no command was run for VM 105"
 
 
 @pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
@@ -291,7 +291,7 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
     assert {step.id: step.why for step in report.steps}[
         "left/pve02"
     ] == "maintenance mode on pve02 was disabled outside this run"
-    assert running(stage)[100] != "pve02", "the others have left all the same"
+    assert running(stage)[100] != "pve02", "the non-HA guests have still migrated"
 
 
 @pytest.mark.sweep

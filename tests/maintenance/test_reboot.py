@@ -42,7 +42,7 @@ def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: Drain
     assert running(stage) == HOME
     assert stage.down_with == []
     reboots = [step.id for step in report.steps if step.id.startswith("reboot/")]
-    assert reboots[-1] == "reboot/pve01", "the HA manager's is the last"
+    assert reboots[-1] == "reboot/pve01", "the CRM's node is rebooted last"
 
 
 @pytest.mark.slow
@@ -162,9 +162,9 @@ def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_ho
     assert report.next_command == f"fab run.resume {report.id}"
 
     set_local_node(stage, "pve02", is_local=False)
-    again = take_up(stage.process("two"), Reboot)
-    assert again is not None
-    assert again.state is RunState.DONE, again.steps
+    resumed = take_up(stage.process("two"), Reboot)
+    assert resumed is not None
+    assert resumed.state is RunState.DONE, resumed.steps
     assert boots(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
     assert running(stage) == HOME
 

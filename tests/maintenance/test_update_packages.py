@@ -95,7 +95,7 @@ def test_unsafe_upgrade_revealed_by_apt_update_stops_the_run_before_any_migratio
 
     assert step_ids_in_phase(report, "stuck") == ["lists"]
     assert "an upgrade of pve03 would" in report.steps[0].why
-    assert report.state is RunState.PARTLY, "it keeps nobody out"
+    assert report.state is RunState.PARTLY, "the run has ended and does not block other runs"
     assert running(stage) == HOME
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 0, 0]
 

@@ -1,4 +1,4 @@
-"""Nodes taken out of the nodelist in memory: without quorum, and with locks in the way."""
+"""Test the ``pvecm delnode`` step on an in-memory cluster, also without quorum and with leftover locks."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ RUN = "20261121-032104-0001"
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """Nothing: these tests know who is there."""
+    """An empty premise, because each test passes the nodes to the procedure itself."""
 
 
 @dataclass(frozen=True, slots=True)
-class Leave(Procedure[Premise]):
-    """The step alone, once for each node."""
+class DeleteNodes(Procedure[Premise]):
+    """A procedure that runs only the delnode step, once for each node."""
 
     name: ClassVar[str] = "cluster.a-test"
     reads: ClassVar[frozenset[Section]] = frozenset()
@@ -50,99 +50,99 @@ class Leave(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         leaving = [LeavingNode(node, node, self.staying[0], self.staying, self.votes) for node in self.nodes]
-        yield Lane(tuple(delnode_step(one, gate=(), timeout=20.0) for one in leaving))
+        yield Lane(tuple(delnode_step(node, gate=(), timeout=20.0) for node in leaving))
 
 
-LAST = Leave(("pve03", "pve02"), ("pve01",), votes=1)
-"""One of three is left, and takes the others out."""
+KEEP_ONLY_PVE01 = DeleteNodes(("pve03", "pve02"), ("pve01",), votes=1)
+"""The only surviving node of three removes the other two."""
 
 
-def staged(folder: Path, *dead: str) -> MemberStage:
-    stage = MemberStage(folder, World(3), lambda _stage, _node, _argv: None)
+def staged(directory: Path, *dead: str) -> MemberStage:
+    stage = MemberStage(directory, World(3), lambda _stage, _node, _argv: None)
     for name in dead:
         stage.world.kill(name)
     return stage
 
 
-def start(process: Process, procedure: Leave) -> RunReport:
+def start(process: Process, procedure: DeleteNodes) -> RunReport:
     plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
     assert plan.report.refusals == ()
     return runs.start(plan, process.site(), RUN)
 
 
-def asked(stage: MemberStage) -> list[str]:
+def cluster_commands(stage: MemberStage) -> list[str]:
     return [line for _, line in stage.asked if line.startswith(("pvecm", "corosync-quorumtool"))]
 
 
-def test_with_quorum_it_is_pvecm_alone(tmp_path: Path) -> None:
+def test_delnode_step_with_quorum_runs_only_pvecm_delnode(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", "pve03")
 
-    report = start(stage.process("one"), Leave(("pve03",), ("pve01", "pve02"), votes=0))
+    report = start(stage.process("one"), DeleteNodes(("pve03",), ("pve01", "pve02"), votes=0))
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == ["pvecm delnode pve03"]
+    assert cluster_commands(stage) == ["pvecm delnode pve03"]
     assert "pve03" not in stage.record.read_text()
     assert not stage.lock
 
 
-def test_the_last_of_three_takes_out_both_others_and_keeps_quorum(tmp_path: Path) -> None:
-    """The first delnode costs quorum again, and could not give up its lock: the second would wait for it in vain."""
+def test_last_surviving_node_deletes_both_dead_nodes_and_keeps_quorum(tmp_path: Path) -> None:
+    """The first delnode loses quorum again and cannot release its lock, which would block the second delnode."""
     stage = staged(tmp_path / "stage", "pve02", "pve03")
 
-    report = start(stage.process("one"), LAST)
+    report = start(stage.process("one"), KEEP_ONLY_PVE01)
 
     assert report.state is RunState.DONE, report.steps
-    expect = "corosync-quorumtool -e 1"
-    assert asked(stage) == [expect, "pvecm delnode pve03", expect, "pvecm delnode pve02"]
+    lower_votes = "corosync-quorumtool -e 1"
+    assert cluster_commands(stage) == [lower_votes, "pvecm delnode pve03", lower_votes, "pvecm delnode pve02"]
     assert stage.world.expected == 1
     assert not stage.lock
 
 
-def test_without_quorum_and_without_leave_to_expect_fewer_votes_nothing_is_done(tmp_path: Path) -> None:
+def test_delnode_step_is_refused_without_quorum_if_it_may_not_lower_expected_votes(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", "pve02", "pve03")
 
-    report = start(stage.process("one"), Leave(("pve03",), ("pve01",), votes=0))
+    report = start(stage.process("one"), DeleteNodes(("pve03",), ("pve01",), votes=0))
 
     assert report.state is RunState.REFUSED
     assert "cluster not ready - no quorum?" in report.steps[0].why
     assert "pve03" in stage.record.read_text()
 
 
-def test_a_lock_that_an_earlier_attempt_has_left_is_given_up_at_once(tmp_path: Path) -> None:
-    """It was killed between the reload and the votes. The lock is known by the time at which it was made."""
+def test_delnode_step_removes_the_corosync_conf_lock_left_by_its_earlier_attempt(tmp_path: Path) -> None:
+    """The attempt was killed after the reload, before it lowered the votes. The lock's mtime identifies the lock."""
     stage = staged(tmp_path / "stage", "pve02", "pve03")
     lock = stage.root / "locks" / "file-corosync_conf"
     lock.mkdir()
-    known = stage.node("pve01") / "pvefleet" / "file-corosync_conf"
-    known.write_text(f"{int(lock.stat().st_mtime)}\n")
+    lock_record = stage.node("pve01") / "pvefleet" / "file-corosync_conf"
+    lock_record.write_text(f"{int(lock.stat().st_mtime)}\n")
 
-    report = start(stage.process("one"), LAST)
+    report = start(stage.process("one"), KEEP_ONLY_PVE01)
 
     assert report.state is RunState.DONE, report.steps
     assert not stage.lock
-    assert not known.exists()
+    assert not lock_record.exists()
 
 
-def test_somebody_elses_lock_is_never_removed_but_waited_for(tmp_path: Path) -> None:
-    """Proxmox VE itself gives one up that is left over, when it is asked to."""
+def test_delnode_step_waits_for_a_foreign_corosync_conf_lock_instead_of_removing_it(tmp_path: Path) -> None:
+    """Proxmox VE itself releases a stale lock on request."""
     stage = staged(tmp_path / "stage", "pve03")
     lock = stage.root / "locks" / "file-corosync_conf"
     lock.mkdir()
-    asks = stage.root / "asks"
+    unlock_requests = stage.root / "asks"
     touch = stage.root / "shims" / "touch"
     touch.write_text(
         f'#!/bin/sh\ncase $* in *file-corosync_conf) ;; *) exec /usr/bin/touch "$@" ;; esac\n'
-        f'echo "$1 $2 $3" >>{asks}\n[ "$(wc -l <{asks})" -lt 2 ] || /bin/rmdir {lock}\n'
+        f'echo "$1 $2 $3" >>{unlock_requests}\n[ "$(wc -l <{unlock_requests})" -lt 2 ] || /bin/rmdir {lock}\n'
     )
     touch.chmod(0o755)
 
-    report = start(stage.process("one"), Leave(("pve03",), ("pve01", "pve02"), votes=0))
+    report = start(stage.process("one"), DeleteNodes(("pve03",), ("pve01", "pve02"), votes=0))
 
     assert report.state is RunState.DONE, report.steps
-    assert asks.read_text() == "-c -d @0\n" * 2
+    assert unlock_requests.read_text() == "-c -d @0\n" * 2
 
 
-def test_the_lock_of_another_process_is_kept_if_the_state_of_pmxcfs_cannot_be_read(tmp_path: Path) -> None:
+def test_delnode_step_keeps_a_foreign_lock_when_the_pmxcfs_state_cannot_be_read(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", "pve03")
     pvecm, stat = (stage.root / "shims" / name for name in ("pvecm", "stat"))
     pvecm.write_text(f'{pvecm.read_text()}/bin/mkdir "$lock"\n')
@@ -150,7 +150,7 @@ def test_the_lock_of_another_process_is_kept_if_the_state_of_pmxcfs_cannot_be_re
         stat.read_text().replace("if quorate;", '[ ! -d "$pve/../locks/file-corosync_conf" ] || exit 124\nif quorate;')
     )
 
-    report = start(stage.process("one"), Leave(("pve03",), ("pve01", "pve02"), votes=0))
+    report = start(stage.process("one"), DeleteNodes(("pve03",), ("pve01", "pve02"), votes=0))
 
     assert report.state is RunState.DONE, report.steps
     assert stage.lock

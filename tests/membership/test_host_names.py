@@ -1,4 +1,4 @@
-"""Whatever a node is called on its machine, in hosts.toml and in the cluster: it is judged as with plain names."""
+"""Reports and plans do not depend on how a node is named in its host name, in hosts.toml and in the cluster."""
 
 from __future__ import annotations
 
@@ -43,7 +43,13 @@ from tests.support.replication_world import ReplicationWorld
 
 @dataclass(frozen=True)
 class Name:
-    """What a node's kernel says, its key in hosts.toml, and ``pve_name`` there; None where that is left out."""
+    """The names of one node.
+
+    Attributes:
+        host: the host name that the kernel reports.
+        key: the node's key in hosts.toml.
+        stated: ``pve_name`` in hosts.toml, or None if it is omitted.
+    """
 
     host: str
     key: str
@@ -51,19 +57,19 @@ class Name:
 
     @property
     def pve(self) -> str:
-        """What Proxmox VE calls it."""
+        """Return the node's name in Proxmox VE."""
         return self.host.split(".")[0]
 
 
 def names(number: int) -> st.SearchStrategy[Name]:
-    """Host names with and without capitals and a domain; keys that are the name, the full name, or another."""
+    """Generate host names with and without capitals and a domain. The key is the short name, an FQDN or an alias."""
     domains = st.sampled_from(("", ".lab.test", ".Example.NET"))
-    own = st.sampled_from([f"pve{number:02d}", f"PVE{number:02d}", f"Pve{number:02d}"])
+    short_names = st.sampled_from([f"pve{number:02d}", f"PVE{number:02d}", f"Pve{number:02d}"])
 
-    def keyed(short: str, host: str, domain: str, alias: str) -> Name:
+    def make_name(short: str, host: str, domain: str, alias: str) -> Name:
         return Name(short + host, alias or short + domain, short + domain if alias else None)
 
-    return st.builds(keyed, own, domains, domains, st.sampled_from(("", f"box-{number}")))
+    return st.builds(make_name, short_names, domains, domains, st.sampled_from(("", f"box-{number}")))
 
 
 PLAIN = tuple(Name(f"pve{number:02d}", f"pve{number:02d}", None) for number in (1, 2, 3))
@@ -71,7 +77,7 @@ NAMES = st.tuples(names(1), names(2), names(3))
 
 
 class NamedWorld(ReplicationWorld, HaWorld):
-    """Three nodes with guests, which hosts.toml lists by these names."""
+    """A cluster model of three nodes with guests, which hosts.toml lists under the given names."""
 
     def __init__(self, called: tuple[Name, ...]) -> None:
         self._given = called
@@ -98,14 +104,14 @@ def inventory(called: tuple[Name, ...]) -> Inventory:
     for number, name in enumerate(called, 1):
         text += f'[clusters.lab.nodes."{name.key}"]\naddress = "192.0.2.{number}"\n'
         text += f'pve_name = "{name.stated}"\n' if name.stated else ""
-    with TemporaryDirectory() as folder:
-        path = Path(folder, "hosts.toml")
+    with TemporaryDirectory() as directory:
+        path = Path(directory, "hosts.toml")
         path.write_text(text)
         return load_inventory(path)
 
 
 def well(_world: NamedWorld) -> None:
-    """Nothing is wrong."""
+    """Leave the cluster healthy."""
 
 
 def one_is_dead(world: NamedWorld) -> None:
@@ -113,12 +119,13 @@ def one_is_dead(world: NamedWorld) -> None:
 
 
 def one_is_cut_off(world: NamedWorld) -> None:
+    """Partition the third node from the others, and make the second node reject the SSH login."""
     world[world.third].part = 1
     world[world.second].unreachable = UnreachableReason.AUTH_REJECTED
 
 
 def one_was_removed(world: NamedWorld) -> None:
-    """It has booted again with what it had of the cluster."""
+    """Simulate a removed node that has booted again with its old cluster configuration."""
     node = world[world.third]
     for source in ("conf-local", "conf-cluster"):
         node.overrides[source] = (0, world._conf(2), "")
@@ -128,61 +135,65 @@ def one_was_removed(world: NamedWorld) -> None:
 
 
 def planned(procedure: Callable[[NamedWorld], Procedure[Any]]) -> Callable[[NamedWorld], object]:
-    def judge(world: NamedWorld) -> object:
-        made = procedure(world)
-        return planning.plan(made, world.facts(*(one for one in made.reads if isinstance(one, Section))), ()).report
+    def build_report(world: NamedWorld) -> object:
+        instance = procedure(world)
+        return planning.plan(
+            instance, world.facts(*(section for section in instance.reads if isinstance(section, Section))), ()
+        ).report
 
-    return judge
+    return build_report
 
 
 def reported(report: Callable[[ClusterFacts], object], *sections: Section) -> Callable[[NamedWorld], object]:
     return lambda world: report(world.facts(*sections))
 
 
-def third(world: NamedWorld) -> str:
+def third_node_key(world: NamedWorld) -> str:
     return world.inventory.nodes[2].name
 
 
-JUDGEMENTS: dict[str, Callable[[NamedWorld], object]] = {
+REPORT_BUILDERS: dict[str, Callable[[NamedWorld], object]] = {
     "status": reported(status_report),
     "check": reported(check_report, GUESTS, HEALTH, CERTIFICATES, REPLICATION),
     "guests": reported(lambda facts: guest_list(facts, parse("@all")), GUESTS, GUEST_CONFIGS),
     "ha": reported(ha_report, HA),
     "replication": reported(replication_report, REPLICATION, GUEST_CONFIGS, GUESTS, HA),
     "snapshot": planned(lambda _: CreateSnapshots("@all", "before")),
-    "reset": planned(lambda world: ResetNode(third(world))),
-    "remove": planned(lambda world: RemoveNode((third(world),))),
+    "reset": planned(lambda world: ResetNode(third_node_key(world))),
+    "remove": planned(lambda world: RemoveNode((third_node_key(world),))),
 }
 
 
-def plainly(report: object, called: tuple[Name, ...]) -> Any:
-    """Return a report with plain names in the place of the others, and whatever may follow their order sorted."""
+def normalize_report(report: object, called: tuple[Name, ...]) -> Any:
+    """Return the report with all node names replaced by plain names, and with all name-dependent order removed."""
     text = json.dumps(asdict(report), default=str)  # type: ignore[call-overload]
     plain = {
-        one: usual.key for name, usual in zip(called, PLAIN, strict=True) for one in (name.host, name.key, name.pve)
+        variant: plain_form.key
+        for name, plain_form in zip(called, PLAIN, strict=True)
+        for variant in (name.host, name.key, name.pve)
     }
-    known = "|".join(re.escape(one) for one in sorted(plain, key=len, reverse=True))
-    return in_order(json.loads(re.sub(known, lambda match: plain[match[0]], text)))
+    known = "|".join(re.escape(variant) for variant in sorted(plain, key=len, reverse=True))
+    return sort_recursively(json.loads(re.sub(known, lambda match: plain[match[0]], text)))
 
 
-def in_order(value: Any) -> Any:
+def sort_recursively(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: in_order(one) for key, one in value.items()}
+        return {key: sort_recursively(item) for key, item in value.items()}
     if isinstance(value, str):
         return sorted(re.split(r"[, ]+", value))
-    return sorted(map(in_order, value), key=json.dumps) if isinstance(value, list) else value
+    return sorted(map(sort_recursively, value), key=json.dumps) if isinstance(value, list) else value
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("judge", JUDGEMENTS.values(), ids=JUDGEMENTS)
-@pytest.mark.parametrize("happens", [well, one_is_dead, one_is_cut_off, one_was_removed])
+@pytest.mark.parametrize("build_report", REPORT_BUILDERS.values(), ids=REPORT_BUILDERS)
+@pytest.mark.parametrize("scenario", [well, one_is_dead, one_is_cut_off, one_was_removed])
 @given(called=NAMES)
 @settings(max_examples=8)
-def test_names_change_no_judgement(
-    judge: Callable[[NamedWorld], object], happens: Callable[[NamedWorld], None], called: tuple[Name, ...]
+def test_reports_and_plans_do_not_depend_on_node_name_case_domain_or_alias(
+    build_report: Callable[[NamedWorld], object], scenario: Callable[[NamedWorld], None], called: tuple[Name, ...]
 ) -> None:
-    usual, other = NamedWorld(PLAIN), NamedWorld(called)
-    happens(usual)
-    happens(other)
+    plain_form, other = NamedWorld(PLAIN), NamedWorld(called)
+    scenario(plain_form)
+    scenario(other)
 
-    assert plainly(judge(other), called) == plainly(judge(usual), PLAIN)
+    assert normalize_report(build_report(other), called) == normalize_report(build_report(plain_form), PLAIN)

@@ -1,4 +1,4 @@
-"""cluster.join in memory: one after another, killed at every moment, broken off at every stage, taken up again."""
+"""Test ``cluster.join`` on an in-memory cluster: sequential joins, interruptions at every stage, resume and undo."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.support.takeover import take_up
 
 
 @pytest.mark.slow
-def test_nodes_join_one_after_another(tmp_path: Path) -> None:
+def test_join_adds_nodes_one_after_another_and_releases_its_leases(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", "pve04")
 
     report = start(stage.process("one"), "pve03", "pve04")
@@ -47,22 +47,25 @@ def test_nodes_join_one_after_another(tmp_path: Path) -> None:
     assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
-def test_members_are_skipped(tmp_path: Path) -> None:
+def test_join_skips_a_node_that_is_already_a_member(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03")
 
     plan = planned(stage.process("one"), "pve01", "pve03")
 
-    assert [(one.code, one.subject) for one in plan.report.findings] == [("PFL-I-0002", "pve01")]
+    assert [(finding.code, finding.subject) for finding in plan.report.findings] == [("PFL-I-0002", "pve01")]
     assert [step.id for step in plan.report.steps] == ["keys", "join/pve03", "finish/pve03"]
 
 
-def test_they_are_told_of_also_where_somebody_elses_join_has_broken_off(tmp_path: Path) -> None:
-    found = planned(left_by(tmp_path / "stage", "outdated").process("one"), "pve01", "pve03").report.findings
+def test_join_plan_reports_both_an_existing_member_and_a_half_joined_node(tmp_path: Path) -> None:
+    findings = planned(left_by(tmp_path / "stage", "outdated").process("one"), "pve01", "pve03").report.findings
 
-    assert {(one.code, one.subject) for one in found} == {("JOI-I-0001", "pve03"), ("PFL-I-0002", "pve01")}
+    assert {(finding.code, finding.subject) for finding in findings} == {
+        ("JOI-I-0001", "pve03"),
+        ("PFL-I-0002", "pve01"),
+    }
 
 
-def test_where_all_are_members_there_is_nothing_to_do_whatever_else_ails_the_cluster(tmp_path: Path) -> None:
+def test_join_of_existing_members_has_nothing_to_do_even_if_a_link_is_down(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 3)
     stage.world.cut.add(("pve03", 1))
 
@@ -71,7 +74,7 @@ def test_where_all_are_members_there_is_nothing_to_do_whatever_else_ails_the_clu
     assert (plan.report.steps, plan.report.refusals) == ((), ())
 
 
-def test_a_member_without_a_certificate_is_finished(tmp_path: Path) -> None:
+def test_join_runs_updatecerts_for_a_member_without_a_certificate(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2)
     stage.certified.remove("pve02")
     stage.mirror(())
@@ -82,90 +85,93 @@ def test_a_member_without_a_certificate_is_finished(tmp_path: Path) -> None:
     assert [line for _, line in stage.asked if line.startswith("pvecm")] == ["pvecm updatecerts"]
 
 
-def test_a_cluster_of_one_is_told_what_it_risks_and_gets_its_second_node(tmp_path: Path) -> None:
+def test_join_of_a_second_node_warns_of_the_temporary_quorum_loss_and_succeeds(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 1, "pve02")
 
     plan = planned(stage.process("one"), "pve02")
     report = runs.start(plan, stage.process("two").site(), RUN)
 
-    assert [one.code for one in plan.report.findings] == ["PFL-W-0022"]
+    assert [finding.code for finding in plan.report.findings] == ["PFL-W-0022"]
     assert report.state is RunState.DONE, report.steps
     assert whole(stage)
 
 
-def sweep(folder: Path, check: Callable[[JoinStage, int], object], members: int, *names: str) -> None:
-    """Kill the join at the moments of an undisturbed one, and let *check* go on from there."""
-    branches.sweep(folder, lambda root: staged(root, members, *names), lambda process: start(process, *names), check)
+def sweep(directory: Path, check: Callable[[JoinStage, int], object], members: int, *names: str) -> None:
+    """Kill the join at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
+    branches.sweep(directory, lambda root: staged(root, members, *names), lambda process: start(process, *names), check)
 
 
-def resumed(stage: JoinStage, moment: int) -> None:
+def check_resume(stage: JoinStage, kill_point: int) -> None:
     report = take_up(stage.process("two"), JoinCluster)
     if report is not None:
-        assert report.state is RunState.DONE, (moment, report.steps)
-        assert added(stage) == ["pve03", "pve04"], moment
-        assert whole(stage), moment
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+        assert report.state is RunState.DONE, (kill_point, report.steps)
+        assert added(stage) == ["pve03", "pve04"], kill_point
+        assert whole(stage), kill_point
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
 
-def undone(stage: JoinStage, moment: int) -> bool:
-    """Who has become a member stays one; who is on the way is out, and the first node has its quorum."""
+def check_undo(stage: JoinStage, kill_point: int) -> bool:
+    """Undo the run, and return whether there was a run to undo.
+
+    A node that has become a member stays one, a half-joined node is removed, and the first node is quorate.
+    """
     report = take_up(stage.process("two"), JoinCluster, runs.undo, sweep="undone")
     if report is not None:
-        assert report.state is RunState.UNDONE, (moment, report.steps)
-        assert whole(stage), moment
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+        assert report.state is RunState.UNDONE, (kill_point, report.steps)
+        assert whole(stage), kill_point
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
     return report is not None
 
 
-def undone_without_it(stage: JoinStage, moment: int) -> None:
-    """The newcomer, and with it its journal, is gone as well."""
+def check_undo_without_joining_node(stage: JoinStage, kill_point: int) -> None:
+    """Undo the run after the joining node has died, so that its journal is unavailable too."""
     stage.world.kill("pve02")
     stage.pass_time(20.0)
-    if undone(stage, moment):
-        assert members(stage) == ["pve01"], moment
+    if check_undo(stage, kill_point):
+        assert members(stage) == ["pve01"], kill_point
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
-    sweep(tmp_path, resumed, 2, "pve03", "pve04")
+def test_resumed_join_adds_each_node_once_at_every_kill_point(tmp_path: Path) -> None:
+    sweep(tmp_path, check_resume, 2, "pve03", "pve04")
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_elsewhere_nobody_is_left_half_way(tmp_path: Path) -> None:
-    sweep(tmp_path, undone, 1, "pve02")
+def test_undo_of_a_join_leaves_no_half_joined_node_at_any_kill_point(tmp_path: Path) -> None:
+    sweep(tmp_path, check_undo, 1, "pve02")
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_undone_without_the_newcomer_the_first_node_has_its_quorum(tmp_path: Path) -> None:
-    sweep(tmp_path, undone_without_it, 1, "pve02")
+def test_undo_of_a_join_restores_quorum_without_the_joining_node_at_every_kill_point(tmp_path: Path) -> None:
+    sweep(tmp_path, check_undo_without_joining_node, 1, "pve02")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
-def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, count: int) -> None:
-    """In a cluster of one that costs quorum: fewer votes are expected first, and the dead node is not needed for it."""
+def test_undo_removes_a_node_that_died_while_joining(tmp_path: Path, count: int) -> None:
+    """A single-node cluster loses quorum, so the undo first lowers expected votes. It does not need the dead node."""
     node = f"pve{count + 1:02d}"
     stage = staged(tmp_path / "stage", count, node, **{node: "dies"})
 
     report = start(stage.process("one"), node)
-    lost = stage.world._quorum(stage.world["pve01"])[0]
-    undone = take_up(stage.process("two"), JoinCluster, runs.undo, sweep="undone")
+    quorum_status = stage.world._quorum(stage.world["pve01"])[0]
+    undo_report = take_up(stage.process("two"), JoinCluster, runs.undo, sweep="undone")
 
     assert phases(report) == {"keys": "done", f"join/{node}": "stuck", f"finish/{node}": "waiting"}
-    assert lost == (2 if count == 1 else 0)
-    assert undone is not None
-    assert undone.state is RunState.UNDONE, undone.steps
+    assert quorum_status == (2 if count == 1 else 0)
+    assert undo_report is not None
+    assert undo_report.state is RunState.UNDONE, undo_report.steps
     assert members(stage) == ["pve01", "pve02"][:count]
     assert whole(stage)
     assert f"AAAAuser{count + 1} " not in stage.keys.read_text()
-    assert undone.next == (
+    assert undo_report.next == (
         f"If a node received cluster configuration but is not a member, reset that node: fab -H {node} cluster.reset",
     )
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("how", "first", "asked"),
+    ("failure", "first_phase", "expected_commands"),
     [
         ("refused", "stuck", ["add", "add"]),
         ("request", "stuck", ["add", "delnode", "add"]),
@@ -174,32 +180,32 @@ def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, coun
     ],
 )
 @pytest.mark.parametrize("count", [1, 2])
-def test_a_join_that_breaks_off_is_taken_up_where_it_stands(
-    tmp_path: Path, count: int, how: str, first: str, asked: list[str]
+def test_interrupted_pvecm_add_is_repeated_or_completed_depending_on_its_progress(
+    tmp_path: Path, count: int, failure: str, first_phase: str, expected_commands: list[str]
 ) -> None:
     node = f"pve{count + 1:02d}"
-    stage = staged(tmp_path / "stage", count, node, **{node: how})
+    stage = staged(tmp_path / "stage", count, node, **{node: failure})
 
     report: RunReport | None = start(stage.process("one"), node)
-    assert phases(report)[f"join/{node}"] == first
-    if first == "stuck":
+    assert phases(report)[f"join/{node}"] == first_phase
+    if first_phase == "stuck":
         assert report is not None
         assert report.next[0].endswith(f"fab run.clean; fab -H {node} cluster.reset")
         report = take_up(stage.process("two"), JoinCluster)
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
-    assert [line.split()[1] for _, line in stage.asked if line.startswith("pvecm")] == asked
+    assert [line.split()[1] for _, line in stage.asked if line.startswith("pvecm")] == expected_commands
     assert whole(stage)
 
 
-def test_over_the_api_too_a_stale_configuration_is_fetched_from_a_member_whose_key_is_known(tmp_path: Path) -> None:
+def test_api_join_stores_the_member_host_key_to_fetch_an_outdated_configuration(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="outdated")
     process = stage.process("one")
     procedure = replace(join(stage, "pve03"), transport=Transport.API)
-    site = replace(process.site(), read_secret=lambda _name: b"hunter2")
+    context = replace(process.site(), read_secret=lambda _name: b"hunter2")
 
-    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
+    report = runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
 
     assert report.state is RunState.DONE, report.steps
     assert (stage.node("pve03") / "ssh/known_hosts").read_text() == "10.77.0.1 ssh-ed25519 AAAAhost1\n"
@@ -208,13 +214,16 @@ def test_over_the_api_too_a_stale_configuration_is_fetched_from_a_member_whose_k
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("how", "asked"), [("request", ["delnode", "add"]), ("quorum", ["updatecerts"]), ("outdated", ["updatecerts"])]
+    ("failure", "expected_commands"),
+    [("request", ["delnode", "add"]), ("quorum", ["updatecerts"]), ("outdated", ["updatecerts"])],
 )
-def test_a_new_join_looks_first_what_an_earlier_one_has_left(tmp_path: Path, how: str, asked: list[str]) -> None:
-    """The earlier run was closed without taking anything back; the cluster has a guest by now."""
-    stage = staged(tmp_path / "stage", 2, "pve03", **{"pve03": how})
+def test_new_join_repairs_or_completes_a_node_left_by_an_interrupted_join(
+    tmp_path: Path, failure: str, expected_commands: list[str]
+) -> None:
+    """The earlier run was closed without an undo, and the cluster has gained a guest since then."""
+    stage = staged(tmp_path / "stage", 2, "pve03", **{"pve03": failure})
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=lambda _moment: kill_once(added(stage))), "pve03")
+        start(stage.process("one", at_moment=lambda _kill_point: kill_once(added(stage))), "pve03")
     stage.pass_time(20.0)
     take_up(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
     before = len(stage.asked)
@@ -225,42 +234,42 @@ def test_a_new_join_looks_first_what_an_earlier_one_has_left(tmp_path: Path, how
 
     assert plan.report.refusals == ()
     assert report.state is RunState.DONE, report.steps
-    assert [line.split()[1] for _, line in stage.asked[before:] if line.startswith("pvecm")] == asked
+    assert [line.split()[1] for _, line in stage.asked[before:] if line.startswith("pvecm")] == expected_commands
     assert whole(stage)
 
 
 @dataclass(frozen=True, slots=True)
-class Without(JoinCluster):
-    """The procedure with one gate left out, also of what takes it back."""
+class JoinWithoutGate(JoinCluster):
+    """A join with one gate removed from its steps and from their undo steps."""
 
     dropped: str = ""
 
     def lanes(self, premise: JoinPremise) -> Iterator[Lane]:
         for lane in JoinCluster.lanes(self, premise):
-            yield Lane(tuple(self.careless(step) for step in lane.steps))
+            yield Lane(tuple(self.drop_gate(step) for step in lane.steps))
 
-    def careless(self, step: Step) -> Step:
-        kept = tuple(one for one in step.gate if getattr(one, "func", one).__name__ != self.dropped)
-        return replace(step, gate=kept, undo=self.careless(step.undo) if step.undo else None)
+    def drop_gate(self, step: Step) -> Step:
+        kept = tuple(check for check in step.gate if getattr(check, "func", check).__name__ != self.dropped)
+        return replace(step, gate=kept, undo=self.drop_gate(step.undo) if step.undo else None)
 
 
-def without(stage: JoinStage, gate: str) -> Without:
-    whole_one = join(stage, "pve03")
-    return Without(whole_one.joiners, login=whole_one.login, dropped=gate)
+def join_without_gate(stage: JoinStage, gate: str) -> JoinWithoutGate:
+    original = join(stage, "pve03")
+    return JoinWithoutGate(original.joiners, login=original.login, dropped=gate)
 
 
 @pytest.mark.parametrize("gate", ["", "join_prechecks_pass"])
-def test_a_guest_that_was_made_meanwhile_would_be_lost_without_the_last_look(tmp_path: Path, gate: str) -> None:
+def test_final_precheck_stops_the_join_of_a_node_that_gained_a_guest_after_planning(tmp_path: Path, gate: str) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03")
     process = stage.process("one")
-    procedure = without(stage, gate)
+    procedure = join_without_gate(stage, gate)
     plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
 
-    def once_begun(_moment: int) -> None:
+    def add_guest_after_start(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
             has_a_guest(stage)
 
-    process.at_moment = once_begun
+    process.at_moment = add_guest_after_start
     runs.start(plan, process.site(), RUN)
 
     assert added(stage) == (["pve03"] if gate else [])
@@ -268,10 +277,12 @@ def test_a_guest_that_was_made_meanwhile_would_be_lost_without_the_last_look(tmp
 
 @pytest.mark.slow
 @pytest.mark.parametrize("gate", ["", "members_see_each_other"])
-def test_nobody_is_given_quorum_while_the_other_members_may_have_it(tmp_path: Path, gate: str) -> None:
+def test_undo_of_a_join_does_not_lower_expected_votes_while_the_members_are_partitioned(
+    tmp_path: Path, gate: str
+) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="dies")
     process = stage.process("one")
-    procedure = without(stage, gate)
+    procedure = join_without_gate(stage, gate)
     runs.start(planning.plan(procedure, process.site().observe(procedure.reads), ()), process.site(), RUN)
     stage.world["pve02"].part = 1
 
@@ -282,7 +293,7 @@ def test_nobody_is_given_quorum_while_the_other_members_may_have_it(tmp_path: Pa
     assert [line for _, line in stage.asked if " -e " in line] == (["corosync-quorumtool -e 2"] * 2 if gate else [])
 
 
-def test_the_impact_names_the_nodes_whose_configuration_is_replaced(tmp_path: Path) -> None:
+def test_join_impact_names_the_nodes_whose_configuration_is_replaced(tmp_path: Path) -> None:
     report = planned(staged(tmp_path / "stage", 2, "pve03", "pve04").process("one"), "pve03", "pve04").report
 
     assert report.impact == ("/etc/pve on pve03, pve04 is replaced with the cluster's configuration",)

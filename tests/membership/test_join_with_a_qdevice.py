@@ -1,4 +1,4 @@
-"""Joins to a cluster that has a QDevice, which Proxmox VE wants out of the way."""
+"""Test joins to a cluster with a QDevice, which Proxmox VE requires to be removed first."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from tests.support.stage import Process
 from tests.support.takeover import take_up
 
 
-def test_a_qdevice_refuses_it(tmp_path: Path) -> None:
+def test_join_without_redo_qdevice_is_refused_when_the_cluster_has_a_qdevice(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", device=True)
 
     assert planned(stage.process("one"), "pve03").report.refusals == ("PFL-E-0021:lab",)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("newcomers", "again"), [(("pve03",), False), (("pve03", "pve04"), True)])
-def test_a_qdevice_is_taken_out_first_and_set_up_again_where_the_number_is_even(
-    tmp_path: Path, newcomers: tuple[str, ...], again: bool
+@pytest.mark.parametrize(("newcomers", "restores_qdevice"), [(("pve03",), False), (("pve03", "pve04"), True)])
+def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
+    tmp_path: Path, newcomers: tuple[str, ...], restores_qdevice: bool
 ) -> None:
     stage = staged(tmp_path / "stage", 2, *newcomers, device=True)
     process = stage.process("one")
@@ -37,20 +37,20 @@ def test_a_qdevice_is_taken_out_first_and_set_up_again_where_the_number_is_even(
 
     assert plan.report.refusals == ()
     assert report.state is RunState.DONE, report.steps
-    told = [step.title for step in plan.report.steps if step.id.startswith(("qdevice", "join"))]
-    assert [title.partition("(new total: ")[2].partition(" votes")[0] for title in told] == (
-        ["2", "3", "4", "5"] if again else ["2", "3"]
+    titles = [step.title for step in plan.report.steps if step.id.startswith(("qdevice", "join"))]
+    assert [title.partition("(new total: ")[2].partition(" votes")[0] for title in titles] == (
+        ["2", "3", "4", "5"] if restores_qdevice else ["2", "3"]
     )
-    orders = [" ".join(line.split()[1:3]) for _, line in stage.asked if line.startswith("pvecm")]
-    setup = ["qdevice setup"] if again else []
-    assert orders == ["qdevice remove", *["add 10.77.0.1"] * len(newcomers), *setup]
-    assert (stage.world.device is not None) is again
+    commands = [" ".join(line.split()[1:3]) for _, line in stage.asked if line.startswith("pvecm")]
+    setup = ["qdevice setup"] if restores_qdevice else []
+    assert commands == ["qdevice remove", *["add 10.77.0.1"] * len(newcomers), *setup]
+    assert (stage.world.device is not None) is restores_qdevice
     assert report.left == ()
     assert whole(stage)
 
 
-def with_device(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
-    """Join nodes; the plan, and Proxmox VE's commands in their order."""
+def plan_and_join(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
+    """Join the nodes unless the plan is refused. Return the plan and the ``pvecm`` commands in the order they ran."""
     process, procedure = stage.process("one"), replace(join(stage, *names), redo_qdevice=redo)
     plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
     if not plan.report.refusals:
@@ -61,15 +61,15 @@ def with_device(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Pla
     return plan, [line.partition(" 1")[0] for line in lines]
 
 
-def test_a_qdevice_refuses_a_node_that_is_only_in_the_nodelist_as_well(tmp_path: Path) -> None:
-    plan, asked = with_device(left_by(tmp_path / "stage", "request"), "pve03", redo=False)
+def test_qdevice_also_blocks_the_join_of_a_node_with_a_stale_nodelist_entry(tmp_path: Path) -> None:
+    plan, commands = plan_and_join(left_by(tmp_path / "stage", "request"), "pve03", redo=False)
 
-    assert (plan.report.refusals, asked) == (("PFL-E-0021:lab",), [])
+    assert (plan.report.refusals, commands) == (("PFL-E-0021:lab",), [])
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("how", "others", "asked"),
+    ("failure", "others", "expected_commands"),
     [
         ("request", (), ["delnode pve03", "qdevice remove", "add"]),
         ("request", ("pve04",), ["delnode pve03", "qdevice remove", "add", "add", "qdevice setup"]),
@@ -78,47 +78,47 @@ def test_a_qdevice_refuses_a_node_that_is_only_in_the_nodelist_as_well(tmp_path:
         ("outdated", ("pve04",), ["updatecerts", "qdevice remove", "add", "qdevice setup"]),
     ],
 )
-def test_a_qdevice_is_removed_when_whoever_is_in_the_nodelist_is_online(
-    tmp_path: Path, how: str, others: tuple[str, ...], asked: list[str]
+def test_join_removes_the_qdevice_only_after_all_nodes_in_the_nodelist_are_online(
+    tmp_path: Path, failure: str, others: tuple[str, ...], expected_commands: list[str]
 ) -> None:
-    """``pvecm`` refuses it before."""
-    stage = left_by(tmp_path / "stage", how, *others)
+    """``pvecm`` refuses to remove a QDevice while a node in the nodelist is offline."""
+    stage = left_by(tmp_path / "stage", failure, *others)
 
-    assert with_device(stage, *others, "pve03", redo=True)[1] == asked
+    assert plan_and_join(stage, *others, "pve03", redo=True)[1] == expected_commands
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_a_node_that_was_only_listed_is_joined_without_the_qdevice(
+def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_kill_point(
     tmp_path: Path,
 ) -> None:
-    def check(stage: JoinStage, moment: int) -> None:
+    def check(stage: JoinStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), JoinCluster)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert added(stage) == ["pve03"], moment
-            assert whole(stage), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert added(stage) == ["pve03"], kill_point
+            assert whole(stage), kill_point
 
     def begin(process: Process) -> None:
         procedure = replace(join(process.stage, "pve03"), redo_qdevice=True)  # type: ignore[arg-type]
-        site = process.site()
-        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
+        context = process.site()
+        runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
 
     branches.sweep(tmp_path, lambda root: left_by(root, "request"), begin, check)
 
 
 @pytest.mark.parametrize("redo", [False, True])
-def test_what_a_member_lacks_is_none_of_the_qdevices_business(tmp_path: Path, redo: bool) -> None:
+def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_path: Path, redo: bool) -> None:
     stage = staged(tmp_path / "stage", 2, device=True)
     stage.certified.remove("pve02")
     stage.mirror(())
 
-    assert with_device(stage, "pve02", redo=redo)[1] == ["updatecerts"]
+    assert plan_and_join(stage, "pve02", redo=redo)[1] == ["updatecerts"]
     assert stage.world.device is not None
 
 
-@pytest.mark.parametrize("how", ["quorum", "outdated"])
-def test_nor_is_a_join_that_only_has_to_be_finished(tmp_path: Path, how: str) -> None:
-    stage = left_by(tmp_path / "stage", how)
+@pytest.mark.parametrize("failure", ["quorum", "outdated"])
+def test_join_keeps_the_qdevice_when_an_interrupted_join_only_needs_completing(tmp_path: Path, failure: str) -> None:
+    stage = left_by(tmp_path / "stage", failure)
 
-    assert with_device(stage, "pve03", redo=False)[1] == ["updatecerts"]
+    assert plan_and_join(stage, "pve03", redo=False)[1] == ["updatecerts"]
     assert stage.world.device is not None

@@ -1,4 +1,4 @@
-"""From a command line to a join: whether there is a cluster at all, and by which key we log in."""
+"""Test how the join and create commands build their procedures: cluster detection, login key and polled facts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def join(fleet: Fleet) -> ProcedureWithFacts:
     return membership.join(fleet, to="", addresses=(), votes="1", transport="ssh", fingerprint="", redo_qdevice=False)
 
 
-def test_a_cluster_that_nobody_could_be_asked_about_is_not_said_to_be_missing() -> None:
+def test_join_does_not_suggest_cluster_create_when_the_members_are_unreachable() -> None:
     world = World(2)
     world.newcomer("pve03")
     world.kill("pve01")
@@ -35,7 +35,7 @@ def test_a_cluster_that_nobody_could_be_asked_about_is_not_said_to_be_missing() 
     assert "cluster.create" not in refused.value.hint
 
 
-def test_where_everybody_says_that_there_is_none_it_is_to_be_begun() -> None:
+def test_join_suggests_cluster_create_when_all_nodes_are_standalone() -> None:
     world = World(0)
     world.newcomer("pve01")
     world.newcomer("pve02")
@@ -52,7 +52,7 @@ def login(fleet: Fleet) -> str:
     return procedure.login
 
 
-def test_the_cluster_gets_the_key_of_the_agent_that_the_node_accepts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_join_authorizes_the_ssh_agent_key_that_the_joining_node_accepts(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(2)
     world.newcomer("pve03")
     text = str(world.answer("pve03", "ssh-keys")[1])
@@ -65,17 +65,17 @@ def test_the_cluster_gets_the_key_of_the_agent_that_the_node_accepts(monkeypatch
     assert login(fleet_of(world, "pve03")) == ""
 
 
-def test_a_key_file_gives_its_public_half(tmp_path: Path) -> None:
+def test_join_authorizes_the_public_key_of_the_configured_identity_file(tmp_path: Path) -> None:
     world = World(2)
     world.newcomer("pve03")
     fleet = fleet_of(world, "pve03")
     (tmp_path / "id.pub").write_text(f"{KEY} me@here\n")
-    targets = tuple(replace(one, identity=tmp_path / "id") for one in fleet.targets)
+    targets = tuple(replace(target, identity=tmp_path / "id") for target in fleet.targets)
 
     assert login(replace(fleet, targets=targets)) == f"{KEY} me@here"
 
 
-def test_what_is_read_beforehand_is_all_that_the_procedures_read() -> None:
+def test_create_and_join_commands_poll_exactly_the_sections_their_procedures_read() -> None:
     new, world = World(0), World(2)
     new.newcomer("pve01")
     world.newcomer("pve03")

@@ -1,4 +1,4 @@
-"""What speaks against a node joining: one finding for each precondition that does not hold, none where all do."""
+"""Test the pre-checks for a join: each failed precondition produces one finding."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ NEW = "pve09"
 
 
 @dataclass
-class Site:
-    """Three members, and a node that is to join them; what lies between them."""
+class JoinScenario:
+    """A cluster model, by default of three members, with the joining nodes and the network between them."""
 
     world: World = field(default_factory=lambda: World(3))
     network: Network = field(default_factory=Network)
@@ -44,135 +44,151 @@ class Site:
 
     def report(self, *names: str) -> PreflightReport:
         facts = self.world.facts(PREFLIGHT, HA)
-        chosen = [self.candidate(name) for name in names or self.newcomers]
+        candidates = [self.candidate(name) for name in names or self.newcomers]
         return preflight_report(
-            facts, chosen, supplement_from_facts(facts, self.network.look(select_participants(facts, chosen)))
+            facts, candidates, supplement_from_facts(facts, self.network.look(select_participants(facts, candidates)))
         )
 
-    def found(self, *names: str) -> list[tuple[str, str]]:
-        return [(one.code, one.subject) for one in self.report(*names).findings if one.code != KEYS]
+    def finding_keys(self, *names: str) -> list[tuple[str, str]]:
+        return [
+            (finding.code, finding.subject)
+            for finding in self.report(*names).findings
+            if finding.code != KEYS_NOT_EXCHANGED
+        ]
 
 
-KEYS = "PFL-I-0032"
-"""No two nodes of these worlds know each other's keys."""
+KEYS_NOT_EXCHANGED = "PFL-I-0032"
+"""This finding is normally present, because the nodes of these cluster models have not exchanged SSH keys."""
 
-Spoil = Callable[[Site], object]
-
-
-def says(source: str, text: str, exit_: int = 0, err: str = "", *, on: str = NEW) -> Spoil:
-    return lambda site: site.world[on].overrides.update({source: (exit_, text, err)})
+Fault = Callable[[JoinScenario], object]
 
 
-def is_(attribute: str, value: object, *, on: str = NEW) -> Spoil:
-    return lambda site: setattr(site.world[on], attribute, value)
+def override_source(source: str, text: str, exit_: int = 0, err: str = "", *, on: str = NEW) -> Fault:
+    return lambda scenario: scenario.world[on].overrides.update({source: (exit_, text, err)})
 
 
-def in_conf(site: Site, text: str) -> None:
+def set_node_attribute(attribute: str, value: object, *, on: str = NEW) -> Fault:
+    return lambda scenario: setattr(scenario.world[on], attribute, value)
+
+
+def set_corosync_conf(scenario: JoinScenario, text: str) -> None:
     for source in ("conf-local", "conf-cluster"):
-        site.world[NEW].overrides[source] = (0, text, "")
+        scenario.world[NEW].overrides[source] = (0, text, "")
 
 
-def another_cluster(site: Site) -> None:
-    in_conf(site, str(World(5, name="other").answer("pve01", "conf-local")[1]).replace("version: 3", "version: 9"))
+def another_cluster(scenario: JoinScenario) -> None:
+    """Give the joining node the corosync.conf of a different cluster."""
+    set_corosync_conf(
+        scenario, str(World(5, name="other").answer("pve01", "conf-local")[1]).replace("version: 3", "version: 9")
+    )
 
 
-def removed(site: Site) -> None:
-    in_conf(site, str(site.world.answer("pve01", "conf-local")[1]).replace("config_version: 3", "config_version: 2"))
+def removed(scenario: JoinScenario) -> None:
+    """Give the joining node an old corosync.conf of this cluster, as a removed node has."""
+    set_corosync_conf(
+        scenario, str(scenario.world.answer("pve01", "conf-local")[1]).replace("config_version: 3", "config_version: 2")
+    )
 
 
-def broke_off(site: Site) -> None:
-    site.world.alone.clear()
-    site.world[NEW].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
+def broke_off(scenario: JoinScenario) -> None:
+    """Simulate an interrupted join: the node is in the nodelist but has no corosync key."""
+    scenario.world.alone.clear()
+    scenario.world[NEW].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
 
 
-def away(site: Site) -> None:
-    site.world.alone.clear()
-    site.world[NEW].corosync = "stopped"
+def away(scenario: JoinScenario) -> None:
+    """Make the joining node a member whose corosync is stopped."""
+    scenario.world.alone.clear()
+    scenario.world[NEW].corosync = "stopped"
 
 
-def two_gone(site: Site) -> None:
-    site.world.kill("pve02")
-    site.world.kill("pve03")
+def two_gone(scenario: JoinScenario) -> None:
+    """Kill two of the three members, so that the cluster loses quorum."""
+    scenario.world.kill("pve02")
+    scenario.world.kill("pve03")
 
 
-def earlier_guest(site: Site) -> None:
+def earlier_guest(scenario: JoinScenario) -> None:
+    """Leave a guest configuration under the joining node's name in the cluster."""
     listing = f'{{"version": 2, "ids": {{"105": {{"node": "{NEW}", "type": "lxc", "version": 1}}}}}}'
     for name in ("pve01", "pve02", "pve03"):
-        site.world[name].overrides["vmlist"] = (0, listing, "")
+        scenario.world[name].overrides["vmlist"] = (0, listing, "")
 
 
-def of_new(ways: str, link: int = 0) -> Spoil:
-    """Everything on a link between the newcomer and the others belongs to this set of the network's."""
+def link_fault(fault: str, link: int = 0) -> Fault:
+    """Return a fault that adds all paths of *link* to and from the joining node to the ``Network`` set *fault*."""
 
-    def spoil(site: Site) -> None:
+    def spoil(scenario: JoinScenario) -> None:
         for other in ("pve01", "pve02", "pve03"):
-            getattr(site.network, ways).update({(NEW, other, link), (other, NEW, link)})
+            getattr(scenario.network, fault).update({(NEW, other, link), (other, NEW, link)})
 
     return spoil
 
 
-def slow(site: Site) -> None:
+def slow(scenario: JoinScenario) -> None:
+    """Give link 0 of the joining node a latency of 7 ms."""
     for other in ("pve01", "pve02", "pve03"):
-        site.network.latency.update({(NEW, other, 0): 7.0, (other, NEW, 0): 7.0})
+        scenario.network.latency.update({(NEW, other, 0): 7.0, (other, NEW, 0): 7.0})
 
 
-def late(site: Site) -> None:
-    of_new("lost")(site)
-    site.network.late[NEW] = 7.0
+def late(scenario: JoinScenario) -> None:
+    """Start the joining node's probe 7 seconds late, and drop its datagrams on link 0."""
+    link_fault("lost")(scenario)
+    scenario.network.late[NEW] = 7.0
 
 
-CASES: tuple[tuple[str, str, Spoil], ...] = (
-    ("NOD-E-0011", NEW, is_("hostname", "pve08")),
+CASES: tuple[tuple[str, str, Fault], ...] = (
+    ("NOD-E-0011", NEW, set_node_attribute("hostname", "pve08")),
     ("CFG-E-0004", NEW, another_cluster),
-    ("PFL-E-0004", NEW, lambda site: site.world.kill(NEW)),
-    ("PFL-E-0004", NEW, says("interfaces", "", 1, "boom")),
-    ("PFL-E-0004", NEW, is_("pmxcfs", "stopped")),
-    ("PFL-W-0005", NEW, says("free", "1048576\n")),
+    ("PFL-E-0004", NEW, lambda scenario: scenario.world.kill(NEW)),
+    ("PFL-E-0004", NEW, override_source("interfaces", "", 1, "boom")),
+    ("PFL-E-0004", NEW, set_node_attribute("pmxcfs", "stopped")),
+    ("PFL-W-0005", NEW, override_source("free", "1048576\n")),
     ("PFL-E-0006", NEW, broke_off),
     ("PFL-E-0007", NEW, away),
     ("PFL-E-0008", NEW, removed),
-    ("PFL-E-0008", NEW, says("authkey", "b" * 64 + "  /etc/corosync/authkey\n")),
-    ("PFL-E-0009", NEW, lambda site: site.world[NEW].vms.update({100: "stopped"})),
-    ("PFL-E-0010", NEW, says("names", f"{NEW} 127.0.1.1\n")),
-    ("PFL-E-0010", NEW, says("names", f"{NEW}\n")),
-    ("PFL-E-0010", NEW, says("names", f"{NEW} 192.0.2.77\n")),
+    ("PFL-E-0008", NEW, override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n")),
+    ("PFL-E-0009", NEW, lambda scenario: scenario.world[NEW].vms.update({100: "stopped"})),
+    ("PFL-E-0010", NEW, override_source("names", f"{NEW} 127.0.1.1\n")),
+    ("PFL-E-0010", NEW, override_source("names", f"{NEW}\n")),
+    ("PFL-E-0010", NEW, override_source("names", f"{NEW} 192.0.2.77\n")),
     ("PFL-W-0012", NEW, earlier_guest),
-    ("PFL-W-0013", NEW, says("cluster-files", f"node {NEW}\nfile jobs.cfg\n")),
-    ("PFL-W-0014", f"{NEW}/local-zfs", says("replication-storages", "dir: local\n\tpath /var/lib/vz\n")),
-    ("PFL-E-0016", NEW, is_("version", "8.4.1")),
-    ("PFL-W-0017", NEW, is_("version", "9.1.2")),
-    ("PFL-W-0018", NEW, is_("clock", 4.0)),
-    ("CLK-W-0002", NEW, says("ntp", "no\n")),
+    ("PFL-W-0013", NEW, override_source("cluster-files", f"node {NEW}\nfile jobs.cfg\n")),
+    ("PFL-W-0014", f"{NEW}/local-zfs", override_source("replication-storages", "dir: local\n\tpath /var/lib/vz\n")),
+    ("PFL-E-0016", NEW, set_node_attribute("version", "8.4.1")),
+    ("PFL-W-0017", NEW, set_node_attribute("version", "9.1.2")),
+    ("PFL-W-0018", NEW, set_node_attribute("clock", 4.0)),
+    ("CLK-W-0002", NEW, override_source("ntp", "no\n")),
     ("PFL-E-0019", "lab", two_gone),
-    ("PFL-E-0020", "lab", is_("corosync", "stopped", on="pve02")),
-    ("PFL-E-0021", "lab", lambda site: setattr(site.world, "device", Device())),
-    ("PFL-E-0024", "lab", says("cluster-files", "node pve01\nlocked\n", on="pve01")),
-    ("CFG-E-0008", "lab", says("authkey", "b" * 64 + "  /etc/corosync/authkey\n", on="pve02")),
-    ("PFL-E-0025", NEW, lambda site: site.network.closed.add((NEW, 22))),
-    ("PFL-E-0026", f"{NEW}/link0", of_new("lost")),
-    ("PFL-W-0027", NEW, lambda site: site.network.closed.add((NEW, 8006))),
-    ("PFL-W-0028", f"{NEW}/link0", of_new("narrow")),
+    ("PFL-E-0020", "lab", set_node_attribute("corosync", "stopped", on="pve02")),
+    ("PFL-E-0021", "lab", lambda scenario: setattr(scenario.world, "device", Device())),
+    ("PFL-E-0024", "lab", override_source("cluster-files", "node pve01\nlocked\n", on="pve01")),
+    ("CFG-E-0008", "lab", override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n", on="pve02")),
+    ("PFL-E-0025", NEW, lambda scenario: scenario.network.closed.add((NEW, 22))),
+    ("PFL-E-0026", f"{NEW}/link0", link_fault("lost")),
+    ("PFL-W-0027", NEW, lambda scenario: scenario.network.closed.add((NEW, 8006))),
+    ("PFL-W-0028", f"{NEW}/link0", link_fault("narrow")),
     ("PFL-W-0029", f"{NEW}/link0", slow),
-    ("PFL-W-0030", f"{NEW}/link0", of_new("mute")),
-    ("PFL-W-0031", NEW, lambda site: site.network.names.update({("pve01", NEW): ["192.0.2.77"]})),
+    ("PFL-W-0030", f"{NEW}/link0", link_fault("mute")),
+    ("PFL-W-0031", NEW, lambda scenario: scenario.network.names.update({("pve01", NEW): ["192.0.2.77"]})),
     ("PFL-W-0035", f"{NEW}/link0", late),
-    ("PFL-W-0033", NEW, lambda site: site.network.broken.update({NEW: CommandResult(127, b"", b"no python3")})),
-    ("PFL-W-0038", NEW, says("corosync-version", "Corosync Cluster Engine, version '3.1.7'\n")),
-    ("PFL-W-0039", "pve02/link1", lambda site: site.world.cut.add(("pve02", 1))),
-    ("PFL-W-0041", f"{NEW}/link0", of_new("lossy")),
-    ("NOD-W-0014", "pve02", says("host-key", "own ssh-rsa AAAAnew\nknown ssh-rsa AAAAold\n", on="pve02")),
-    ("PFL-W-0040", NEW, says("guest-tasks", "UPID:pve09:0000A1B2:0009FD5B:6B01211B:aptupdate::root@pam:\n")),
+    ("PFL-W-0033", NEW, lambda scenario: scenario.network.broken.update({NEW: CommandResult(127, b"", b"no python3")})),
+    ("PFL-W-0038", NEW, override_source("corosync-version", "Corosync Cluster Engine, version '3.1.7'\n")),
+    ("PFL-W-0039", "pve02/link1", lambda scenario: scenario.world.cut.add(("pve02", 1))),
+    ("PFL-W-0041", f"{NEW}/link0", link_fault("lossy")),
+    ("NOD-W-0014", "pve02", override_source("host-key", "own ssh-rsa AAAAnew\nknown ssh-rsa AAAAold\n", on="pve02")),
+    ("PFL-W-0040", NEW, override_source("guest-tasks", "UPID:pve09:0000A1B2:0009FD5B:6B01211B:aptupdate::root@pam:\n")),
 )
-ELSEWHERE = frozenset(
+TESTED_SEPARATELY = frozenset(
     {"PFL-E-0001", "PFL-I-0002", "PFL-E-0003", "PFL-E-0011", "PFL-W-0015", "PFL-W-0022"}
-    | {"PFL-E-0023", KEYS, "PFL-I-0034", "PFL-E-0036", "PFL-E-0037"}
+    | {"PFL-E-0023", KEYS_NOT_EXCHANGED, "PFL-I-0034", "PFL-E-0036", "PFL-E-0037"}
 )
-"""Codes that have a test of their own below."""
+"""These codes are not in ``CASES`` because they have their own tests."""
 
 
-def test_nothing_speaks_against_an_empty_node() -> None:
-    report = Site().report()
-    assert [one.code for one in report.findings] == [KEYS]
+def test_preflight_passes_for_an_empty_standalone_node() -> None:
+    report = JoinScenario().report()
+    assert [finding.code for finding in report.findings] == [KEYS_NOT_EXCHANGED]
     assert report.exit_code is ExitCode.OK
     assert [(row.name, row.standing, row.comes) for row in report.nodes] == [
         ("pve01", Standing.MEMBER, False),
@@ -182,85 +198,92 @@ def test_nothing_speaks_against_an_empty_node() -> None:
     ]
 
 
-@pytest.mark.parametrize(("code", "subject", "spoil"), CASES)
-def test_each_precondition_that_does_not_hold_is_one_finding(code: str, subject: str, spoil: Spoil) -> None:
-    site = Site()
-    spoil(site)
-    assert site.found() == [(code, subject)]
+@pytest.mark.parametrize(("code", "subject", "fault"), CASES)
+def test_preflight_reports_one_finding_for_each_failed_precondition(code: str, subject: str, fault: Fault) -> None:
+    scenario = JoinScenario()
+    fault(scenario)
+    assert scenario.finding_keys() == [(code, subject)]
 
 
-def test_every_finding_has_its_case() -> None:
+def test_every_preflight_finding_code_has_a_test_case() -> None:
     codes = {entry.code for entry in CATALOGUE if entry.code.startswith("PFL-")}
-    assert codes == {code for code, _, _ in CASES if code.startswith("PFL-")} | ELSEWHERE
+    assert codes == {code for code, _, _ in CASES if code.startswith("PFL-")} | TESTED_SEPARATELY
 
 
-def test_where_nobody_comes_the_members_are_looked_at_among_themselves() -> None:
-    site = Site(newcomers=())
-    site.network.closed.add(("pve02", 22))
-    facts = site.world.facts(PREFLIGHT)
+def test_preflight_without_joining_nodes_checks_the_network_between_the_members() -> None:
+    scenario = JoinScenario(newcomers=())
+    scenario.network.closed.add(("pve02", 22))
+    facts = scenario.world.facts(PREFLIGHT)
     report = preflight_report(
-        facts, [], supplement_from_facts(facts, site.network.look(select_participants(facts, [])))
+        facts, [], supplement_from_facts(facts, scenario.network.look(select_participants(facts, [])))
     )
-    assert [(one.code, one.subject) for one in report.findings if one.code != KEYS] == [("PFL-E-0025", "pve02")]
+    assert [(finding.code, finding.subject) for finding in report.findings if finding.code != KEYS_NOT_EXCHANGED] == [
+        ("PFL-E-0025", "pve02")
+    ]
 
 
-def test_a_node_without_a_storage_cfg_has_the_storage_local_and_loses_none() -> None:
-    site = Site()
-    says("replication-storages", "", 44)(site)
-    assert site.found() == [("PFL-W-0014", f"{NEW}/local-zfs")]
+def test_preflight_reports_no_lost_storage_for_a_node_without_storage_cfg() -> None:
+    scenario = JoinScenario()
+    override_source("replication-storages", "", 44)(scenario)
+    assert scenario.finding_keys() == [("PFL-W-0014", f"{NEW}/local-zfs")]
 
 
-def test_a_failure_of_the_acceptance_suite_is_a_finding() -> None:
-    site = Site()
-    facts, chosen = site.world.facts(PREFLIGHT), [site.candidate(NEW)]
+def test_preflight_reports_each_failed_acceptance_test_as_a_finding() -> None:
+    scenario = JoinScenario()
+    facts, candidates = scenario.world.facts(PREFLIGHT), [scenario.candidate(NEW)]
     tests = [
         SuiteTest(NEW, "it has no guests", SuiteOutcome.FAILED, "100.conf"),
         SuiteTest(NEW, "its clock is ours", SuiteOutcome.PASSED, ""),
         SuiteTest("", "all have one release", SuiteOutcome.FAILED, "8, 9"),
     ]
-    report = preflight_report(facts, chosen, Pairs(()), tests)
-    assert [(one.code, one.subject) for one in report.findings] == [("PFL-E-0036", NEW), ("PFL-E-0036", "@lab")]
+    report = preflight_report(facts, candidates, Pairs(()), tests)
+    assert [(finding.code, finding.subject) for finding in report.findings] == [
+        ("PFL-E-0036", NEW),
+        ("PFL-E-0036", "@lab"),
+    ]
 
 
-def test_the_worst_finding_decides_the_exit_code() -> None:
-    site = Site()
-    slow(site)
-    assert site.report().exit_code is ExitCode.WARNING
-    site.world[NEW].vms[100] = "running"
-    report = site.report()
+def test_preflight_exit_code_follows_the_most_severe_finding() -> None:
+    scenario = JoinScenario()
+    slow(scenario)
+    assert scenario.report().exit_code is ExitCode.WARNING
+    scenario.world[NEW].vms[100] = "running"
+    report = scenario.report()
     assert report.exit_code is ExitCode.CRITICAL
     assert report.findings[0].severity is Severity.CRITICAL
 
 
-def test_a_member_is_noted_and_judged_no_further() -> None:
-    assert Site().found("pve02") == [("PFL-I-0002", "pve02")]
+def test_preflight_notes_an_existing_member_and_skips_its_other_checks() -> None:
+    assert JoinScenario().finding_keys("pve02") == [("PFL-I-0002", "pve02")]
 
 
 # -- links ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_node_that_is_still_listed_is_judged_as_if_it_were_not_which_the_join_sees_to() -> None:
-    site = Site()
-    broke_off(site)
+def test_preflight_reports_a_stale_nodelist_entry_without_blocking_the_join() -> None:
+    scenario = JoinScenario()
+    broke_off(scenario)
 
-    found = site.report(NEW).findings
+    findings = scenario.report(NEW).findings
 
-    assert [one.code for one in found if one.code != KEYS] == ["PFL-E-0006"], "its vote is not missing: it goes"
-    assert not cluster_plan.blocking_findings(found)
-
-
-def armed(site: Site, name: str) -> None:
-    site.world[name].overrides["ha-watchdog"] = (0, "armed\n", "")
+    assert [finding.code for finding in findings if finding.code != KEYS_NOT_EXCHANGED] == ["PFL-E-0006"], (
+        "no missing vote is reported, because the join removes the entry"
+    )
+    assert not cluster_plan.blocking_findings(findings)
 
 
-@pytest.mark.parametrize(("newcomers", "told"), [((NEW, "pve10"), True), ((NEW,), False)], ids=["two", "one"])
-def test_the_watchdog_that_the_first_join_will_ask_about_is_told_before_the_cluster_is_made(
-    newcomers: tuple[str, ...], told: bool
+def arm_watchdog(scenario: JoinScenario, name: str) -> None:
+    scenario.world[name].overrides["ha-watchdog"] = (0, "armed\n", "")
+
+
+@pytest.mark.parametrize(("newcomers", "is_reported"), [((NEW, "pve10"), True), ((NEW,), False)], ids=["two", "one"])
+def test_preflight_warns_of_the_founding_node_watchdog_only_if_a_second_node_will_join(
+    newcomers: tuple[str, ...], is_reported: bool
 ) -> None:
-    site = Site(World(0), newcomers=newcomers)
-    armed(site, NEW)
+    scenario = JoinScenario(World(0), newcomers=newcomers)
+    arm_watchdog(scenario, NEW)
 
-    assert (("JOI-W-0002", NEW) in site.found()) is told
+    assert (("JOI-W-0002", NEW) in scenario.finding_keys()) is is_reported
 
 
 @pytest.mark.parametrize(
@@ -273,32 +296,34 @@ def test_the_watchdog_that_the_first_join_will_ask_about_is_told_before_the_clus
         ((), [NEW, f"{NEW}/link0", f"{NEW}/link1"]),
     ],
 )
-def test_a_newcomer_has_an_address_of_its_own_on_each_link_of_the_cluster(
+def test_preflight_requires_a_local_address_on_each_link_of_the_cluster(
     links: tuple[tuple[int, str], ...], subjects: list[str]
 ) -> None:
-    found = preflight.preflight_findings(Site().world.facts(PREFLIGHT), joiners=[Candidate(NEW, links)])
-    assert [(one.code, one.subject) for one in found] == [("PFL-E-0011", subject) for subject in subjects]
+    findings = preflight.preflight_findings(JoinScenario().world.facts(PREFLIGHT), joiners=[Candidate(NEW, links)])
+    assert [(finding.code, finding.subject) for finding in findings] == [
+        ("PFL-E-0011", subject) for subject in subjects
+    ]
 
 
-def test_an_address_that_a_member_uses_is_refused() -> None:
-    site = Site()
-    site.world[NEW].nodeid = 2
-    codes = [one for one in site.found() if one[0] == "PFL-E-0011"]
+def test_preflight_refuses_a_link_address_that_a_member_already_uses() -> None:
+    scenario = JoinScenario()
+    scenario.world[NEW].nodeid = 2
+    codes = [finding for finding in scenario.finding_keys() if finding[0] == "PFL-E-0011"]
     assert codes == [("PFL-E-0011", f"{NEW}/link0"), ("PFL-E-0011", f"{NEW}/link1")]
 
 
-def test_a_bridge_that_every_member_has_is_missed() -> None:
-    site = Site()
-    _, text, _ = site.world.answer(NEW, "interfaces")
-    site.world[NEW].overrides["interfaces"] = (0, str(text).replace("vmbr0", "vmbr7"), "")
-    assert site.found() == [("PFL-W-0015", NEW)]
+def test_preflight_warns_when_the_joining_node_lacks_a_bridge_that_all_members_have() -> None:
+    scenario = JoinScenario()
+    _, text, _ = scenario.world.answer(NEW, "interfaces")
+    scenario.world[NEW].overrides["interfaces"] = (0, str(text).replace("vmbr0", "vmbr7"), "")
+    assert scenario.finding_keys() == [("PFL-W-0015", NEW)]
 
 
 # -- what a join replaces ---------------------------------------------------------------------------------------------
 
 
-OWN = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: data\n\tpool tank/data\n"
-"""The storage.cfg that the members and the newcomer have."""
+STORAGE_CFG = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: data\n\tpool tank/data\n"
+"""The storage.cfg of the members and of the joining node."""
 
 
 @pytest.mark.parametrize(
@@ -321,96 +346,108 @@ OWN = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: data\n\t
         ),
     ],
 )
-def test_a_storage_that_the_cluster_has_not_or_defines_otherwise_is_lost(old: str, new: str, lost: list[str]) -> None:
-    site = Site()
-    says("replication-storages", OWN)(site)
+def test_preflight_warns_of_a_storage_that_the_cluster_lacks_or_defines_differently(
+    old: str, new: str, lost: list[str]
+) -> None:
+    scenario = JoinScenario()
+    override_source("replication-storages", STORAGE_CFG)(scenario)
     for member in ("pve01", "pve02", "pve03"):
-        says("replication-storages", OWN.replace(old, new), on=member)(site)
-    found = [one for one in site.report().findings if one.code == "PFL-W-0013"]
-    assert [one.subject for one in found] == [NEW] * bool(lost)
-    assert [line for one in found for line in one.evidence] == lost
+        override_source("replication-storages", STORAGE_CFG.replace(old, new), on=member)(scenario)
+    findings = [finding for finding in scenario.report().findings if finding.code == "PFL-W-0013"]
+    assert [finding.subject for finding in findings] == [NEW] * bool(lost)
+    assert [line for finding in findings for line in finding.evidence] == lost
 
 
 # -- votes ------------------------------------------------------------------------------------------------------------
 
 
-def test_the_second_node_of_a_cluster_is_a_risk_that_can_be_taken_later_ones_are_none() -> None:
-    assert Site(World(1), newcomers=(NEW, "pve10")).found() == [("PFL-W-0022", NEW)]
+def test_preflight_warns_of_temporary_quorum_loss_only_for_the_second_node() -> None:
+    assert JoinScenario(World(1), newcomers=(NEW, "pve10")).finding_keys() == [("PFL-W-0022", NEW)]
 
 
-def test_a_newcomer_with_too_many_votes_would_cost_the_cluster_its_quorum() -> None:
-    site = Site(World(2))
-    found = preflight.preflight_findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW, votes=3)])
-    assert [(one.code, one.subject) for one in found] == [("PFL-E-0023", NEW)]
+def test_preflight_refuses_a_joining_node_whose_votes_would_break_quorum() -> None:
+    scenario = JoinScenario(World(2))
+    findings = preflight.preflight_findings(scenario.world.facts(PREFLIGHT), joiners=[scenario.candidate(NEW, votes=3)])
+    assert [(finding.code, finding.subject) for finding in findings] == [("PFL-E-0023", NEW)]
 
 
 # -- no cluster yet ---------------------------------------------------------------------------------------------------
 
 
-def test_where_there_is_no_cluster_the_first_node_would_begin_it_and_may_have_guests() -> None:
-    site = Site(World(0), newcomers=(NEW, "pve10"))
-    site.world[NEW].vms[100] = "running"
-    assert site.found() == [("PFL-I-0034", NEW)]
-    assert site.report().founder == NEW
-    assert site.found("pve10", NEW) == [("PFL-E-0009", NEW), ("PFL-I-0034", "pve10")]
+def test_preflight_without_a_cluster_allows_guests_only_on_the_founding_node() -> None:
+    scenario = JoinScenario(World(0), newcomers=(NEW, "pve10"))
+    scenario.world[NEW].vms[100] = "running"
+    assert scenario.finding_keys() == [("PFL-I-0034", NEW)]
+    assert scenario.report().founder == NEW
+    assert scenario.finding_keys("pve10", NEW) == [("PFL-E-0009", NEW), ("PFL-I-0034", "pve10")]
 
 
-def test_a_join_needs_a_cluster() -> None:
-    site = Site(World(0))
-    found = preflight.preflight_findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW)])
-    assert [one.code for one in found] == ["PFL-E-0001"]
+def test_join_prechecks_fail_when_no_cluster_exists() -> None:
+    scenario = JoinScenario(World(0))
+    findings = preflight.preflight_findings(scenario.world.facts(PREFLIGHT), joiners=[scenario.candidate(NEW)])
+    assert [finding.code for finding in findings] == ["PFL-E-0001"]
 
 
-def test_a_cluster_is_begun_once() -> None:
-    site = Site()
-    found = preflight.create_findings(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
-    assert [one.code for one in found] == ["PFL-E-0003"]
+def test_create_prechecks_fail_when_the_cluster_already_exists() -> None:
+    scenario = JoinScenario()
+    findings = preflight.create_findings(scenario.world.facts(PREFLIGHT), founder=scenario.candidate(NEW))
+    assert [finding.code for finding in findings] == ["PFL-E-0003"]
 
 
-def test_no_cluster_is_begun_beside_nodes_that_may_be_in_one() -> None:
-    """Both members are silent: so nobody says that there is a cluster, and nobody that there is none."""
-    site = Site(World(2), newcomers=(NEW, "pve10"))
-    site.world.kill("pve01")
-    site.world["pve02"].pmxcfs = "hung"
-    site.world["pve02"].overrides["conf-local"] = (124, "", "")
+def test_create_prechecks_fail_when_unreadable_nodes_may_already_form_the_cluster() -> None:
+    """Neither member can be read, so it is unknown whether a cluster exists."""
+    scenario = JoinScenario(World(2), newcomers=(NEW, "pve10"))
+    scenario.world.kill("pve01")
+    scenario.world["pve02"].pmxcfs = "hung"
+    scenario.world["pve02"].overrides["conf-local"] = (124, "", "")
 
-    assert site.found(NEW) == [("PFL-E-0037", "pve01"), ("PFL-E-0037", "pve02"), *[("OUT-W-0002", "pve02")] * 2]
-    assert site.report(NEW).exit_code is ExitCode.CRITICAL
-    found = preflight.create_findings(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
-    assert [(one.code, one.subject, one.acceptable) for one in found] == [
+    assert scenario.finding_keys(NEW) == [
+        ("PFL-E-0037", "pve01"),
+        ("PFL-E-0037", "pve02"),
+        *[("OUT-W-0002", "pve02")] * 2,
+    ]
+    assert scenario.report(NEW).exit_code is ExitCode.CRITICAL
+    findings = preflight.create_findings(scenario.world.facts(PREFLIGHT), founder=scenario.candidate(NEW))
+    assert [(finding.code, finding.subject, finding.acceptable) for finding in findings] == [
         ("PFL-E-0037", "pve01", True),
         ("PFL-E-0037", "pve02", True),
     ]
 
 
-def test_a_silent_node_that_is_to_join_is_named_once() -> None:
-    site = Site(World(0), newcomers=(NEW, "pve10"))
-    site.world.kill("pve10")
-    assert site.found() == [("PFL-E-0004", "pve10")]
+def test_preflight_reports_an_unreachable_joining_node_only_once() -> None:
+    scenario = JoinScenario(World(0), newcomers=(NEW, "pve10"))
+    scenario.world.kill("pve10")
+    assert scenario.finding_keys() == [("PFL-E-0004", "pve10")]
 
 
 # -- standing ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("spoil", "stands"),
+    ("fault", "expected"),
     [
         (lambda _: None, Standing.ALONE),
         (another_cluster, Standing.FOREIGN),
         (removed, Standing.REMOVED),
         (broke_off, Standing.HALF_JOINED),
         (away, Standing.AWAY),
-        (lambda site: site.world.kill(NEW), Standing.UNREAD),
-        (is_("pmxcfs", "stopped"), Standing.UNREAD),
+        (lambda scenario: scenario.world.kill(NEW), Standing.UNREAD),
+        (set_node_attribute("pmxcfs", "stopped"), Standing.UNREAD),
     ],
 )
-def test_how_a_node_stands_to_the_cluster_that_lists_it(spoil: Spoil, stands: Standing) -> None:
-    site = Site()
-    spoil(site)
-    facts = site.world.facts(PREFLIGHT)
-    assert node_standing(facts, NEW) is stands
+def test_node_standing_classifies_foreign_removed_half_joined_and_offline_nodes(
+    fault: Fault, expected: Standing
+) -> None:
+    scenario = JoinScenario()
+    fault(scenario)
+    facts = scenario.world.facts(PREFLIGHT)
+    assert node_standing(facts, NEW) is expected
     assert node_standing(facts, "pve01") is Standing.MEMBER
 
 
-def test_a_node_that_is_still_to_join_is_no_part_of_the_cluster() -> None:
-    assert [node.name for node in restrict_to_nodelist(Site().world.facts()).nodes] == ["pve01", "pve02", "pve03"]
+def test_restrict_to_nodelist_excludes_a_node_that_has_not_joined_yet() -> None:
+    assert [node.name for node in restrict_to_nodelist(JoinScenario().world.facts()).nodes] == [
+        "pve01",
+        "pve02",
+        "pve03",
+    ]

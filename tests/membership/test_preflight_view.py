@@ -1,4 +1,4 @@
-"""``cluster.preflight`` as text: detailed where there is room, signs where there is less, a sum where there is none."""
+"""Test the text output of ``cluster.preflight``, which shrinks from latencies to symbols to a summary as nodes grow."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from tests.support.presented import present
 from tests.support.world import World
 
 
-def text(count: int, network: Network, width: int = 80) -> str:
-    """The newcomer is the last node."""
+def render(count: int, network: Network, width: int = 80) -> str:
+    """Return the output for *count* nodes, of which the last is the joining node."""
     world = World(count - 1)
     name = f"pve{count:02d}"
     world.newcomer(name)
     facts = world.facts(PREFLIGHT)
-    chosen = [Candidate(name, ((0, f"10.77.0.{count}"), (1, f"10.78.0.{count}")))]
+    candidates = [Candidate(name, ((0, f"10.77.0.{count}"), (1, f"10.78.0.{count}")))]
     report = preflight_report(
-        facts, chosen, supplement_from_facts(facts, network.look(select_participants(facts, chosen)))
+        facts, candidates, supplement_from_facts(facts, network.look(select_participants(facts, candidates)))
     )
     out = io.StringIO()
     present(report, as_json=False, out=out, width=width)
     return out.getvalue()
 
 
-def test_four_nodes_fit_a_terminal_with_every_round_trip() -> None:
-    shown = text(4, Network(lost={("pve04", "pve01", 1)}, closed={("pve03", 8006)}))
-    table = shown[shown.index("FROM/TO") :].splitlines()
+def test_preflight_table_shows_every_round_trip_time_for_four_nodes() -> None:
+    output = render(4, Network(lost={("pve04", "pve01", 1)}, closed={("pve03", 8006)}))
+    table = output[output.index("FROM/TO") :].splitlines()
     assert table[:5] == [
         "FROM/TO  pve01    pve02    pve03     pve04",
         "pve01    -        0.2 0.2  0.2 0.2*  0.2 0.2",
@@ -42,18 +42,18 @@ def test_four_nodes_fit_a_terminal_with_every_round_trip() -> None:
     ]
 
 
-def test_sixteen_nodes_have_a_sign_for_each_pair() -> None:
-    shown = text(16, Network(lost={("pve16", "pve01", 1)}, closed={("pve03", 8006)}, gone={"pve02"}))
-    rows = {line.split()[0]: line.split()[2:] for line in shown.splitlines() if line.startswith("pve") and "+" in line}
+def test_preflight_table_shows_one_symbol_per_node_pair_for_sixteen_nodes() -> None:
+    output = render(16, Network(lost={("pve16", "pve01", 1)}, closed={("pve03", 8006)}, gone={"pve02"}))
+    rows = {line.split()[0]: line.split()[2:] for line in output.splitlines() if line.startswith("pve") and "+" in line}
     assert "".join(rows["pve16"]) == "x?*++++++++++++-"
     assert "".join(rows["pve01"]) == "-+*+++++++++++++"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [4, 16, 32])
-def test_no_line_is_wider_than_the_terminal(count: int) -> None:
-    assert max(map(len, text(count, Network()).splitlines())) <= 80
+def test_preflight_output_has_no_line_wider_than_the_terminal(count: int) -> None:
+    assert max(map(len, render(count, Network()).splitlines())) <= 80
 
 
-def test_thirty_two_nodes_are_summed_up() -> None:
-    assert "CONNECTIVITY  992 of 992 node-to-node paths OK" in text(32, Network())
+def test_preflight_output_summarizes_connectivity_for_thirty_two_nodes() -> None:
+    assert "CONNECTIVITY  992 of 992 node-to-node paths OK" in render(32, Network())

@@ -1,4 +1,4 @@
-"""cluster.qdevice-setup and -remove in memory: packages, leftovers, a half-done setup, killed at any moment."""
+"""Test ``cluster.qdevice-setup`` and ``cluster.qdevice-remove`` on an in-memory cluster, including resume and undo."""
 
 from __future__ import annotations
 
@@ -38,29 +38,29 @@ def phases(report: RunReport | None) -> dict[str, str]:
     return {step.id: step.phase for step in report.steps}
 
 
-def votes(stage: QdeviceStage) -> bool:
+def qdevice_votes(stage: QdeviceStage) -> bool:
     return stage.world.device is not None and not stage.world.device.states
 
 
-def bare(stage: QdeviceStage) -> bool:
-    """Has no node anything of a QDevice?"""
+def has_no_qdevice(stage: QdeviceStage) -> bool:
+    """Return whether the QDevice is unconfigured, and no node has its service running or its files left."""
     sides = stage.qnetd().sides
     return stage.world.device is None and not any(side.leftovers or side.runs for side in sides)
 
 
-def test_a_qdevice_is_set_up_by_a_node_that_can_log_in_to_the_server(tmp_path: Path) -> None:
+def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_path: Path) -> None:
     stage = staged(tmp_path, strangers_to={"pve01"})
 
     report = start(stage.process("one"), SET_UP)
 
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/setup": "done"}
-    assert [one for one in stage.asked if one[1].startswith("run")] == [("pve02", f"run pvecm qdevice setup {HOST}")]
-    assert votes(stage)
-    assert planned(stage.process("two"), SET_UP).report.steps == (), "it works already"
+    assert [call for call in stage.asked if call[1].startswith("run")] == [("pve02", f"run pvecm qdevice setup {HOST}")]
+    assert qdevice_votes(stage)
+    assert planned(stage.process("two"), SET_UP).report.steps == (), "the QDevice already works"
 
 
-def test_missing_packages_are_installed_on_the_nodes_and_on_the_server(tmp_path: Path) -> None:
+def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp_path: Path) -> None:
     stage = staged(tmp_path, lacking={"pve02"})
     stage.server = replace(stage.server, installed=False, runs=False)
 
@@ -68,10 +68,10 @@ def test_missing_packages_are_installed_on_the_nodes_and_on_the_server(tmp_path:
 
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/install": "done", "qdevice/setup": "done"}
-    assert votes(stage)
+    assert qdevice_votes(stage)
 
 
-def test_what_an_earlier_setup_has_left_goes_first(tmp_path: Path) -> None:
+def test_qdevice_setup_first_cleans_up_the_leftovers_of_an_earlier_setup(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.give_keys()
 
@@ -85,21 +85,21 @@ def test_what_an_earlier_setup_has_left_goes_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("fails", "why"), [("keys", "failed: exit code 255"), ("votes", "the QDevice is not connected on pve01, pve02")]
 )
-def test_a_setup_that_comes_to_nothing_is_stuck_and_resumed_from_scratch(tmp_path: Path, fails: str, why: str) -> None:
+def test_failed_qdevice_setup_reports_the_cause_and_succeeds_on_resume(tmp_path: Path, fails: str, why: str) -> None:
     stage = staged(tmp_path, fails=fails)
 
     report = start(stage.process("one"), SET_UP)
 
     assert report.state is RunState.STUCK
     assert why in report.steps[-1].why
-    again = take_up(stage.process("two"), SetUpQdevice)
-    assert again is not None
-    assert again.state is RunState.DONE, again.steps
-    assert votes(stage)
+    resumed = take_up(stage.process("two"), SetUpQdevice)
+    assert resumed is not None
+    assert resumed.state is RunState.DONE, resumed.steps
+    assert qdevice_votes(stage)
 
 
 @pytest.mark.slow
-def test_a_setup_is_taken_back(tmp_path: Path) -> None:
+def test_undo_of_a_failed_qdevice_setup_removes_the_qdevice_from_all_nodes(tmp_path: Path) -> None:
     stage = staged(tmp_path, fails="votes")
     start(stage.process("one"), SET_UP)
 
@@ -107,22 +107,22 @@ def test_a_setup_is_taken_back(tmp_path: Path) -> None:
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert bare(stage)
+    assert has_no_qdevice(stage)
 
 
-def test_a_qdevice_is_removed_and_its_server_stays(tmp_path: Path) -> None:
+def test_qdevice_remove_leaves_the_qnetd_server_running(tmp_path: Path) -> None:
     stage = staged(tmp_path, device=True)
 
     report = start(stage.process("one"), REMOVE)
 
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/remove": "done"}
-    assert bare(stage)
+    assert has_no_qdevice(stage)
     assert stage.server.runs
     assert planned(stage.process("two"), REMOVE).report.steps == (), "there is nothing left to remove"
 
 
-def test_the_service_that_nobody_uses_any_more_is_removed_when_asked(tmp_path: Path) -> None:
+def test_qdevice_remove_with_purge_host_uninstalls_an_unused_qnetd(tmp_path: Path) -> None:
     stage = staged(tmp_path, device=True)
     stage.server = replace(stage.server, signed=("lab",))
 
@@ -132,55 +132,55 @@ def test_the_service_that_nobody_uses_any_more_is_removed_when_asked(tmp_path: P
     assert not stage.server.installed
 
 
-def test_the_service_stays_where_somebody_begins_to_use_it_meanwhile(tmp_path: Path) -> None:
+def test_qdevice_remove_keeps_qnetd_when_another_cluster_starts_using_it_during_the_run(tmp_path: Path) -> None:
     stage = staged(tmp_path, device=True)
 
-    def another(_moment: int) -> None:
+    def add_other_cluster(_kill_point: int) -> None:
         if stage.world.device is None:
             stage.server = replace(stage.server, signed=("other",))
 
-    report = start(stage.process("one", at_moment=another), replace(REMOVE, purge_host=True))
+    report = start(stage.process("one", at_moment=add_other_cluster), replace(REMOVE, purge_host=True))
 
     assert report.state is RunState.STOPPED
     assert report.steps[-1].why == f"QNetd server {HOST} is still used by other"
     assert stage.server.runs
-    back = take_up(stage.process("two"), RemoveQdevice, runs.undo)
-    assert back is not None
-    assert back.state is RunState.UNDONE, back.steps
-    assert votes(stage)
+    undone = take_up(stage.process("two"), RemoveQdevice, runs.undo)
+    assert undone is not None
+    assert undone.state is RunState.UNDONE, undone.steps
+    assert qdevice_votes(stage)
 
 
-def loses_a_member(stage: QdeviceStage) -> None:
+def stop_corosync_on_pve02(stage: QdeviceStage) -> None:
     stage.world["pve02"].corosync = "stopped"
 
 
-def has_another_conf(stage: QdeviceStage) -> None:
+def change_conf_on_pve02(stage: QdeviceStage) -> None:
     stage.own("pve02").write_text(stage.world._conf(2))
     stage.mirror(())
 
 
-def works_at(task: str) -> Callable[[QdeviceStage], object]:
+def with_running_task(task: str) -> Callable[[QdeviceStage], object]:
     return lambda stage: stage.begin("pve01", task)
 
 
-def serves_another(stage: QdeviceStage) -> None:
+def sign_other_cluster(stage: QdeviceStage) -> None:
     stage.server = replace(stage.server, signed=("other",))
 
 
 INSTALL, PURGE = replace(SET_UP, install=True), replace(REMOVE, purge_host=True)
 
 GATES: list[tuple[Any, str, str, Callable[[QdeviceStage], object]]] = [
-    (INSTALL, "qdevice/clean", "is_whole_cluster_online", loses_a_member),
-    (INSTALL, "qdevice/clean", "is_not_running", works_at("qdevice")),
-    (INSTALL, "qdevice/install", "is_not_running", works_at("corosync-qdevice")),
-    (INSTALL, "qdevice/setup", "all_nodes_are_members", loses_a_member),
-    (INSTALL, "qdevice/setup", "all_run_same_config", has_another_conf),
-    (INSTALL, "qdevice/setup", "is_not_running", works_at("qdevice")),
-    (PURGE, "qdevice/remove", "is_whole_cluster_online", loses_a_member),
-    (PURGE, "qdevice/clean", "is_whole_cluster_online", loses_a_member),
-    (PURGE, "qdevice/clean", "is_not_running", works_at("qdevice")),
-    (PURGE, "qdevice/purge", "qnetd_is_unused", serves_another),
-    (PURGE, "qdevice/purge", "is_not_running", works_at("corosync-qnetd")),
+    (INSTALL, "qdevice/clean", "is_whole_cluster_online", stop_corosync_on_pve02),
+    (INSTALL, "qdevice/clean", "is_not_running", with_running_task("qdevice")),
+    (INSTALL, "qdevice/install", "is_not_running", with_running_task("corosync-qdevice")),
+    (INSTALL, "qdevice/setup", "all_nodes_are_members", stop_corosync_on_pve02),
+    (INSTALL, "qdevice/setup", "all_run_same_config", change_conf_on_pve02),
+    (INSTALL, "qdevice/setup", "is_not_running", with_running_task("qdevice")),
+    (PURGE, "qdevice/remove", "is_whole_cluster_online", stop_corosync_on_pve02),
+    (PURGE, "qdevice/clean", "is_whole_cluster_online", stop_corosync_on_pve02),
+    (PURGE, "qdevice/clean", "is_not_running", with_running_task("qdevice")),
+    (PURGE, "qdevice/purge", "qnetd_is_unused", sign_other_cluster),
+    (PURGE, "qdevice/purge", "is_not_running", with_running_task("corosync-qnetd")),
 ]
 
 
@@ -188,47 +188,47 @@ def name_of(check: Any) -> str:
     return str(check.keywords.get("check", check.func).__name__ if isinstance(check, partial) else check.__name__)
 
 
-def steps_of(folder: Path, procedure: Any) -> tuple[QdeviceStage, dict[str, Step]]:
+def steps_of(directory: Path, procedure: Any) -> tuple[QdeviceStage, dict[str, Step]]:
     setting_up = procedure is INSTALL
-    stage = staged(folder, device=not setting_up, lacking={"pve01"} if setting_up else set())
+    stage = staged(directory, device=not setting_up, lacking={"pve01"} if setting_up else set())
     (lane,) = planned(stage.process("one"), procedure).lanes
     return stage, {step.id: step for step in lane.steps}
 
 
-def test_each_gate_is_the_only_one_that_sees_what_it_is_for(tmp_path: Path) -> None:
+def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tmp_path: Path) -> None:
     for procedure in (INSTALL, PURGE):
         _, steps = steps_of(tmp_path / procedure.name, procedure)
         wanted = {(step.id, name_of(check)) for step in steps.values() for check in step.gate}
-        assert wanted == {(step, gate) for one, step, gate, _ in GATES if one is procedure}
-    for number, (procedure, step, gate, breaks) in enumerate(GATES):
+        assert wanted == {(step, gate) for case_procedure, step, gate, _ in GATES if case_procedure is procedure}
+    for number, (procedure, step, gate, violate_gate) in enumerate(GATES):
         stage, steps = steps_of(tmp_path / str(number), procedure)
-        breaks(stage)
+        violate_gate(stage)
         facts = stage.process("one").site().observe(procedure.reads)
         refusing = [name_of(check) for check in steps[step].gate if not check(facts).met]
         assert refusing == [gate], step
 
 
-def sweep(folder: Path, procedure: Any, ends: Callable[[QdeviceStage], bool], *, device: bool) -> None:
-    """Kill it at moments, and have another machine take it up."""
-    points = KillPoints(staged(folder / "calm", device=device))
+def sweep(directory: Path, procedure: Any, is_finished: Callable[[QdeviceStage], bool], *, device: bool) -> None:
+    """Kill the procedure at each kill point, and resume it from another workstation."""
+    points = KillPoints(staged(directory / "calm", device=device))
     start(points.process, procedure)
-    for moment in points.each():
-        stage = staged(folder / f"killed-{moment}", device=device)
+    for kill_point in points.each():
+        stage = staged(directory / f"killed-{kill_point}", device=device)
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment), procedure)
+            start(stage.process("one", kill_at=kill_point), procedure)
         report = take_up(stage.process("two"), type(procedure))
         if report is None:
             give_up_stray_leases(stage.process("two"))
-            report = start(stage.process("three"), procedure) if not ends(stage) else None
-        assert report is None or report.state is RunState.DONE, (moment, report.steps)
-        assert ends(stage), moment
+            report = start(stage.process("three"), procedure) if not is_finished(stage) else None
+        assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
+        assert is_finished(stage), kill_point
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_a_setup_is_resumed(tmp_path: Path) -> None:
-    sweep(tmp_path, SET_UP, votes, device=False)
+def test_resumed_qdevice_setup_completes_at_every_kill_point(tmp_path: Path) -> None:
+    sweep(tmp_path, SET_UP, qdevice_votes, device=False)
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_a_removal_is_resumed(tmp_path: Path) -> None:
-    sweep(tmp_path, REMOVE, bare, device=True)
+def test_resumed_qdevice_removal_completes_at_every_kill_point(tmp_path: Path) -> None:
+    sweep(tmp_path, REMOVE, has_no_qdevice, device=True)

@@ -1,4 +1,4 @@
-"""What ``cluster.qdevice-status`` prints."""
+"""Test the text output of ``cluster.qdevice-status``."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def printed(row: QdeviceRow | None, nodes: tuple[QdeviceNodeRow, ...], server: Q
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
-def test_the_device_its_server_and_a_line_per_node() -> None:
+def test_qdevice_status_prints_the_device_the_server_and_one_line_per_node() -> None:
     assert printed(ROW, NODES, QnetdRow("witness", True, ("lab", "other")))[2:-2] == [
         "QDevice  partly connected (192.0.2.9:5403, ffsplit; 1 of 1 vote cast), pve02: Connecting",
         "Server   witness: serves lab, other",
@@ -43,5 +43,5 @@ def test_the_device_its_server_and_a_line_per_node() -> None:
     ]
 
 
-def test_without_a_device_only_a_finding_advises_one() -> None:
+def test_qdevice_status_prints_none_for_a_cluster_without_a_qdevice() -> None:
     assert "QDevice  none" in printed(None, (), None)

@@ -1,4 +1,4 @@
-"""A member that was reinstalled under its old name: how it is reported, and that the advice leads to its guests."""
+"""Test how a member that was reinstalled under its old name is reported, and that the advice recovers its guests."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def plan_advised_join(world: ClusterWithHa) -> planning.Planned:
     return planning.plan(join, world.facts(*join.reads), [Accept(code, subject, reason)])
 
 
-def test_status_names_the_guests_and_their_disks_in_one_finding(world: ClusterWithHa) -> None:
+def test_status_lists_the_guests_and_disks_of_a_reinstalled_member_in_one_finding(world: ClusterWithHa) -> None:
     world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0,size=4G\n")
 
     (finding,) = cluster_status(fleet_of(world)).findings
@@ -76,13 +76,13 @@ def test_a_replication_job_identifies_a_reinstalled_member_without_guests() -> N
     assert [finding.code for finding in cluster_status(fleet_of(world)).findings] == ["CLU-E-0002"]
 
 
-def test_check_does_not_advise_removing_the_member_as_dead(world: ClusterWithHa) -> None:
+def test_check_advises_preflight_instead_of_removal_for_a_reinstalled_member(world: ClusterWithHa) -> None:
     findings = check_report(world.facts(*checked_sections())).findings
 
     assert [finding.commands[0] for finding in findings if finding.code == "GST-W-0010"] == [PREFLIGHT]
 
 
-def test_quorum_that_the_reinstallation_has_cost_is_restored_by_the_join() -> None:
+def test_status_advises_a_rejoin_when_a_reinstalled_member_has_cost_the_quorum() -> None:
     world = with_guests_on_pve02(2)
     reinstall(world)
 
@@ -95,13 +95,13 @@ def test_quorum_that_the_reinstallation_has_cost_is_restored_by_the_join() -> No
 
 
 @pytest.mark.slow
-def test_runbook_list_offers_restore_node_and_not_join_failed(world: ClusterWithHa) -> None:
+def test_runbook_list_offers_only_restore_node_for_a_reinstalled_member(world: ClusterWithHa) -> None:
     offered = {row.name: row.command for row in list_runbooks(fleet_of(world), "en").runbooks if row.command}
 
     assert offered == {"restore-node": f"{PROGRAM} runbook.run restore-node --set node=pve02"}
 
 
-def test_preflight_confirms_the_disks_and_advises_a_join_that_is_accepted(world: ClusterWithHa) -> None:
+def test_preflight_of_a_reinstalled_member_confirms_its_disks_and_advises_a_valid_join(world: ClusterWithHa) -> None:
     findings = preflight(world)
 
     assert "was reinstalled" in findings["PFL-E-0006"].message
@@ -109,7 +109,7 @@ def test_preflight_confirms_the_disks_and_advises_a_join_that_is_accepted(world:
     assert plan_advised_join(world).report.refusals == ()
 
 
-def test_the_advised_join_handles_a_qdevice() -> None:
+def test_join_advised_for_a_reinstalled_member_is_not_blocked_by_a_qdevice() -> None:
     world = with_guests_on_pve02(2)
     world.device = Device()
     reinstall(world)
@@ -117,7 +117,7 @@ def test_the_advised_join_handles_a_qdevice() -> None:
     assert plan_advised_join(world).report.refusals == ()
 
 
-def test_preflight_reports_one_missing_disk_of_several(world: ClusterWithHa) -> None:
+def test_preflight_of_a_reinstalled_member_reports_one_missing_disk_of_several(world: ClusterWithHa) -> None:
     world.vm(106, "pve02", "scsi0: local-zfs:vm-106-disk-0\nscsi1: local-zfs:vm-106-disk-1\nonboot: 1\n")
     world.pools.volume("pve02", "vm-106-disk-0")
 
@@ -146,7 +146,7 @@ def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_
     ]
 
 
-def test_only_non_ha_guests_with_verified_disks_are_offered_for_a_start(world: ClusterWithHa) -> None:
+def test_rejoin_offers_to_start_only_non_ha_guests_with_verified_disks(world: ClusterWithHa) -> None:
     world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0\nonboot: 1\n")
     world.vm(107, "pve02", "scsi0: local-zfs:vm-107-disk-0\nonboot: 1\n")
     world.vm(108, "pve02", "scsi0: ceph:vm-108-disk-0\nonboot: 1\n")
@@ -174,7 +174,7 @@ def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: 
 
 
 @pytest.mark.slow
-def test_the_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Path) -> None:
+def test_join_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Path) -> None:
     stage = left_by(tmp_path / "stage", "request")
     process = stage.process("one")
     join = replace(planned(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]

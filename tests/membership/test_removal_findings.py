@@ -1,4 +1,4 @@
-"""What speaks against taking a node out: one finding for each thing that is wrong, none where all is well."""
+"""Test the pre-checks for a node removal: each fault produces one finding."""
 
 from __future__ import annotations
 
@@ -33,42 +33,42 @@ SECTIONS = (
     ZFS,
 )
 ALWAYS = {"REM-W-0006"}
-"""What a removal of a node that has the cluster's files says in any case."""
+"""These findings appear for every removal of a node that has the cluster's configuration."""
 
-Spoil = Callable[[HaWorld], object]
+Fault = Callable[[HaWorld], object]
 
 
-def judged(world: HaWorld, *names: str, dead: bool = False, provable: bool = True) -> list[Finding]:
-    away = [name for name, node in world.nodes.items() if node.unreachable]
-    proofs = tuple(Proof(name, False, Level.E4, Level.E4, True, (), ()) for name in away)
+def findings_for(world: HaWorld, *names: str, dead: bool = False, provable: bool = True) -> list[Finding]:
+    unreachable = [name for name, node in world.nodes.items() if node.unreachable]
+    proofs = tuple(Proof(name, False, Level.E4, Level.E4, True, (), ()) for name in unreachable)
     facts = replace(world.facts(*SECTIONS), proofs=proofs)
     return list(removal_findings(facts, names or ("pve04",), dead=dead, provable=provable))
 
 
-def codes(found: list[Finding]) -> set[str]:
-    return {one.code for one in found} - ALWAYS
+def codes(findings: list[Finding]) -> set[str]:
+    return {finding.code for finding in findings} - ALWAYS
 
 
-def gone(world: HaWorld) -> None:
-    """pvecm delnode was typed by hand, and everything cleaned up."""
+def remove_by_hand(world: HaWorld) -> None:
+    """Simulate a manual ``pvecm delnode`` after which everything was cleaned up."""
     world.kill("pve04")
     world.alone.add("pve04")
 
 
-def sends_to_it(world: HaWorld) -> None:
+def replicate_to_pve04(world: HaWorld) -> None:
     world.named.append(("replication.cfg", "local: 100-0", "target pve04"))
 
 
-def storage(world: HaWorld) -> None:
+def add_storage_for_pve04(world: HaWorld) -> None:
     world.named.append(("storage.cfg", "nfs: backup", "nodes pve01,pve04"))
 
 
-def has_ceph(world: HaWorld) -> None:
+def add_ceph(world: HaWorld) -> None:
     world["pve01"].overrides["ceph-services"] = (0, "mon/ceph-pve01\nosd/ceph-1\n", "")
 
 
-def had_the_last_copy(world: HaWorld) -> None:
-    """The disk of guest 100 is gone from its own node, and its copy was on the one that died."""
+def lose_last_replica(world: HaWorld) -> None:
+    """Remove the disk of guest 100 from its own node, and kill the node that has its replica."""
     conf = "name: web\nscsi0: local-zfs:vm-100-disk-0,size=4G\n"
     for name in ("pve01", "pve02"):
         world[name].overrides["guest-configs"] = (
@@ -83,19 +83,19 @@ def had_the_last_copy(world: HaWorld) -> None:
     world.kill("pve04")
 
 
-def under_watchdog(world: HaWorld) -> None:
-    """So many are away that quorum goes with the next one, and HA has a guest."""
+def endanger_quorum_with_ha(world: HaWorld) -> None:
+    """Add an HA resource, and kill two of the five nodes, so that the removal loses quorum."""
     world.kill("pve05")
     world.kill("pve03")
     world.add("vm:100", "pve01")
 
 
-CASES: list[tuple[str, Spoil, dict[str, Any]]] = [
-    ("REM-E-0001", gone, {"dead": True}),
+CASES: list[tuple[str, Fault, dict[str, Any]]] = [
+    ("REM-E-0001", remove_by_hand, {"dead": True}),
     ("REM-E-0002", lambda world: world["pve04"].vms.update({104: "running"}), {}),
-    ("REM-E-0003", sends_to_it, {}),
+    ("REM-E-0003", replicate_to_pve04, {}),
     ("REM-E-0004", lambda world: world["pve04"].overrides.update({"ceph-services": (0, "osd/ceph-3\n", "")}), {}),
-    ("REM-W-0005", storage, {}),
+    ("REM-W-0005", add_storage_for_pve04, {}),
     ("REM-E-0007", lambda _world: None, {"provable": False}),
     ("REM-E-0008", lambda world: world.kill("pve04"), {}),
     ("REM-E-0009", lambda _world: None, {"dead": True}),
@@ -103,50 +103,50 @@ CASES: list[tuple[str, Spoil, dict[str, Any]]] = [
     ("REM-W-0011", lambda world: setattr(world, "device", Device()), {}),
     ("REM-W-0012", lambda world: world.kill("pve03"), {}),
     ("REM-E-0013", lambda _world: None, {"names": tuple(HaWorld(5).nodes), "dead": True}),
-    ("REM-E-0014", under_watchdog, {}),
-    ("REM-W-0015", lambda world: has_ceph(world) or world.kill("pve04"), {"dead": True}),
-    ("REM-W-0016", had_the_last_copy, {"dead": True}),
+    ("REM-E-0014", endanger_quorum_with_ha, {}),
+    ("REM-W-0015", lambda world: add_ceph(world) or world.kill("pve04"), {"dead": True}),
+    ("REM-W-0016", lose_last_replica, {"dead": True}),
 ]
 
 
-def test_every_finding_about_removals_has_a_case() -> None:
+def test_every_node_removal_finding_code_has_a_test_case() -> None:
     assert {code for code, _, _ in CASES} | ALWAYS == set(kinds_in(removal))
 
 
-def test_where_all_is_well_only_the_danger_of_booting_it_again_is_named() -> None:
+def test_removal_from_a_healthy_cluster_only_warns_against_booting_the_node_again() -> None:
     world = HaWorld(4)
-    assert codes(judged(world)) == set()
-    assert {one.code for one in judged(world)} == ALWAYS
+    assert codes(findings_for(world)) == set()
+    assert {finding.code for finding in findings_for(world)} == ALWAYS
     world.kill("pve04")
-    assert codes(judged(world, dead=True)) == set()
+    assert codes(findings_for(world, dead=True)) == set()
 
 
-@pytest.mark.parametrize(("code", "spoil", "how"), CASES, ids=[code for code, _, _ in CASES])
-def test_one_thing_that_is_wrong_is_one_finding(code: str, spoil: Spoil, how: dict[str, Any]) -> None:
+@pytest.mark.parametrize(("code", "fault", "options"), CASES, ids=[code for code, _, _ in CASES])
+def test_removal_prechecks_report_one_finding_for_each_fault(code: str, fault: Fault, options: dict[str, Any]) -> None:
     world = HaWorld(5)
-    spoil(world)
-    more = {name: value for name, value in how.items() if name != "names"}
-    assert codes(judged(world, *how.get("names", ()), **more)) == {code}
+    fault(world)
+    keywords = {name: value for name, value in options.items() if name != "names"}
+    assert codes(findings_for(world, *options.get("names", ()), **keywords)) == {code}
 
 
-def test_dead_is_not_advised_for_a_node_that_still_responds() -> None:
+def test_removal_does_not_advise_the_dead_option_for_a_node_that_still_responds() -> None:
     world = HaWorld(5)
     world["pve04"].corosync = "stopped"
 
-    (finding,) = (one for one in judged(world) if one.code == "REM-E-0008")
+    (finding,) = (candidate for candidate in findings_for(world) if candidate.code == "REM-E-0008")
 
     assert finding.commands == ("fab cluster.status",)
 
 
-def test_guests_come_with_the_commands_that_move_them() -> None:
+def test_removal_finding_for_remaining_guests_lists_the_migration_commands() -> None:
     world = HaWorld(4)
     world.add("vm:100", "pve04")
     world["pve04"].vms |= {104: "running", 105: "running", 106: "stopped"}
     world["pve04"].containers = {204: "running"}
 
-    (found,) = [one for one in judged(world) if one.code == "REM-E-0002"]
+    (match,) = [finding for finding in findings_for(world) if finding.code == "REM-E-0002"]
 
-    assert found.evidence == (
+    assert match.evidence == (
         "ha-manager crm-command migrate vm:100 pve01",
         "on pve04: for id in 104 105; do qm migrate $id pve01 --online 1 --with-local-disks 1; done",
         "on pve04: for id in 106; do qm migrate $id pve01; done",
@@ -154,7 +154,7 @@ def test_guests_come_with_the_commands_that_move_them() -> None:
     )
 
 
-def test_what_names_the_node_comes_with_the_command_that_changes_it() -> None:
+def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_change_it() -> None:
     world = HaWorld(4)
     world.named += [
         ("storage.cfg", "nfs: backup", "nodes pve01,pve04"),
@@ -168,9 +168,9 @@ def test_what_names_the_node_comes_with_the_command_that_changes_it() -> None:
     ]
     world.kill("pve04")
 
-    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0005"]
+    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0005"]
 
-    assert found.evidence == (
+    assert match.evidence == (
         "/etc/pve/storage.cfg, nfs: backup: pvesm set backup --nodes pve01",
         "/etc/pve/storage.cfg, dir: scratch: pvesm remove scratch",
         "/etc/pve/ha/rules.cfg, node-affinity: web: ha-manager rules set node-affinity web --nodes pve01:2",
@@ -182,19 +182,19 @@ def test_what_names_the_node_comes_with_the_command_that_changes_it() -> None:
     )
 
 
-def test_replication_from_a_node_that_lives_is_part_of_the_inventory() -> None:
+def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
     world = HaWorld(4)
     world.named.append(("replication.cfg", "local: 104-0", "source pve04"))
 
-    (found,) = [one for one in judged(world) if one.code == "REM-W-0005"]
+    (match,) = [finding for finding in findings_for(world) if finding.code == "REM-W-0005"]
 
-    assert found.evidence == (
+    assert match.evidence == (
         "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
         "to delete the job: pvesr delete 104-0",
     )
 
 
-def test_of_a_dead_nodes_guests_it_is_said_which_ones_ha_moves() -> None:
+def test_removal_of_a_dead_node_separates_ha_guests_from_those_needing_manual_recovery() -> None:
     world = HaWorld(4)
     world.add("vm:100", "pve04")
     world.add("vm:101", "pve04", wanted="ignored")
@@ -202,20 +202,20 @@ def test_of_a_dead_nodes_guests_it_is_said_which_ones_ha_moves() -> None:
     world["pve04"].containers = {204: "running"}
     world.kill("pve04")
 
-    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0010"]
+    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0010"]
 
-    assert found.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
+    assert match.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
 
 
-def test_a_dead_nodes_part_of_ceph_comes_with_the_commands_that_take_it_out() -> None:
+def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons() -> None:
     world = HaWorld(4)
-    has_ceph(world)
+    add_ceph(world)
     world.named.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
     world.kill("pve04")
 
-    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0015"]
+    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0015"]
 
-    assert [line.split()[:3] for line in found.evidence] == [
+    assert [line.split()[:3] for line in match.evidence] == [
         ["ceph", "mon", "remove"],
         ["ceph", "osd", "out"],
         ["for", "id", "in"],
@@ -223,7 +223,7 @@ def test_a_dead_nodes_part_of_ceph_comes_with_the_commands_that_take_it_out() ->
     ]
 
 
-def test_a_node_that_may_live_is_what_its_evidence_says() -> None:
+def test_removal_of_a_dead_node_reports_evidence_that_the_node_is_still_running() -> None:
     world = HaWorld(4)
     world.kill("pve04")
     alive = kind_by_code("EVD-E-0001").finding("pve04", "pve04 is not down")

@@ -1,4 +1,4 @@
-"""cluster.remove in memory: alive, dead, half joined; without quorum; killed at any moment; each gate left out."""
+"""Test ``cluster.remove`` on an in-memory cluster: live, dead and half-joined nodes, lost quorum, resume and undo."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ from tests.support.takeover import take_up
 from tests.support.world import World
 
 
-def native(stage: MemberStage) -> list[str]:
-    """What was run of corosync's and Proxmox VE's own commands, and over SSH."""
+def native_commands(stage: MemberStage) -> list[str]:
+    """Return the corosync, ``pvecm`` and SSH commands that ran. An SSH call is shortened to its remote command."""
     lines = [line for _, line in stage.asked if line.startswith(("ssh", "pvecm", "corosync-quorumtool"))]
     return [" ".join(line.split()[-2:]) if line.startswith("ssh") else line for line in lines]
 
 
-def test_a_node_that_lives_is_shut_down_proven_off_and_removed(tmp_path: Path) -> None:
+def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["off/pve04", "delnode/pve04", "tidy"]
-    assert native(stage) == ["systemctl poweroff", "pvecm delnode pve04"]
+    assert native_commands(stage) == ["systemctl poweroff", "pvecm delnode pve04"]
     assert "pve04" not in stage.record.read_text()
     assert not stage.folder("pve04").exists()
     assert "root@pve04" not in stage.keys.read_text()
     assert stage.keys.read_text().count("\n") == 4, "the other nodes' keys and the operator's stay"
     assert any("cluster.reset" in line for line in report.next)
-    assert not any("lease" in line for line in report.notes), "the node that is gone keeps none"
+    assert not any("lease" in line for line in report.notes), "no lease is reported for the removed node"
 
 
 def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membership(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membershi
     assert report.state is RunState.DONE, report.steps
 
 
-def test_the_plan_says_what_the_votes_come_to(tmp_path: Path) -> None:
+def test_remove_plan_shows_the_votes_and_quorum_after_each_delnode(tmp_path: Path) -> None:
     alive = planned(staged(tmp_path / "alive").process("one")).report.steps
     rescue = planned(staged(tmp_path / "dead", 3, dead=("pve02", "pve03")).process("one"), RESCUE).report.steps
 
@@ -64,7 +64,7 @@ def test_the_plan_says_what_the_votes_come_to(tmp_path: Path) -> None:
     ]
 
 
-def test_the_last_of_three_takes_both_others_out_in_one_plan(tmp_path: Path) -> None:
+def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 3, dead=("pve02", "pve03"))
     plan = planned(stage.process("one"), RESCUE)
     assert plan.report.confirmation == "pve02 is off, pve03 is off"
@@ -72,14 +72,14 @@ def test_the_last_of_three_takes_both_others_out_in_one_plan(tmp_path: Path) -> 
     report = start(stage.process("one"), RESCUE)
 
     assert report.state is RunState.DONE, report.steps
-    expect = "corosync-quorumtool -e 1"
-    assert native(stage) == [expect, "pvecm delnode pve02", expect, "pvecm delnode pve03"]
+    lower_votes = "corosync-quorumtool -e 1"
+    assert native_commands(stage) == [lower_votes, "pvecm delnode pve02", lower_votes, "pvecm delnode pve03"]
     assert stage.world.expected == 1
     assert sorted(path.name for path in stage.folder("").iterdir()) == ["pve01"]
     assert not stage.lock
 
 
-def test_a_starved_command_does_not_time_out_on_a_stage(tmp_path: Path) -> None:
+def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path) -> None:
     """The script allows the command five seconds, which a busy test host can exceed."""
     stage = staged(tmp_path / "stage", 3, dead=("pve02", "pve03"))
     shim, marker = stage.root / "shims" / "corosync-quorumtool", tmp_path / "delayed"
@@ -91,7 +91,7 @@ def test_a_starved_command_does_not_time_out_on_a_stage(tmp_path: Path) -> None:
     assert report.state is RunState.DONE, report.steps
 
 
-def test_guests_of_a_dead_node_keep_their_configuration(tmp_path: Path) -> None:
+def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) -> None:
     world = World(3)
     world["pve03"].vms, world["pve03"].containers = {103: "running"}, {203: "stopped"}
     stage = MemberStage(tmp_path / "stage", world, powers_off)
@@ -105,30 +105,30 @@ def test_guests_of_a_dead_node_keep_their_configuration(tmp_path: Path) -> None:
     assert "root@pve03" not in stage.keys.read_text()
 
 
-def test_of_two_the_one_that_stays_keeps_quorum(tmp_path: Path) -> None:
+def test_remove_from_a_two_node_cluster_lowers_expected_votes_before_delnode(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2)
 
     report = start(stage.process("one"), RemoveNode(("pve02",), provable=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == ["systemctl poweroff", "corosync-quorumtool -e 1", "pvecm delnode pve02"]
+    assert native_commands(stage) == ["systemctl poweroff", "corosync-quorumtool -e 1", "pvecm delnode pve02"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("dead", [False, True])
-def test_a_qdevice_goes_first_while_all_are_online_and_last_where_one_is_dead(tmp_path: Path, dead: bool) -> None:
+def test_qdevice_is_removed_before_a_live_node_but_after_a_dead_node(tmp_path: Path, dead: bool) -> None:
     stage = staged(tmp_path / "stage", 4, dead=("pve04",) if dead else (), device=True)
 
     report = start(stage.process("one"), RemoveNode(("pve04",), dead=dead, provable=True))
 
     assert report.state is RunState.DONE, report.steps
-    asked = [line for line in native(stage) if line.startswith("pvecm")]
+    commands = [line for line in native_commands(stage) if line.startswith("pvecm")]
     in_order = ["pvecm qdevice remove", "pvecm delnode pve04"]
-    assert asked == (in_order[::-1] if dead else in_order)
+    assert commands == (in_order[::-1] if dead else in_order)
 
 
-def test_while_somebody_else_is_away_the_qdevice_is_left_for_later(tmp_path: Path) -> None:
-    """``pvecm qdevice remove`` wants the whole nodelist online; the run need not stay open for that."""
+def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_path: Path) -> None:
+    """``pvecm qdevice remove`` requires all nodes in the nodelist to be online. The run does not wait for that."""
     process = staged(tmp_path / "stage", 6, dead=("pve05", "pve06"), device=True).process("one")
     procedure = RemoveNode(("pve06",), dead=True, provable=True)
     accepts = (Accept("REM-W-0012", "pve05", "it is repaired"),)
@@ -137,36 +137,40 @@ def test_while_somebody_else_is_away_the_qdevice_is_left_for_later(tmp_path: Pat
     report = runs.start(plan, process.site(), RUN)
 
     assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [
-        one.message for one in plan.report.findings
+        finding.message for finding in plan.report.findings
     ]
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["delnode/pve06", "tidy"]
     assert "Bring pve05 back online. Then remove the QDevice: fab cluster.qdevice-remove" in report.next[-2]
 
 
-@pytest.mark.parametrize(("count", "ends"), [(4, "tidy"), (3, "qdevice/setup")])
-def test_an_even_number_of_nodes_gets_the_qdevice_back(tmp_path: Path, count: int, ends: str) -> None:
+@pytest.mark.parametrize(("count", "last_step"), [(4, "tidy"), (3, "qdevice/setup")])
+def test_remove_sets_the_qdevice_up_again_when_an_even_number_of_nodes_remains(
+    tmp_path: Path, count: int, last_step: str
+) -> None:
     stage = staged(tmp_path / "stage", count, device=True)
 
     (lane,) = planned(stage.process("one"), RemoveNode((f"pve0{count}",), provable=True)).lanes
 
-    assert (lane.steps[0].id, lane.steps[-1].id) == ("qdevice/remove", ends)
+    assert (lane.steps[0].id, lane.steps[-1].id) == ("qdevice/remove", last_step)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("count", "device", "asked"),
+    ("count", "device", "expected_commands"),
     [
         (2, False, ["corosync-quorumtool -e 1", "pvecm delnode pve02"]),
         (3, True, ["pvecm delnode pve03"]),
         (4, True, ["pvecm delnode pve04", "pvecm qdevice remove"]),
     ],
 )
-def test_a_node_whose_join_broke_off_is_taken_out_as_it_runs(
-    tmp_path: Path, count: int, device: bool, asked: list[str]
+def test_remove_deletes_a_half_joined_node_without_powering_it_off(
+    tmp_path: Path, count: int, device: bool, expected_commands: list[str]
 ) -> None:
-    """The node has none of the cluster's files. A cluster of one has lost its quorum to it, and a QDevice stays if it
-    is for as many nodes as there are then: with the node in the nodelist it could not even be removed."""
+    """The node has none of the cluster's files, and its nodelist entry has cost a single-node cluster its quorum.
+
+    The QDevice stays if it suits the remaining node count. It could not be removed while the node is in the nodelist.
+    """
     stage, node = staged(tmp_path / "stage", count, device=device), f"pve{count:02d}"
     stage.world[node].corosync = "absent"
     stage.mirror()
@@ -174,11 +178,11 @@ def test_a_node_whose_join_broke_off_is_taken_out_as_it_runs(
     report = start(stage.process("one"), RemoveNode((node,)))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == asked
+    assert native_commands(stage) == expected_commands
 
 
-def test_what_somebody_has_left_of_a_node_is_cleaned_up(tmp_path: Path) -> None:
-    """``pvecm delnode`` was typed by hand, long ago."""
+def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path) -> None:
+    """An operator ran ``pvecm delnode`` long ago."""
     stage = staged(tmp_path / "stage", 3, dead=("pve03",))
     stage.run_script("pve01", ["/bin/sh", "-s"], "PATH=/usr/local/sbin:$PATH; pvecm delnode pve03")
     stage.pass_time(5.0)
@@ -187,20 +191,20 @@ def test_what_somebody_has_left_of_a_node_is_cleaned_up(tmp_path: Path) -> None:
     report = start(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == []
+    assert native_commands(stage) == []
     assert not stage.folder("pve03").exists()
     assert planned(stage.process("two"), RemoveNode(("pve03",), dead=True)).report.refusals == ("REM-E-0001:pve03",)
 
 
-def test_taking_it_back_halfway_says_that_the_node_stays_out_and_how_it_returns(tmp_path: Path) -> None:
+def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_join(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
 
-    def out(_moment: int) -> None:
-        if any((one.step, one.phase) == ("delnode/pve04", "done") for one in process.events):
+    def kill_after_delnode(_kill_point: int) -> None:
+        if any((event.step, event.phase) == ("delnode/pve04", "done") for event in process.events):
             raise Killed
 
-    process.at_moment = out
+    process.at_moment = kill_after_delnode
     with pytest.raises(Killed):
         start(process)
     report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
@@ -215,30 +219,32 @@ def test_taking_it_back_halfway_says_that_the_node_stays_out_and_how_it_returns(
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [ALIVE, RESCUE], ids=["alive", "rescue"])
-def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, procedure: RemoveNode) -> None:
-    def fresh(name: str) -> MemberStage:
+def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
+    tmp_path: Path, procedure: RemoveNode
+) -> None:
+    def make_stage(name: str) -> MemberStage:
         return staged(tmp_path / name, 4 if procedure is ALIVE else 3, dead=() if procedure is ALIVE else RESCUE.nodes)
 
-    calm = fresh("calm")
-    points = KillPoints(calm)
+    uninterrupted = make_stage("calm")
+    points = KillPoints(uninterrupted)
     start(points.process, procedure)
 
-    for moment in points.each():
-        stage = fresh(f"killed-{moment}")
+    for kill_point in points.each():
+        stage = make_stage(f"killed-{kill_point}")
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment), procedure)
+            start(stage.process("one", kill_at=kill_point), procedure)
         report = take_up(stage.process("two"), RemoveNode)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert native(stage) == native(calm), moment
-            assert stage.record.read_text() == calm.record.read_text(), moment
-            assert stage.keys.read_text() == calm.keys.read_text(), moment
-            assert not stage.lock, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert native_commands(stage) == native_commands(uninterrupted), kill_point
+            assert stage.record.read_text() == uninterrupted.record.read_text(), kill_point
+            assert stage.keys.read_text() == uninterrupted.keys.read_text(), kill_point
+            assert not stage.lock, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
 
-def test_a_guest_that_comes_while_the_directory_goes_keeps_its_configuration(tmp_path: Path) -> None:
-    """Between the look for guests and the removal somebody moves one there."""
+def test_node_directory_cleanup_keeps_a_guest_configuration_that_appears_after_the_check(tmp_path: Path) -> None:
+    """A guest is moved to the node after the check for guests and before the directory is deleted."""
     plan = planned(staged(tmp_path / "stage").process("one"), ALIVE)
     (script,) = [command.argv for step in plan.lanes[0].steps if step.id == "tidy" for command in step.act]
     conf = tmp_path / "nodes/pve04/lxc/200.conf"
@@ -249,39 +255,45 @@ def test_a_guest_that_comes_while_the_directory_goes_keeps_its_configuration(tmp
     shim.write_text("#!/bin/sh\n")
     shim.chmod(0o755)
 
-    local = [word.replace("/etc/pve/nodes", str(conf.parents[2])) for word in script]
-    done = subprocess.run(local, env={"PATH": f"{shim.parent}:/usr/bin:/bin"}, capture_output=True, check=False)
+    local = [argument.replace("/etc/pve/nodes", str(conf.parents[2])) for argument in script]
+    result = subprocess.run(local, env={"PATH": f"{shim.parent}:/usr/bin:/bin"}, capture_output=True, check=False)
 
-    assert done.returncode == 1
+    assert result.returncode == 1
     assert conf.exists()
 
 
-FIRST, OURS = "pve01 ssh-rsa AAA1\n10.77.0.1 ssh-rsa AAA1\n", "10.77.0.4 ssh-rsa AAA4\nfd00::4 ssh-rsa AAA4\n"
+PVE01_ENTRIES, PVE04_ADDRESS_ENTRIES = (
+    "pve01 ssh-rsa AAA1\n10.77.0.1 ssh-rsa AAA1\n",
+    "10.77.0.4 ssh-rsa AAA4\nfd00::4 ssh-rsa AAA4\n",
+)
 
 
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        (f"{FIRST}PVE04 ssh-rsa AAA4\n{OURS}", FIRST),
-        (f"{OURS}cafe ssh-rsa AAA4\npve04,x ssh-rsa AAA4\n", f"{OURS}cafe ssh-rsa AAA4\n"),
-        (f"pve04 ssh-rsa AAA4\n{OURS}", "\n"),
+        (f"{PVE01_ENTRIES}PVE04 ssh-rsa AAA4\n{PVE04_ADDRESS_ENTRIES}", PVE01_ENTRIES),
+        (
+            f"{PVE04_ADDRESS_ENTRIES}cafe ssh-rsa AAA4\npve04,x ssh-rsa AAA4\n",
+            f"{PVE04_ADDRESS_ENTRIES}cafe ssh-rsa AAA4\n",
+        ),
+        (f"pve04 ssh-rsa AAA4\n{PVE04_ADDRESS_ENTRIES}", "\n"),
     ],
     ids=["its own", "shared with a clone", "nothing is left"],
 )
-def test_the_address_of_a_node_that_left_is_no_known_host_any_more(tmp_path: Path, before: str, after: str) -> None:
+def test_remove_deletes_the_known_hosts_entries_of_the_removed_node(tmp_path: Path, before: str, after: str) -> None:
     plan = planned(staged(tmp_path / "stage").process("one"), ALIVE)
     (script,) = [command.argv for step in plan.lanes[0].steps if step.id == "tidy" for command in step.act]
-    known = tmp_path / "priv/known_hosts"
-    known.parent.mkdir()
-    known.write_text(before)
+    known_hosts = tmp_path / "priv/known_hosts"
+    known_hosts.parent.mkdir()
+    known_hosts.write_text(before)
 
-    local = [word.replace("/etc/pve/", f"{tmp_path}/").replace("iflag=direct ", "") for word in script]
+    local = [argument.replace("/etc/pve/", f"{tmp_path}/").replace("iflag=direct ", "") for argument in script]
     subprocess.run(local, env={"PATH": "/usr/bin:/bin"}, capture_output=True, check=True)
 
-    assert known.read_text() == after
+    assert known_hosts.read_text() == after
 
 
-def test_the_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_path: Path) -> None:
+def test_remove_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_path: Path) -> None:
     alive = planned(staged(tmp_path / "alive").process("one")).report
     stage = staged(tmp_path / "dead", 3, dead=("pve02", "pve03"))
     stage.world["pve03"].vms = {103: "running"}

@@ -1,4 +1,4 @@
-"""cluster.remove --drain in memory: a node's guests go to the others first, and nobody is lost with it."""
+"""Test ``cluster.remove --drain`` on an in-memory cluster: all guests migrate before the node is removed."""
 
 from __future__ import annotations
 
@@ -31,96 +31,96 @@ def start(process: Process) -> RunReport:
     return runs.start(plan, process.site(), RUN)
 
 
-def everybody_lives(stage: DrainStage) -> bool:
-    """Is every guest on another node, and did none go down with the one that left?"""
-    there = {vmid for node in stage.world.nodes.values() for vmid in (*node.vms, *node.containers)}
-    return there == GUESTS and not (stage.world["pve02"].vms or stage.world["pve02"].containers or stage.down_with)
+def all_guests_migrated(stage: DrainStage) -> bool:
+    """Return whether every guest is on another node, and no guest went down with the removed node."""
+    present = {vmid for node in stage.world.nodes.values() for vmid in (*node.vms, *node.containers)}
+    return present == GUESTS and not (stage.world["pve02"].vms or stage.world["pve02"].containers or stage.down_with)
 
 
 @pytest.mark.slow
-def test_all_guests_leave_even_those_that_are_off_and_the_node_is_removed(tmp_path: Path) -> None:
+def test_remove_with_drain_migrates_running_and_stopped_guests_before_deleting_the_node(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
-    rows = {one.guest: one.how for one in planned(process).report.guests}
+    rows = {row.guest: row.how for row in planned(process).report.guests}
 
     report = start(process)
 
     assert rows == {100: "live", 101: "while off", 102: "short stop", 103: "live, by HA", 105: "live"}
     assert report.state is RunState.DONE, report.steps
-    assert everybody_lives(stage)
+    assert all_guests_migrated(stage)
     assert "pve02" in stage.world.alone
-    assert not stage.manager["node_request"], "HA does not wait for a node that is gone"
-    assert jobs(stage) == {}, "nobody replicates to it"
-    order = [one.id for one in report.steps]
+    assert not stage.manager["node_request"], "HA does not wait for the removed node"
+    assert jobs(stage) == {}, "no job replicates to the removed node"
+    order = [step.id for step in report.steps]
     assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "tidy", "verify"]
 
 
-def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path) -> None:
+def test_remove_is_refused_for_an_unmovable_guest_with_and_without_drain(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.cluster.vm(106, "pve02", f"{CONF.format(106)}hostpci0: 0000:01:00.0\n", status="running")
 
     assert planned(stage.process("one")).report.refusals == ("DRN-E-0001:pve02",)
-    bare = RemoveNode(("pve02",), provable=True)
-    assert planned(stage.process("one"), bare).report.refusals == ("REM-E-0002:pve02",)
+    without_drain = RemoveNode(("pve02",), provable=True)
+    assert planned(stage.process("one"), without_drain).report.refusals == ("REM-E-0002:pve02",)
 
 
 @pytest.mark.sweep
-def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
+def test_resumed_remove_with_drain_loses_no_guest_at_any_kill_point(tmp_path: Path) -> None:
     points = KillPoints(staged(tmp_path / "calm"))
     start(points.process)
 
-    for moment in points.each(3):
-        stage = staged(tmp_path / f"killed-{moment}")
+    for kill_point in points.each(3):
+        stage = staged(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment))
+            start(stage.process("one", kill_at=kill_point))
         report = take_up(stage.process("two"), RemoveNode)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert everybody_lives(stage), moment
-            assert not stage.manager["node_request"], moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert all_guests_migrated(stage), kill_point
+            assert not stage.manager["node_request"], kill_point
 
 
 @pytest.mark.slow
-def test_taken_back_before_the_node_is_off_everybody_is_home(tmp_path: Path) -> None:
+def test_undo_of_remove_with_drain_before_the_power_off_returns_all_guests(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
 
-    def dies(_moment: int) -> None:
+    def kill_after_drain(_kill_point: int) -> None:
         if any(event.step == "left/pve02" and event.phase == "done" for event in process.events):
             process.die()
 
-    process.at_moment = dies
+    process.at_moment = kill_after_drain
     with pytest.raises(Killed):
         start(process)
     report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
 
     assert report is not None
-    assert report.state is RunState.UNDONE, [(one.id, one.why) for one in report.steps if one.why]
+    assert report.state is RunState.UNDONE, [(step.id, step.why) for step in report.steps if step.why]
     stage.pass_time(60)
-    machine = stage.world["pve02"]
-    assert {*machine.vms, *machine.containers} == GUESTS - {110}
+    removed_node = stage.world["pve02"]
+    assert {*removed_node.vms, *removed_node.containers} == GUESTS - {110}
 
 
 @pytest.mark.slow
-def test_without_the_gate_it_would_go_down_while_ha_has_a_guest_there(tmp_path: Path) -> None:
+def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(tmp_path: Path) -> None:
     for dropped in ("", "ha_guests_have_left"):
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         plan = planned(process, without(EMPTY, "off/pve02", dropped))
 
-        def comes(_moment: int, stage: DrainStage = stage, process: Process = process) -> None:
+        def add_ha_guest(_kill_point: int, stage: DrainStage = stage, process: Process = process) -> None:
             if any(event.step == "left/pve02" and event.phase == "done" for event in process.events):
                 stage.manager["service_status"]["vm:199"] = {"node": "pve02", "state": "started", "uid": "uid199"}
 
-        process.at_moment = comes
+        process.at_moment = add_ha_guest
         runs.start(plan, process.site(), RUN)
 
         acted = any(event.step == "off/pve02" and event.phase == "intent" for event in process.events)
         assert acted is bool(dropped)
 
 
-def test_a_node_in_maintenance_leaves_no_order_behind(tmp_path: Path) -> None:
-    """It was drained by hand before."""
+def test_remove_of_a_node_in_maintenance_clears_its_ha_maintenance_request(tmp_path: Path) -> None:
+    """An operator drained the node before the removal."""
     stage = staged(tmp_path / "stage")
     stage.cluster.maintenance("pve04")
 
@@ -129,7 +129,7 @@ def test_a_node_in_maintenance_leaves_no_order_behind(tmp_path: Path) -> None:
     assert [step.id for step in lane.steps] == ["off/pve04", "service/pve04", "delnode/pve04", "tidy"]
 
 
-def test_the_impact_groups_the_guests_by_downtime(tmp_path: Path) -> None:
+def test_remove_with_drain_impact_groups_the_guests_by_downtime(tmp_path: Path) -> None:
     assert planned(staged(tmp_path / "stage").process("one")).report.impact == (
         "powered off and permanently removed from the cluster: pve02",
         "no downtime (live migration): VM 100, VM 103, VM 105",

@@ -21,9 +21,9 @@ def fleet(tmp_path: Path) -> Fleet:
     return replace(fleet, targets=(replace(fleet.targets[0], identity=tmp_path / "id"),))
 
 
-@pytest.mark.parametrize("stands_on", ["", "pve01"])
-def test_reset_over_ssh_keeps_the_login_key(fleet: Fleet, stands_on: str) -> None:
-    assert reset(replace(fleet, origin_node=stands_on)).login_keys == ("LOGIN",)
+@pytest.mark.parametrize("origin_node", ["", "pve01"])
+def test_reset_over_ssh_keeps_the_login_key(fleet: Fleet, origin_node: str) -> None:
+    assert reset(replace(fleet, origin_node=origin_node)).login_keys == ("LOGIN",)
 
 
 def test_reset_on_the_node_itself_needs_no_key(fleet: Fleet) -> None:

@@ -1,4 +1,4 @@
-"""cluster.reset in memory: a removed node, a join that broke off, the last node; killed; each gate left out."""
+"""Test ``cluster.reset`` on an in-memory cluster: removed and half-joined nodes, resume, and the reset's gates."""
 
 from __future__ import annotations
 
@@ -27,45 +27,45 @@ from tests.support.takeover import take_up
 from tests.support.world import NOW
 
 
-def native(stage: ResetStage) -> list[str]:
+def native_commands(stage: ResetStage) -> list[str]:
     return [line for _, line in stage.asked if line.startswith(("systemd-run", "pvecm", "ssh"))]
 
 
-def test_after_a_join_that_broke_off_it_also_leaves_the_nodelist(tmp_path: Path) -> None:
+def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", listed=True)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == ["systemd-run separate", f"pvecm delnode {NODE}"]
+    assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}"]
     assert not stage.folder(NODE).exists()
     assert any("cluster.join" in line for line in report.next)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("count", "last"), [(3, []), (4, ["pvecm qdevice remove"])])
-def test_a_qdevice_that_does_not_fit_those_who_stay_goes_once_the_nodelist_has_them_alone(
-    tmp_path: Path, count: int, last: list[str]
+@pytest.mark.parametrize(("count", "final_commands"), [(3, []), (4, ["pvecm qdevice remove"])])
+def test_reset_removes_the_qdevice_after_delnode_when_an_odd_number_of_nodes_remains(
+    tmp_path: Path, count: int, final_commands: list[str]
 ) -> None:
-    """``pvecm`` removes it only while the whole nodelist is online, and the node will not be any more."""
+    """``pvecm`` removes a QDevice only while all nodes in the nodelist are online, and the reset node stays offline."""
     stage = staged(tmp_path / "stage", count, listed=True, device=True)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == ["systemd-run separate", f"pvecm delnode {NODE}", *last]
+    assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}", *final_commands]
 
 
-def test_a_node_that_was_removed_is_separated_alone(tmp_path: Path) -> None:
+def test_reset_of_an_already_removed_node_only_runs_the_separation_script(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native(stage) == ["systemd-run separate"]
+    assert native_commands(stage) == ["systemd-run separate"]
 
 
-def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
+def test_reset_reports_the_error_output_of_a_failed_separation_script(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.fails = True
 
@@ -77,31 +77,31 @@ def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("listed", [False, True], ids=["removed", "broken-join"])
-def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, listed: bool) -> None:
-    calm = staged(tmp_path / "calm", listed=listed)
-    process = calm.process("one")
+def test_resumed_reset_matches_an_uninterrupted_run_at_every_kill_point(tmp_path: Path, listed: bool) -> None:
+    uninterrupted = staged(tmp_path / "calm", listed=listed)
+    process = uninterrupted.process("one")
     start(process)
 
-    def check(stage: ResetStage, moment: int) -> None:
+    def check(stage: ResetStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), ResetNode)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert native(stage) == native(calm), moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert native_commands(stage) == native_commands(uninterrupted), kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
-    branches.sweep(tmp_path, lambda folder: staged(folder, listed=listed), start, check)
+    branches.sweep(tmp_path, lambda directory: staged(directory, listed=listed), start, check)
 
 
-def comes_back(stage: ResetStage) -> None:
-    """Its corosync runs again, and it is a member."""
+def rejoin_cluster(stage: ResetStage) -> None:
+    """Start corosync on the node, which makes the node a member again."""
     stage.world[NODE].corosync = "running"
 
 
-def is_armed(stage: ResetStage) -> None:
+def arm_watchdog(stage: ResetStage) -> None:
     stage.world[NODE].overrides["ha-watchdog"] = (0, "armed\nSoftware Watchdog\n", "")
 
 
-def is_at_it(stage: ResetStage) -> None:
+def start_reset_task(stage: ResetStage) -> None:
     stage.world[NODE].overrides["detached-tasks"] = (
         0,
         "task reset\nunit active\nsaid stopping the cluster services\n",
@@ -110,51 +110,51 @@ def is_at_it(stage: ResetStage) -> None:
 
 
 GATES: dict[str, Callable[[ResetStage], None]] = {
-    "is_safe_to_reset": comes_back,
-    "watchdog_released": is_armed,
-    "is_not_running": is_at_it,
+    "is_safe_to_reset": rejoin_cluster,
+    "watchdog_released": arm_watchdog,
+    "is_not_running": start_reset_task,
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Without(ResetNode):
-    """The procedure with one gate of its first step left out."""
+class ResetWithoutGate(ResetNode):
+    """A reset with one gate removed from its first step."""
 
     dropped: str = ""
 
     def lanes(self, premise: ResetPremise) -> Iterator[Lane]:
         for lane in ResetNode(self.node).lanes(premise):
             first, *others = lane.steps
-            kept = tuple(one for one in first.gate if name_of(one) != self.dropped)
+            kept = tuple(check for check in first.gate if name_of(check) != self.dropped)
             yield Lane((replace(first, gate=kept), *others))
 
 
-def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:
+def test_every_gate_of_the_reset_step_has_a_test_case(tmp_path: Path) -> None:
     first = planned(staged(tmp_path / "stage").process("one")).lanes[0].steps[0]
     assert {name_of(check) for check in first.gate} == set(GATES)
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("gate", GATES)
-def test_without_this_gate_the_node_would_have_been_separated(tmp_path: Path, gate: str) -> None:
-    """All is well while the plan is made, and not any more before the step: only the gate stands in between."""
+def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
+    """The condition fails after planning, so only the gate can prevent the step."""
     for dropped in ("", gate):
         stage = staged(tmp_path / f"without-{dropped}", listed=True)
         process = stage.process("one")
-        plan = planned(process, Without(NODE, dropped=dropped))
+        plan = planned(process, ResetWithoutGate(NODE, dropped=dropped))
 
-        def once_begun(_moment: int, stage: ResetStage = stage, process: Process = process) -> None:
+        def violate_gate_after_start(_kill_point: int, stage: ResetStage = stage, process: Process = process) -> None:
             if process.events and stage.now < NOW + 60:
                 stage.pass_time(60)
                 GATES[gate](stage)
 
-        process.at_moment = once_begun
+        process.at_moment = violate_gate_after_start
         runs.start(plan, process.site(), RUN)
 
-        assert ("systemd-run separate" in native(stage)) is bool(dropped)
+        assert ("systemd-run separate" in native_commands(stage)) is bool(dropped)
 
 
-def test_the_impact_says_what_is_deleted_from_the_node(tmp_path: Path) -> None:
+def test_reset_impact_states_which_configuration_is_deleted_from_the_node(tmp_path: Path) -> None:
     impact = planned(staged(tmp_path / "stage").process("one")).report.impact
 
     assert impact[0] == f"the cluster, HA and replication configuration is deleted from {NODE}"

@@ -1,4 +1,4 @@
-"""The script that separates a node, run for real on a folder: what stays, what goes, and that pmxcfs runs again."""
+"""Run the script of ``cluster.reset`` in a real directory: test which files it keeps, and that pmxcfs restarts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pvefleet.membership.reset_script import start_reset
 from tests.support.waiting import HANGS
 
 _SHIMS = {
-    # /etc/pve is there while pve-cluster runs, or a pmxcfs that was started by hand.
+    # /etc/pve is mounted while pve-cluster or a manually started pmxcfs is running.
     "mountpoint": '[ -e "$STATE/pve-cluster" ] || [ -e "$STATE/alone" ]',
     "systemctl": """\
 verb=$1
@@ -60,7 +60,7 @@ FILES = (
     "etc/corosync/uidgid.d/zabbix",
     "var/lib/corosync/ringid_3",
 )
-STAY = (
+KEPT_FILES = (
     "etc/corosync/qnetd/nssdb/cert9.db",
     "etc/corosync/uidgid.d/zabbix",
     "etc/pve/nodes/pve03/qemu-server/103.conf",
@@ -69,11 +69,11 @@ STAY = (
 
 
 _UNSET = re.compile(r"\$\{[^:}]*\}")
-"""What systemd takes for one of a unit's variables: none is set."""
+"""Matches what systemd would expand as a unit variable. No such variable is set, so it expands to nothing."""
 
 
-class Machine:
-    """A node that has files of a cluster, and whose pve-cluster runs."""
+class FakeNode:
+    """A node in a directory, with cluster configuration files and a running pve-cluster service."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.state = root, root / "state"
@@ -89,11 +89,11 @@ class Machine:
     def separate(
         self, *storages: str, elsewhere: tuple[int, ...] = (100,), **options: Any
     ) -> subprocess.CompletedProcess[str]:
-        """Run what the detached unit runs, as systemd hands it on."""
+        """Run the command of the detached unit, after the variable expansion that systemd would apply."""
         argv = start_reset("pve03", storages, elsewhere, **options).argv
-        script = [_UNSET.sub("", word).replace("$$", "$") for word in argv[argv.index("/bin/sh", 1) :]]
+        script = [_UNSET.sub("", argument).replace("$$", "$") for argument in argv[argv.index("/bin/sh", 1) :]]
         for part in ("/etc/pve", "/etc/corosync", "/etc/ssh", "/var/lib", "/run/pve-cluster.pid"):
-            script = [word.replace(part, f"{self.root}{part}") for word in script]
+            script = [argument.replace(part, f"{self.root}{part}") for argument in script]
         environment = {
             "PATH": f"{self.root / 'shims'}:/usr/bin:/bin",
             "STATE": str(self.state),
@@ -102,102 +102,102 @@ class Machine:
         return subprocess.run(script, capture_output=True, text=True, env=environment, timeout=HANGS, check=False)
 
     def files(self) -> list[str]:
-        """What is left."""
-        found = [path for top in ("etc", "var") for path in (self.root / top).rglob("*") if path.is_file()]
-        return sorted(str(path.relative_to(self.root)) for path in found)
+        """Return the files that remain under etc and var."""
+        paths = [path for top in ("etc", "var") for path in (self.root / top).rglob("*") if path.is_file()]
+        return sorted(str(path.relative_to(self.root)) for path in paths)
 
-    def asked(self) -> list[str]:
+    def commands_run(self) -> list[str]:
         return (self.state / "asked").read_text().splitlines()
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    return Machine(tmp_path)
+def node(tmp_path: Path) -> FakeNode:
+    return FakeNode(tmp_path)
 
 
-def test_the_clusters_part_goes_and_the_nodes_own_stays(machine: Machine) -> None:
-    done = machine.separate("backup")
+def test_reset_script_deletes_the_cluster_files_and_keeps_the_files_of_the_node(node: FakeNode) -> None:
+    result = node.separate("backup")
 
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "the node is now standalone"), done
-    assert tuple(machine.files()) == STAY
-    assert (machine.state / "pve-cluster").exists()
-    assert not (machine.state / "corosync").exists()
-    assert machine.asked()[-3:] == [
+    assert (result.returncode, result.stdout.splitlines()[-1]) == (0, "the node is now standalone"), result
+    assert tuple(node.files()) == KEPT_FILES
+    assert (node.state / "pve-cluster").exists()
+    assert not (node.state / "corosync").exists()
+    assert node.commands_run()[-3:] == [
         "pvesm set backup --disable 1",
         "start pve-ha-crm pve-ha-lrm pvescheduler",
         "stop pvefleet-reset-guard.timer",
     ]
 
 
-def test_one_whose_join_has_left_an_empty_database_gets_its_own_directory_again(machine: Machine) -> None:
-    shutil.rmtree(machine.root / "etc/pve/nodes")
+def test_reset_script_recreates_the_node_directory_after_a_join_left_an_empty_database(node: FakeNode) -> None:
+    shutil.rmtree(node.root / "etc/pve/nodes")
 
-    done = machine.separate()
+    result = node.separate()
 
-    assert done.returncode == 0, done
-    asked = machine.asked()
-    assert "pvecm updatecerts" in asked
-    assert asked.index("stop pvefleet-task-join") < asked.index("stop pve-cluster corosync")
-
-
-def test_nothing_that_acts_on_guests_runs_before_the_others_are_gone(machine: Machine) -> None:
-    machine.separate()
-
-    asked = machine.asked()
-    assert asked.index("stop pvescheduler pve-ha-lrm pve-ha-crm") < asked.index("stop pve-cluster corosync")
-    assert asked.index("start pve-cluster") < asked.index("start pve-ha-crm pve-ha-lrm pvescheduler")
+    assert result.returncode == 0, result
+    commands = node.commands_run()
+    assert "pvecm updatecerts" in commands
+    assert commands.index("stop pvefleet-task-join") < commands.index("stop pve-cluster corosync")
 
 
-def test_where_it_fails_pmxcfs_runs_again_and_nothing_is_lost(machine: Machine) -> None:
-    """Without pmxcfs nobody could log in to put it right."""
-    (machine.state / "refuses").touch()
+def test_reset_script_keeps_ha_and_the_scheduler_stopped_while_it_separates_the_node(node: FakeNode) -> None:
+    node.separate()
 
-    done = machine.separate()
-
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "cannot start pmxcfs in local mode")
-    assert (machine.state / "pve-cluster").exists()
-    assert machine.files() == sorted(FILES)
+    commands = node.commands_run()
+    assert commands.index("stop pvescheduler pve-ha-lrm pve-ha-crm") < commands.index("stop pve-cluster corosync")
+    assert commands.index("start pve-cluster") < commands.index("start pve-ha-crm pve-ha-lrm pvescheduler")
 
 
-def test_a_second_attempt_ends_where_the_first_would_have(machine: Machine) -> None:
+def test_failed_reset_script_restarts_pmxcfs_and_deletes_nothing(node: FakeNode) -> None:
+    """Without pmxcfs, an operator could not log in to repair the node."""
+    (node.state / "refuses").touch()
+
+    result = node.separate()
+
+    assert (result.returncode, result.stdout.splitlines()[-1]) == (1, "cannot start pmxcfs in local mode")
+    assert (node.state / "pve-cluster").exists()
+    assert node.files() == sorted(FILES)
+
+
+def test_reset_script_gives_the_same_result_when_it_runs_twice(node: FakeNode) -> None:
     for _ in range(2):
-        done = machine.separate()
-        assert done.returncode == 0, done
-    assert tuple(machine.files()) == STAY
+        result = node.separate()
+        assert result.returncode == 0, result
+    assert tuple(node.files()) == KEPT_FILES
 
 
-def test_a_name_with_its_domain_is_the_nodes_own(machine: Machine) -> None:
-    """Proxmox VE cuts it at the first dot."""
-    (machine.state / "name").write_text("pve03.example.com\n")
+def test_reset_script_keeps_the_node_directory_when_the_host_name_has_a_domain(node: FakeNode) -> None:
+    """Proxmox VE cuts the host name at the first dot."""
+    (node.state / "name").write_text("pve03.example.com\n")
 
-    assert machine.separate().returncode == 0
-    assert tuple(machine.files()) == STAY
+    assert node.separate().returncode == 0
+    assert tuple(node.files()) == KEPT_FILES
 
 
-def test_a_configuration_that_the_plan_has_not_proven_elsewhere_stops_it_before_anything_stops(
-    machine: Machine,
+def test_reset_script_refuses_before_stopping_services_for_an_unverified_guest_config(
+    node: FakeNode,
 ) -> None:
-    """So does an unfinished run of before, whose plan has proven nothing."""
-    done = machine.separate(elsewhere=())
+    """The same applies to an unfinished earlier run whose plan verified no guest on another node."""
+    result = node.separate(elsewhere=())
 
-    assert done.returncode == REFUSED, done
-    assert done.stdout.endswith(
+    assert result.returncode == REFUSED, result
+    assert result.stdout.endswith(
         "/etc/pve/nodes/pve01/qemu-server/100.conf was not found on any other node; nothing was removed\n"
     )
-    assert machine.files() == sorted(FILES)
-    assert not (machine.state / "asked").exists()
+    assert node.files() == sorted(FILES)
+    assert not (node.state / "asked").exists()
 
 
-def test_one_that_appears_right_before_the_removal_is_kept_and_the_services_run_again(machine: Machine) -> None:
-    """pmxcfs had not answered, or got its last changes while it ended."""
-    (machine.state / "appears").touch()
+def test_reset_script_keeps_a_guest_config_that_appears_late_and_restarts_the_services(node: FakeNode) -> None:
+    """pmxcfs did not respond to the first check, or received its last changes while it was stopping."""
+    (node.state / "appears").touch()
 
-    done = machine.separate()
+    result = node.separate()
 
-    assert done.returncode == REFUSED, done
-    assert machine.files() == sorted((*FILES, "etc/pve/nodes/pve02/lxc/200.conf"))
-    assert (machine.state / "pve-cluster").exists()
-    assert machine.asked()[-2:] == [
+    assert result.returncode == REFUSED, result
+    assert node.files() == sorted((*FILES, "etc/pve/nodes/pve02/lxc/200.conf"))
+    assert (node.state / "pve-cluster").exists()
+    assert node.commands_run()[-2:] == [
         "start corosync pve-ha-crm pve-ha-lrm pvescheduler",
         "stop pvefleet-reset-guard.timer",
     ]
@@ -208,8 +208,8 @@ AGENT = "var/lib/pvefleet/agent"
 ALERT_SETTINGS = "var/lib/pvefleet/alerts/settings.json"
 
 
-def install_keys_and_black_box(machine: Machine) -> None:
-    """pve01 has a directory in /etc/pve/nodes. pve02 is only in the nodelist."""
+def install_keys_and_black_box(fake_node: FakeNode) -> None:
+    """Install keys and the agent's files. pve01 has a directory in /etc/pve/nodes; pve02 is only in the nodelist."""
     nodes = ("pve01", "pve02", "pve03")
     files = {
         AGENT_KEYS: "ssh-rsa ADMIN admin\n" + "".join(f"ssh-rsa KEY{node} pvefleet-agent:{node}\n" for node in nodes),
@@ -220,49 +220,47 @@ def install_keys_and_black_box(machine: Machine) -> None:
         ALERT_SETTINGS: "x",
     }
     for name, text in files.items():
-        (machine.root / name).parent.mkdir(parents=True, exist_ok=True)
-        (machine.root / name).write_text(text)
+        (fake_node.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (fake_node.root / name).write_text(text)
 
 
-def authorized(machine: Machine, file: str) -> list[str]:
-    return (machine.root / file).read_text().split()[1::3]
+def authorized(fake_node: FakeNode, file: str) -> list[str]:
+    return (fake_node.root / file).read_text().split()[1::3]
 
 
-def test_reset_removes_the_agents_keys_of_other_members_and_the_black_box(machine: Machine) -> None:
-    install_keys_and_black_box(machine)
+def test_reset_removes_the_agents_keys_of_other_members_and_the_black_box(node: FakeNode) -> None:
+    install_keys_and_black_box(node)
 
-    assert machine.separate().returncode == 0
+    assert node.separate().returncode == 0
 
-    assert authorized(machine, AGENT_KEYS) == ["ADMIN", "KEYpve03"]
-    assert [name for name in machine.files() if name.startswith(AGENT)] == [f"{AGENT}/version"]
-    assert ALERT_SETTINGS not in machine.files()
+    assert authorized(node, AGENT_KEYS) == ["ADMIN", "KEYpve03"]
+    assert [name for name in node.files() if name.startswith(AGENT)] == [f"{AGENT}/version"]
+    assert ALERT_SETTINGS not in node.files()
     # The key of this login is unknown, and may be a member's.
-    assert authorized(machine, CLUSTER_KEYS) == ["ADMIN", "KEYpve01", "KEYpve02", "KEYpve03"]
+    assert authorized(node, CLUSTER_KEYS) == ["ADMIN", "KEYpve01", "KEYpve02", "KEYpve03"]
 
 
 @pytest.mark.parametrize(
     ("login", "kept"), [("ADMIN", ["ADMIN", "KEYpve03"]), ("KEYpve01", ["ADMIN", "KEYpve01", "KEYpve03"])]
 )
-def test_reset_removes_the_members_root_keys_except_the_login_key(
-    machine: Machine, login: str, kept: list[str]
-) -> None:
-    install_keys_and_black_box(machine)
+def test_reset_removes_the_members_root_keys_except_the_login_key(node: FakeNode, login: str, kept: list[str]) -> None:
+    install_keys_and_black_box(node)
 
-    assert machine.separate(login_keys=(login,)).returncode == 0
+    assert node.separate(login_keys=(login,)).returncode == 0
 
-    assert (authorized(machine, AGENT_KEYS), authorized(machine, CLUSTER_KEYS)) == (kept, kept)
-    assert (machine.root / AGENT_KEYS).stat().st_mode & 0o777 == 0o600
+    assert (authorized(node, AGENT_KEYS), authorized(node, CLUSTER_KEYS)) == (kept, kept)
+    assert (node.root / AGENT_KEYS).stat().st_mode & 0o777 == 0o600
 
 
-def test_a_refused_reset_keeps_the_keys_and_the_black_box(machine: Machine) -> None:
-    install_keys_and_black_box(machine)
-    before = machine.files()
+def test_a_refused_reset_keeps_the_keys_and_the_black_box(node: FakeNode) -> None:
+    install_keys_and_black_box(node)
+    before = node.files()
 
-    assert machine.separate(elsewhere=()).returncode == REFUSED
+    assert node.separate(elsewhere=()).returncode == REFUSED
 
-    assert (machine.files(), len(authorized(machine, AGENT_KEYS))) == (before, 4)
+    assert (node.files(), len(authorized(node, AGENT_KEYS))) == (before, 4)
 
 
-def test_no_word_is_handed_to_systemd_that_it_would_change() -> None:
+def test_detached_command_rejects_an_argument_that_systemd_would_expand() -> None:
     with pytest.raises(ValueError, match="systemd would change"):
         detached.start("pve03", "reset", ("/bin/sh", "-c", 'echo "${folder##*/}"'), seconds=1.0)

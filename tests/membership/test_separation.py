@@ -1,4 +1,4 @@
-"""What speaks against separating a node from a cluster: one finding for each thing that is wrong."""
+"""Test the pre-checks of ``cluster.reset``: each fault produces one finding."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from tests.support.ha_world import HaWorld
 SECTIONS = (GUESTS, HA, PREFLIGHT, TASKS)
 NODE = "pve03"
 
-Spoil = Callable[[HaWorld], object]
+Fault = Callable[[HaWorld], object]
 
 
-def removed(count: int = 3, world: HaWorld | None = None) -> HaWorld:
-    """A cluster whose last node was taken out, and has booted again with what it had."""
+def with_removed_node(count: int = 3, world: HaWorld | None = None) -> HaWorld:
+    """Return a cluster whose node pve03 was removed and has booted again with its old configuration."""
     world = world or HaWorld(count)
     node = world[NODE]
     for source in ("conf-local", "conf-cluster"):
@@ -36,87 +36,87 @@ def removed(count: int = 3, world: HaWorld | None = None) -> HaWorld:
 
 
 def codes(world: HaWorld, name: str = NODE) -> set[str]:
-    return {one.code for one in reset_findings(world.facts(*SECTIONS), name)}
+    return {finding.code for finding in reset_findings(world.facts(*SECTIONS), name)}
 
 
-def member(world: HaWorld) -> None:
+def make_member(world: HaWorld) -> None:
     world.alone.clear()
     world[NODE].overrides.clear()
     world[NODE].corosync = "running"
 
 
-def on_its_own(world: HaWorld) -> None:
+def make_standalone(world: HaWorld) -> None:
     world[NODE].overrides.clear()
     world[NODE].corosync = "absent"
 
 
-def listed(world: HaWorld) -> None:
+def add_to_nodelist(world: HaWorld) -> None:
     world.alone.clear()
 
 
-def shares(world: HaWorld) -> None:
+def add_shared_storages(world: HaWorld) -> None:
     text = "dir: local\n\tpath /var/lib/vz\n\nnfs: backup\n\tserver 10.0.0.9\n\nnfs: old\n\tdisable\n"
     world[NODE].overrides["replication-storages"] = (0, text, "")
 
 
-CASES: list[tuple[str, Spoil]] = [
-    ("SEP-E-0001", member),
+CASES: list[tuple[str, Fault]] = [
+    ("SEP-E-0001", make_member),
     ("SEP-E-0002", lambda world: world.kill(NODE)),
-    ("SEP-E-0003", on_its_own),
+    ("SEP-E-0003", make_standalone),
     ("SEP-E-0004", lambda world: setattr(world[NODE], "ghosts", {104})),
     ("SEP-W-0005", lambda world: world[NODE].vms.update({104: "stopped"})),
-    ("SEP-W-0006", shares),
+    ("SEP-W-0006", add_shared_storages),
     ("SEP-E-0007", lambda world: world.armed.add(NODE)),
-    ("SEP-W-0008", listed),
+    ("SEP-W-0008", add_to_nodelist),
 ]
 
 
-def test_every_finding_about_separations_has_a_case() -> None:
+def test_every_reset_finding_code_has_a_test_case() -> None:
     codes = {code for code, _ in CASES} | {"SEP-E-0009"}
     assert codes == set(kinds_in(catalogue))
 
 
-def test_a_removed_node_without_guests_can_be_separated() -> None:
-    assert codes(removed()) == set()
+def test_reset_prechecks_pass_for_a_removed_node_without_guests() -> None:
+    assert codes(with_removed_node()) == set()
 
 
-@pytest.mark.parametrize(("code", "spoil"), CASES, ids=[code for code, _ in CASES])
-def test_one_thing_that_is_wrong_is_one_finding(code: str, spoil: Spoil) -> None:
-    world = removed()
-    spoil(world)
+@pytest.mark.parametrize(("code", "fault"), CASES, ids=[code for code, _ in CASES])
+def test_reset_prechecks_report_one_finding_for_each_fault(code: str, fault: Fault) -> None:
+    world = with_removed_node()
+    fault(world)
     assert codes(world) == {code}
 
 
-def test_one_that_the_nodelist_has_and_that_knows_nothing_of_it_leaves_the_nodelist() -> None:
-    world = removed()
-    on_its_own(world)
-    listed(world)
+def test_reset_of_a_standalone_node_with_a_stale_nodelist_entry_only_warns() -> None:
+    world = with_removed_node()
+    make_standalone(world)
+    add_to_nodelist(world)
 
     assert codes(world) == {"SEP-W-0008"}
 
 
-def test_what_is_changed_on_the_node_is_told() -> None:
-    world = removed()
-    shares(world)
+def test_reset_finding_lists_the_files_to_delete_and_the_storages_to_disable() -> None:
+    world = with_removed_node()
+    add_shared_storages(world)
     world[NODE].overrides["cluster-files"] = (0, f"node {NODE}\nnode pve01\nfile replication.cfg\nfile jobs.cfg\n", "")
 
-    (found,) = reset_findings(world.facts(*SECTIONS), NODE)
+    (finding,) = reset_findings(world.facts(*SECTIONS), NODE)
 
-    assert found.evidence == ("/etc/pve/replication.cfg will be deleted", "storage backup will be disabled")
+    assert finding.evidence == ("/etc/pve/replication.cfg will be deleted", "storage backup will be disabled")
 
 
-def test_the_last_node_of_a_cluster_may_leave_it_with_its_guests_running() -> None:
-    """Nobody else can have them."""
+def test_reset_of_the_only_node_of_a_cluster_is_allowed_with_running_guests() -> None:
+    """No other node can own the guests."""
     world = HaWorld(1)
     world["pve01"].vms = {100: "running"}
-    shares_with_nobody = "nfs: backup\n\tserver 10.0.0.9\n"
-    world["pve01"].overrides["replication-storages"] = (0, shares_with_nobody, "")
+    storage_cfg = "nfs: backup\n\tserver 10.0.0.9\n"
+    world["pve01"].overrides["replication-storages"] = (0, storage_cfg, "")
 
     assert codes(world, "pve01") == set()
 
 
-def test_the_last_node_does_not_lose_the_guests_of_those_that_are_gone_without_a_word() -> None:
-    """Their directories go, and nobody else has their configurations."""
+def test_reset_of_the_last_node_reports_guest_configs_that_former_members_left() -> None:
+    """The reset deletes the directories of former members, which hold the only copies of these configurations."""
     world = HaWorld(1)
     world["pve01"].vms = {100: "running"}
     listing = """{"version": 2, "ids": {
@@ -124,41 +124,41 @@ def test_the_last_node_does_not_lose_the_guests_of_those_that_are_gone_without_a
 "105": {"node": "pve02", "type": "lxc", "version": 1}}}"""
     world["pve01"].overrides["vmlist"] = (0, listing, "")
 
-    (found,) = reset_findings(world.facts(*SECTIONS), "pve01")
+    (finding,) = reset_findings(world.facts(*SECTIONS), "pve01")
 
-    assert (found.code, found.subject, found.acceptable) == ("SEP-E-0009", "pve01", True)
-    assert found.evidence == ("105 (lxc), /etc/pve/nodes/pve02",)
+    assert (finding.code, finding.subject, finding.acceptable) == ("SEP-E-0009", "pve01", True)
+    assert finding.evidence == ("105 (lxc), /etc/pve/nodes/pve02",)
 
 
-def test_where_it_is_not_known_which_guests_there_are_nothing_is_separated() -> None:
+def test_reset_is_refused_when_the_guest_list_cannot_be_read() -> None:
     world = HaWorld(1)
     world["pve01"].overrides["vmlist"] = (1, "", "Input/output error")
 
     assert codes(world, "pve01") == {"SEP-E-0002"}
 
 
-class Configured(GuestWorld, HaWorld):
-    """Guests with their configurations."""
+class WorldWithGuestConfigs(GuestWorld, HaWorld):
+    """A cluster model with HA and guest configurations."""
 
 
 WEB = "smbios1: uuid=11111111-2222-3333-4444-555555555555\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
 
 
-def with_guest(mine: str | None, theirs: str | None) -> Configured:
-    """The removed node still has guest 100 of pve01, as it was when it left."""
-    world = removed(world=Configured(3))
-    assert isinstance(world, Configured)
-    if theirs is not None:
-        world.vm(100, "pve01", theirs)
-    files = [(("pve01", "qemu", 100), mine)] if mine is not None else []
+def with_guest(local_config: str | None, cluster_config: str | None) -> WorldWithGuestConfigs:
+    """Return a cluster whose removed node still has an old copy of the configuration of guest 100 on pve01."""
+    world = with_removed_node(world=WorldWithGuestConfigs(3))
+    assert isinstance(world, WorldWithGuestConfigs)
+    if cluster_config is not None:
+        world.vm(100, "pve01", cluster_config)
+    files = [(("pve01", "qemu", 100), local_config)] if local_config is not None else []
     world[NODE].overrides["guest-configs"] = (0, b"everything pve03\n" + (archive(files) if files else b""), "")
-    known = '{"version":3,"ids":{"100":{"node":"pve01","type":"qemu","version":2}}}'
-    world[NODE].overrides["vmlist"] = (0, known, "")
+    vmlist = '{"version":3,"ids":{"100":{"node":"pve01","type":"qemu","version":2}}}'
+    world[NODE].overrides["vmlist"] = (0, vmlist, "")
     return world
 
 
 @pytest.mark.parametrize(
-    ("mine", "theirs", "proven"),
+    ("local_config", "cluster_config", "proven"),
     [
         (WEB, WEB, True),
         (f"memory: 512\n{WEB}", f"memory: 4096\n{WEB}", True),
@@ -169,13 +169,13 @@ def with_guest(mine: str | None, theirs: str | None) -> Configured:
     ],
     ids=["the same", "changed since", "another cluster's", "gone from the cluster", "not read", "nothing tells"],
 )
-def test_a_configuration_goes_only_where_the_cluster_was_seen_to_have_that_guest(
-    mine: str | None, theirs: str | None, proven: bool
+def test_reset_deletes_a_guest_config_only_if_the_cluster_has_the_same_guest_or_on_accept(
+    local_config: str | None, cluster_config: str | None, proven: bool
 ) -> None:
-    facts = with_guest(mine, theirs).facts(*SECTIONS, GUEST_CONFIGS)
+    facts = with_guest(local_config, cluster_config).facts(*SECTIONS, GUEST_CONFIGS)
 
-    found = [one for one in reset_findings(facts, NODE) if one.code == "SEP-E-0009"]
+    findings = [finding for finding in reset_findings(facts, NODE) if finding.code == "SEP-E-0009"]
 
-    assert [one.evidence for one in found] == ([] if proven else [("100 (qemu), /etc/pve/nodes/pve01",)])
+    assert [finding.evidence for finding in findings] == ([] if proven else [("100 (qemu), /etc/pve/nodes/pve01",)])
     assert deletable_guests(facts, NODE, ()) == ((100,) if proven else ())
     assert deletable_guests(facts, NODE, (f"SEP-E-0009:{NODE}",)) == (100,)

@@ -1,4 +1,4 @@
-"""Letting the nodes' root log in to the server of a QDevice: whom it accepts, and what becomes of each node."""
+"""Test the command that lets root on each node log in to the QNetd server, and its result for each node."""
 
 from __future__ import annotations
 
@@ -22,56 +22,58 @@ KEY, OTHER = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIone", "ssh-ed25519 AAAAC3NzaC
 
 
 @dataclass
-class Site:
-    """Nodes and a server that know whose keys it accepts.
+class SshScenario:
+    """The SSH state of the nodes and the QNetd server.
 
     Attributes:
-        shown: the host key that each node is shown; none for a node that does not reach it.
-        accepted: the nodes whose root may log in.
-        ours: may we?
-        away: a node that cannot be reached.
+        host_keys: the server's host key as each node sees it. A node that cannot reach the server has no entry.
+        accepted: the nodes whose root user may log in to the server.
+        workstation_can_log_in: whether the workstation may log in to the server.
+        unreachable_node: the name of an unreachable node.
     """
 
-    shown: dict[str, str] = field(default_factory=lambda: {"pve01": KEY, "pve02": KEY})
+    host_keys: dict[str, str] = field(default_factory=lambda: {"pve01": KEY, "pve02": KEY})
     accepted: set[str] = field(default_factory=set)
-    ours: bool = True
-    away: str = ""
+    workstation_can_log_in: bool = True
+    unreachable_node: str = ""
 
 
 @dataclass
-class Machine:
-    """A node, or the server."""
+class FakeHost:
+    """A fake node or QNetd server."""
 
-    site: Site
+    scenario: SshScenario
     name: str
     via: str = ""
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Answer the three scripts."""
-        if self.name == self.site.away or (self.name == SERVER and not self.site.ours):
+        """Emulate the three scripts of the command."""
+        if self.name == self.scenario.unreachable_node or (
+            self.name == SERVER and not self.scenario.workstation_can_log_in
+        ):
             raise NodeError(self.name, f"{self.name}: permission denied")
         if argv[3] == "pvefleet-accept":
-            self.site.accepted |= {line.rpartition("@")[2] for line in argv[4:]}
+            self.scenario.accepted |= {line.rpartition("@")[2] for line in argv[4:]}
             return CommandResult(0, b"", b"")
         if argv[3] == "pvefleet-ask":
-            shown = self.site.shown.get(self.name)
-            text = f"own ssh-rsa AAAAB3 root@{self.name}\n" + (f"server {SERVER} {shown}\n" if shown else "")
+            host_key = self.scenario.host_keys.get(self.name)
+            text = f"own ssh-rsa AAAAB3 root@{self.name}\n" + (f"server {SERVER} {host_key}\n" if host_key else "")
             return CommandResult(0, text.encode(), b"")
         assert argv[4:] == (SERVER, KEY)
-        able = self.name in self.site.accepted
-        return CommandResult(0, b"", b"") if able else CommandResult(75, b"root cannot log in\n", b"")
+        can_log_in = self.name in self.scenario.accepted
+        return CommandResult(0, b"", b"") if can_log_in else CommandResult(75, b"root cannot log in\n", b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because there is no connection to close."""
 
 
-def trusted(site: Site, folder: Path, *, address: str = SERVER, yes: bool = True) -> TrustReport:
-    def opened(some: Sequence[NodeEntry]) -> tuple[Machine, ...]:
-        return tuple(Machine(site, one.name) for one in some)
+def run_trust_qnetd(scenario: SshScenario, directory: Path, *, address: str = SERVER, yes: bool = True) -> TrustReport:
+    def open_hosts(entries: Sequence[NodeEntry]) -> tuple[FakeHost, ...]:
+        return tuple(FakeHost(scenario, entry.name) for entry in entries)
 
-    known = folder / "known_hosts"
-    inventory = Inventory(path=folder / "hosts.toml", clusters=(), groups=(), gateways=(), known_hosts=known)
-    fleet: Fleet = replace(fleet_of(World(2)), inventory=inventory, _open=opened)
+    known_hosts = directory / "known_hosts"
+    inventory = Inventory(path=directory / "hosts.toml", clusters=(), groups=(), gateways=(), known_hosts=known_hosts)
+    fleet: Fleet = replace(fleet_of(World(2)), inventory=inventory, _open=open_hosts)
     return trust_qnetd(fleet, address, fingerprint="", yes=yes)
 
 
@@ -79,51 +81,51 @@ def states(report: TrustReport) -> dict[str, str]:
     return {row.node: str(row.state) for row in report.nodes}
 
 
-def test_the_server_is_pinned_and_accepts_those_that_it_did_not_know(tmp_path: Path) -> None:
-    site = Site(accepted={"pve02"})
+def test_trust_qnetd_pins_the_server_key_and_authorizes_the_missing_nodes(tmp_path: Path) -> None:
+    scenario = SshScenario(accepted={"pve02"})
 
-    assert states(trusted(site, tmp_path)) == {SERVER: "added", "pve01": "added", "pve02": "known"}
-    assert site.accepted == {"pve01", "pve02"}
+    assert states(run_trust_qnetd(scenario, tmp_path)) == {SERVER: "added", "pve01": "added", "pve02": "known"}
+    assert scenario.accepted == {"pve01", "pve02"}
     assert (tmp_path / "known_hosts").read_text() == f"{SERVER} {KEY}\n"
-    assert set(states(trusted(site, tmp_path, yes=False)).values()) == {"known"}
+    assert set(states(run_trust_qnetd(scenario, tmp_path, yes=False)).values()) == {"known"}
 
 
-def test_nothing_is_done_before_the_operator_agrees_to_its_key(tmp_path: Path) -> None:
-    site = Site()
+def test_trust_qnetd_changes_nothing_until_the_operator_confirms_the_host_key(tmp_path: Path) -> None:
+    scenario = SshScenario()
 
-    report = trusted(site, tmp_path, yes=False)
+    report = run_trust_qnetd(scenario, tmp_path, yes=False)
 
     assert (states(report), report.exit_code) == ({SERVER: "declined"}, ExitCode.REFUSED)
-    assert site.accepted == set()
+    assert scenario.accepted == set()
 
 
-def test_a_server_that_shows_the_nodes_different_keys_is_not_trusted(tmp_path: Path) -> None:
-    site = Site(shown={"pve01": KEY, "pve02": OTHER})
+def test_trust_qnetd_refuses_a_server_that_shows_different_host_keys_to_the_nodes(tmp_path: Path) -> None:
+    scenario = SshScenario(host_keys={"pve01": KEY, "pve02": OTHER})
 
-    assert states(trusted(site, tmp_path)) == {SERVER: "changed"}
-    assert site.accepted == set()
-
-
-def test_one_that_nobody_reaches_is_said_to_be_so(tmp_path: Path) -> None:
-    assert states(trusted(Site(shown={}), tmp_path)) == {SERVER: "unreachable"}
+    assert states(run_trust_qnetd(scenario, tmp_path)) == {SERVER: "changed"}
+    assert scenario.accepted == set()
 
 
-def test_where_we_cannot_log_in_ourselves_that_is_the_reason(tmp_path: Path) -> None:
-    report = trusted(Site(accepted={"pve02"}, ours=False), tmp_path)
+def test_trust_qnetd_reports_a_server_that_no_node_can_reach(tmp_path: Path) -> None:
+    assert states(run_trust_qnetd(SshScenario(host_keys={}), tmp_path)) == {SERVER: "unreachable"}
+
+
+def test_trust_qnetd_reports_that_the_workstation_cannot_log_in_to_the_server(tmp_path: Path) -> None:
+    report = run_trust_qnetd(SshScenario(accepted={"pve02"}, workstation_can_log_in=False), tmp_path)
 
     assert states(report) == {SERVER: "added", "pve01": "unreachable", "pve02": "known"}
     assert "could not log in to the QNetd server" in report.nodes[1].note
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
-def test_a_node_that_is_away_keeps_no_other_from_it(tmp_path: Path) -> None:
-    assert states(trusted(Site(away="pve02"), tmp_path)) == {
+def test_trust_qnetd_authorizes_the_other_nodes_when_one_node_is_unreachable(tmp_path: Path) -> None:
+    assert states(run_trust_qnetd(SshScenario(unreachable_node="pve02"), tmp_path)) == {
         SERVER: "added",
         "pve01": "added",
         "pve02": "unreachable",
     }
 
 
-def test_a_name_is_no_address(tmp_path: Path) -> None:
+def test_trust_qnetd_rejects_a_host_name_instead_of_an_ip_address(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="not a valid IP address"):
-        trusted(Site(), tmp_path, address="qnetd.example")
+        run_trust_qnetd(SshScenario(), tmp_path, address="qnetd.example")

@@ -62,30 +62,32 @@ class ClusterWithBmc:
     """An in-memory cluster in which pve02 has a BMC."""
 
     stage: Stage
-    folder: Path
+    directory: Path
     journal: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.folder.mkdir()
-        (self.folder / "ipmitool").write_text(_IPMITOOL)
-        (self.folder / "ipmitool").chmod(0o755)
-        (self.folder / "power").write_text("off\n")
+        self.directory.mkdir()
+        (self.directory / "ipmitool").write_text(_IPMITOOL)
+        (self.directory / "ipmitool").chmod(0o755)
+        (self.directory / "power").write_text("off\n")
 
     @property
-    def orders(self) -> list[str]:
+    def bmc_commands(self) -> list[str]:
         """Return the power commands that the BMC has received."""
-        return (self.folder / "orders").read_text().split() if (self.folder / "orders").exists() else []
+        return (self.directory / "orders").read_text().split() if (self.directory / "orders").exists() else []
 
     def fleet(self) -> Fleet:
-        fleet = fleet_on(self.stage, self.folder / "state")
+        fleet = fleet_on(self.stage, self.directory / "state")
         bmc = BmcEntry("ipmitool", Endpoint("127.0.0.1", 623), "fleet", PasswordSource("env", ("SECRET",)))
         entries = tuple(replace(entry, bmc=bmc) if entry.name == "pve02" else entry for entry in fleet.entries)
-        variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{self.folder}:/usr/bin:/bin"}
+        variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{self.directory}:/usr/bin:/bin"}
         object.__setattr__(fleet.environment, "variables", variables)
         nodes = tuple(JournalingNode(node, self.journal) for node in fleet.nodes)
         return replace(fleet, entries=entries, targets=(entries[1],), nodes=nodes)  # type: ignore[arg-type]
 
-    def type(self, action: str, *, confirm: str = "", plan: bool = False, accept: Sequence[str] = ()) -> PowerReport:
+    def run_power(
+        self, action: str, *, confirm: str = "", plan: bool = False, accept: Sequence[str] = ()
+    ) -> PowerReport:
         return node_power(self.fleet(), action, confirm=confirm, plan=plan, accept=accept)
 
 
@@ -117,27 +119,27 @@ def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
 
 
 def test_power_on_switches_the_node_on_and_logs_it_on_the_other_nodes(cluster: ClusterWithBmc) -> None:
-    report = cluster.type("on", confirm="pve02")
+    report = cluster.run_power("on", confirm="pve02")
 
     assert (report.outcome, report.power, report.exit_code) == (PowerOutcome.ON, Power.ON, ExitCode.OK)
-    assert cluster.orders == ["on"]
+    assert cluster.bmc_commands == ["on"]
     assert [line.partition(" (")[0] for line in cluster.journal] == [
         f"{node}: powering on pve02{suffix}" for suffix in (" through its BMC", ": on") for node in ("pve01", "pve03")
     ]
 
 
 def test_power_on_sends_no_bmc_command_with_plan_or_a_wrong_confirmation(cluster: ClusterWithBmc) -> None:
-    report = cluster.type("on", plan=True)
+    report = cluster.run_power("on", plan=True)
     assert (report.outcome, report.confirmation, report.exit_code) == (PowerOutcome.WOULD_ON, "pve02", ExitCode.OK)
     with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
-        cluster.type("on", confirm="pve03")
-    assert cluster.orders == []
+        cluster.run_power("on", confirm="pve03")
+    assert cluster.bmc_commands == []
 
 
 def test_power_on_sends_no_bmc_command_to_a_node_that_is_already_on(cluster: ClusterWithBmc) -> None:
-    (cluster.folder / "power").write_text("on\n")
-    assert cluster.type("on").outcome is PowerOutcome.ALREADY_ON
-    assert cluster.orders == []
+    (cluster.directory / "power").write_text("on\n")
+    assert cluster.run_power("on").outcome is PowerOutcome.ALREADY_ON
+    assert cluster.bmc_commands == []
 
 
 @pytest.mark.slow
@@ -145,18 +147,18 @@ def test_power_on_sends_no_bmc_command_to_a_node_that_is_already_on(cluster: Clu
 def test_power_on_after_forced_quorum_is_refused_until_the_network_is_declared_unplugged(
     after_forced_quorum: ClusterWithBmc, action: str
 ) -> None:
-    assert after_forced_quorum.type(action, plan=True).exit_code is ExitCode.REFUSED
+    assert after_forced_quorum.run_power(action, plan=True).exit_code is ExitCode.REFUSED
     with pytest.raises(Refused, match="quorum was forced without pve02") as refused:
-        after_forced_quorum.type(action, confirm="pve02")
+        after_forced_quorum.run_power(action, confirm="pve02")
     fix = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
     assert refused.value.hint.endswith(fix)
     with pytest.raises(Refused, match="quorum was forced without pve02"):
-        after_forced_quorum.type(action)  # The refusal comes before the confirmation prompt.
-    assert after_forced_quorum.orders == []
+        after_forced_quorum.run_power(action)  # The refusal comes before the confirmation prompt.
+    assert after_forced_quorum.bmc_commands == []
 
-    assert after_forced_quorum.type(action, confirm="pve02", accept=[UNPLUGGED]).outcome is PowerOutcome.ON
+    assert after_forced_quorum.run_power(action, confirm="pve02", accept=[UNPLUGGED]).outcome is PowerOutcome.ON
 
-    assert after_forced_quorum.orders == ["on"]
+    assert after_forced_quorum.bmc_commands == ["on"]
     assert "accepted QUO-W-0003:pve02: its cluster network is unplugged" in after_forced_quorum.journal[0]
 
 
@@ -164,10 +166,10 @@ def test_power_on_of_a_removed_node_is_refused_even_with_accept(cluster: Cluster
     cluster.stage.world.alone.add("pve02")
     cluster.stage.world.left.append("pve02")
     with pytest.raises(Refused, match="pve02 was removed from the cluster"):
-        cluster.type("on", confirm="pve02")
+        cluster.run_power("on", confirm="pve02")
     with pytest.raises(UsageError, match="REM-W-0006:pve02 cannot be overridden"):
-        cluster.type("on", confirm="pve02", accept=["REM-W-0006:pve02=why not"])
-    assert cluster.orders == []
+        cluster.run_power("on", confirm="pve02", accept=["REM-W-0006:pve02=why not"])
+    assert cluster.bmc_commands == []
 
 
 def test_power_on_is_refused_when_quorum_is_forced_during_the_confirmation_prompt(
@@ -186,62 +188,62 @@ def test_power_on_is_refused_when_quorum_is_forced_during_the_confirmation_promp
 
     with pytest.raises(Refused, match="quorum was forced"):
         node_power(fleet, "on", confirm=SlowConfirmation("pve02"), plan=False)
-    assert cluster.orders == []
+    assert cluster.bmc_commands == []
 
 
 def test_power_cycle_of_a_running_node_needs_the_same_confirmation_as_a_power_off(cluster: ClusterWithBmc) -> None:
     """pve02 is running, and the cluster needs its vote for quorum."""
     cluster.stage.world["pve02"].unreachable, cluster.stage.world["pve02"].corosync = None, "running"
     cluster.stage.world.kill("pve03")
-    (cluster.folder / "power").write_text("on\n")
+    (cluster.directory / "power").write_text("on\n")
 
-    plan = cluster.type("cycle", plan=True)
+    plan = cluster.run_power("cycle", plan=True)
     assert (plan.outcome, plan.confirmation) == (PowerOutcome.WOULD_CYCLE, "kill pve02 and quorum")
     assert {finding.code for finding in plan.findings} == {"EVD-E-0006", "EVD-E-0007"}
     for typed in ("pve02", "kill pve02"):
         with pytest.raises(Refused, match="does not match the confirmation text 'kill pve02 and quorum'"):
-            cluster.type("cycle", confirm=typed)
-    assert cluster.orders == []
+            cluster.run_power("cycle", confirm=typed)
+    assert cluster.bmc_commands == []
 
-    assert cluster.type("cycle", confirm="kill pve02 and quorum").outcome is PowerOutcome.ON
-    assert cluster.orders == ["off", "on"]
+    assert cluster.run_power("cycle", confirm="kill pve02 and quorum").outcome is PowerOutcome.ON
+    assert cluster.bmc_commands == ["off", "on"]
 
 
 def test_power_cycle_of_a_powered_off_node_needs_the_same_confirmation_as_a_power_on(cluster: ClusterWithBmc) -> None:
     with pytest.raises(Refused, match="'pve03' does not match the confirmation text 'pve02'"):
-        cluster.type("cycle", confirm="pve03")
-    assert cluster.orders == []
+        cluster.run_power("cycle", confirm="pve03")
+    assert cluster.bmc_commands == []
 
 
 def test_power_cycle_sends_no_power_on_when_the_node_does_not_power_off(cluster: ClusterWithBmc) -> None:
-    (cluster.folder / "power").write_text("on\n")
-    (cluster.folder / "deaf").touch()
-    report = cluster.type("cycle", confirm="pve02")
+    (cluster.directory / "power").write_text("on\n")
+    (cluster.directory / "deaf").touch()
+    report = cluster.run_power("cycle", confirm="pve02")
     assert (report.outcome, report.exit_code) == (PowerOutcome.STILL_ON, ExitCode.NEEDS_HANDS)
-    assert cluster.orders == ["off"]
+    assert cluster.bmc_commands == ["off"]
 
 
 def test_power_on_reports_a_node_that_stays_off(cluster: ClusterWithBmc) -> None:
-    (cluster.folder / "deaf").touch()
-    report = cluster.type("on", confirm="pve02")
+    (cluster.directory / "deaf").touch()
+    report = cluster.run_power("on", confirm="pve02")
     assert (report.outcome, report.exit_code) == (PowerOutcome.STILL_OFF, ExitCode.NEEDS_HANDS)
 
 
 def test_power_on_logs_accepted_risks_on_the_workstation_when_no_node_is_reachable(cluster: ClusterWithBmc) -> None:
     for name in ("pve01", "pve03"):
         cluster.stage.world.kill(name)
-    (cluster.folder / "logger").write_text('#!/bin/sh\necho "$*" >>"${0%/*}/log"\n')
-    (cluster.folder / "logger").chmod(0o755)
+    (cluster.directory / "logger").write_text('#!/bin/sh\necho "$*" >>"${0%/*}/log"\n')
+    (cluster.directory / "logger").chmod(0o755)
 
-    cluster.type("on", confirm="pve02", accept=["QUO-W-0003:pve02=the whole site was off"])
+    cluster.run_power("on", confirm="pve02", accept=["QUO-W-0003:pve02=the whole site was off"])
 
-    assert "QUO-W-0003:pve02: the whole site was off" in (cluster.folder / "log").read_text()
+    assert "QUO-W-0003:pve02: the whole site was off" in (cluster.directory / "log").read_text()
 
 
 def test_node_power_rejects_an_unknown_action_and_an_inapplicable_accept(cluster: ClusterWithBmc) -> None:
     with pytest.raises(UsageError, match=r"invalid action 'reset': .* status, on, off, cycle"):
-        cluster.type("reset")
+        cluster.run_power("reset")
     with pytest.raises(UsageError, match="only applies to the actions on and cycle"):
-        cluster.type("off", accept=[UNPLUGGED])
+        cluster.run_power("off", accept=[UNPLUGGED])
     with pytest.raises(UsageError, match="does not match any finding"):
-        cluster.type("on", confirm="pve02", accept=[UNPLUGGED])
+        cluster.run_power("on", confirm="pve02", accept=[UNPLUGGED])
