@@ -28,7 +28,7 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: DrainStage) -> None:
-    rows = {guest.guest: (guest.how, guest.target) for guest in plan(stage, Drain("pve02")).guests}
+    rows = {row.guest: (row.how, row.target) for row in plan(stage, Drain("pve02")).guests}
 
     assert rows == {
         100: ("live", "pve01"),
@@ -77,7 +77,7 @@ def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_lock
     allowed = plan(stage, Drain("pve02", stop_rest=True))
 
     assert refused.refusals == ("DRN-E-0001:pve02",)
-    (row,) = [guest for guest in refused.guests if guest.guest == 105]
+    (row,) = [row for row in refused.guests if row.guest == 105]
     assert row.why.startswith(reason)
     assert (allowed.refusals == ()) == (obstacle != "a backup")
 
@@ -112,17 +112,17 @@ def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainSt
 def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{CONF.format(105)}cpu: host,flags=+aes\n", status="running")
     stage.world.models = {"pve01": "Xeon 2"}  # type: ignore[attr-defined]
-    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.guest == 105} == {"pve03"}
+    assert {row.target for row in plan(stage, Drain("pve02")).guests if row.guest == 105} == {"pve03"}
 
     stage.world.models["pve03"] = "Xeon 2"  # type: ignore[attr-defined]
-    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 105]
+    (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 105]
     assert row.why == "the VM has CPU type host, and pve01 has a different CPU: Xeon 2 instead of Xeon 1"
 
 
 def test_drain_cannot_move_a_guest_that_a_strict_ha_rule_pins_to_the_node(stage: DrainStage) -> None:
     stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
 
-    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
+    (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
     assert row.why == "a strict HA rule or group allows only pve02 (rule here)"
 
 
@@ -132,7 +132,7 @@ def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nod
         stage.cluster.add(f"vm:{vmid}", node)
     stage.cluster.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
 
-    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
+    (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
     assert row.why == "a resource affinity rule keeps vm:103 apart from vm:120 on pve01, vm:121 on pve03 (rule apart)"
 
 
@@ -144,7 +144,7 @@ def test_drain_reserves_memory_for_the_guests_that_ha_will_move(stage: DrainStag
     fitting_plan = plan(stage, Drain("pve02"))
 
     assert fitting_plan.refusals == ()
-    assert {guest.target for guest in fitting_plan.guests if guest.guest in (105, 106)} == {"pve01", "pve03"}
+    assert {row.target for row in fitting_plan.guests if row.guest in (105, 106)} == {"pve01", "pve03"}
 
     stage.cluster.vm(107, "pve02", big(15), status="running")
     assert plan(stage, Drain("pve02")).refusals == ("DRN-E-0001:pve02",)
@@ -158,7 +158,7 @@ def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage
     stage.world["pve03"].memory = 8 * 2**30
     refused = plan(stage, Drain("pve02"))
 
-    (row,) = [guest for guest in refused.guests if guest.guest == 105]
+    (row,) = [row for row in refused.guests if row.guest == 105]
     assert row.why.startswith(
         "HA would choose pve03 as the target, which is not possible: not enough capacity on pve03"
     )
@@ -167,7 +167,7 @@ def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage
 
     stage.cluster.ha.datacenter = "crs: ha=static\n"
     static_plan = plan(stage, Drain("pve02"))
-    assert (static_plan.refusals, {guest.target for guest in static_plan.guests if guest.guest == 105}) == (
+    assert (static_plan.refusals, {row.target for row in static_plan.guests if row.guest == 105}) == (
         (),
         {"pve01"},
     )
@@ -176,7 +176,7 @@ def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage
 def test_drain_plan_warns_that_the_dynamic_ha_scheduler_may_choose_another_target(stage: DrainStage) -> None:
     stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
 
-    (row,) = [guest for guest in plan(stage, Drain("pve02")).guests if guest.guest == 103]
+    (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
 
     assert row.target
     assert row.why == "HA may choose another node, depending on the current load"
@@ -223,7 +223,7 @@ def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: Dra
 
     planned = plan(stage, procedure)
 
-    (row,) = [guest for guest in planned.guests if guest.guest == 103]
+    (row,) = [row for row in planned.guests if row.guest == 103]
     assert (planned.refusals, row.target, row.how) == ((), "pve01", "live, by HA")
 
 
@@ -243,7 +243,7 @@ def test_drain_and_undrain_are_refused_while_ha_is_disarmed_or_has_no_active_crm
 def test_drain_does_not_choose_a_target_node_that_is_in_maintenance(stage: DrainStage) -> None:
     stage.cluster.maintenance("pve03")
 
-    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.target} == {"pve01"}
+    assert {row.target for row in plan(stage, Drain("pve02")).guests if row.target} == {"pve01"}
 
 
 def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(stage: DrainStage) -> None:
@@ -261,7 +261,7 @@ def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: Drai
 
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
-    rows = {guest.guest: (guest.target, guest.why) for guest in plan(stage, undrain).guests}
+    rows = {row.guest: (row.target, row.why) for row in plan(stage, undrain).guests}
     assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
 
 
@@ -351,7 +351,7 @@ def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: Drain
     stage.manager["service_status"] = {}
     stage.manager["node_status"] |= {"pve03": "unknown"}
 
-    assert {guest.target for guest in plan(stage, Drain("pve02")).guests if guest.target} == {"pve01", "pve03"}
+    assert {row.target for row in plan(stage, Drain("pve02")).guests if row.target} == {"pve01", "pve03"}
 
 
 def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: DrainStage) -> None:

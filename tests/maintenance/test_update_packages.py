@@ -116,7 +116,7 @@ def test_rolling_upgrade_stops_at_a_dpkg_error_and_resumes_after_the_repair(stag
 
     report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
-    (step,) = [candidate for candidate in report.steps if candidate.phase == "stuck"]
+    (step,) = [step for step in report.steps if step.phase == "stuck"]
     assert (step.id, boots(stage)["pve02"]) == ("upgrade/pve02", 1)
     assert "dpkg: error processing package pve-manager (--configure):" in step.why
     assert any("cat /var/lib/pvefleet/tasks/upgrade/log" in line for line in report.next)
@@ -134,7 +134,7 @@ def test_resume_after_a_killed_dpkg_names_the_repair_command_and_waits_for_the_r
 
     resumed = resume(stage)
 
-    (step,) = [candidate for candidate in resumed.steps if candidate.id == "upgrade/pve02"]
+    (step,) = [step for step in resumed.steps if step.id == "upgrade/pve02"]
     assert step.why.endswith(
         "packages are only partially installed on pve02: dpkg; complete the installation on pve02: dpkg --configure -a"
     )
@@ -151,7 +151,7 @@ def test_resume_after_a_killed_dpkg_names_the_repair_command_and_waits_for_the_r
 def test_upgrade_reports_a_killed_dpkg_and_the_repair_command_immediately(stage: UpdateStage) -> None:
     (stage.own("pve02") / "apt/cut").touch()
 
-    (step,) = [candidate for candidate in run(stage, UPDATE_AND_REBOOT).steps if candidate.phase == "stuck"]
+    (step,) = [step for step in run(stage, UPDATE_AND_REBOOT).steps if step.phase == "stuck"]
 
     half_done = (
         "packages are only partially installed on pve02: dpkg; complete the installation on pve02: dpkg --configure -a"
@@ -227,11 +227,7 @@ GATE_VIOLATIONS: dict[str, dict[str, Callable[[UpdateStage], Any]]] = {
 
 
 def test_every_gate_of_the_package_upgrade_steps_has_a_test_case(stage: UpdateStage) -> None:
-    steps = {
-        candidate.id: candidate
-        for lane in planned(stage.process("one"), UPDATE_AND_REBOOT).lanes
-        for candidate in lane.steps
-    }
+    steps = {step.id: step for lane in planned(stage.process("one"), UPDATE_AND_REBOOT).lanes for step in lane.steps}
 
     assert {step: {name_of(check) for check in steps[step].gate} for step in GATE_VIOLATIONS} == {
         step: set(gates) for step, gates in GATE_VIOLATIONS.items()
@@ -247,7 +243,7 @@ def test_package_upgrade_step_runs_in_an_unsafe_state_only_if_its_gate_is_remove
         stage = cluster(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         plan = planned(process, without(UPDATE_AND_REBOOT, step, dropped))
-        ids = [candidate.id for candidate in plan.lanes[0].steps]
+        ids = [step.id for step in plan.lanes[0].steps]
         before = ids[ids.index(step) - 1]
 
         def violate_gate(

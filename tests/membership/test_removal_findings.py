@@ -133,7 +133,7 @@ def test_removal_does_not_advise_the_dead_option_for_a_node_that_still_responds(
     world = HaWorld(5)
     world["pve04"].corosync = "stopped"
 
-    (finding,) = (candidate for candidate in findings_for(world) if candidate.code == "REM-E-0008")
+    (finding,) = (finding for finding in findings_for(world) if finding.code == "REM-E-0008")
 
     assert finding.commands == ("fab cluster.status",)
 
@@ -144,9 +144,9 @@ def test_removal_finding_for_remaining_guests_lists_the_migration_commands() -> 
     world["pve04"].vms |= {104: "running", 105: "running", 106: "stopped"}
     world["pve04"].containers = {204: "running"}
 
-    (match,) = [finding for finding in findings_for(world) if finding.code == "REM-E-0002"]
+    (finding,) = [finding for finding in findings_for(world) if finding.code == "REM-E-0002"]
 
-    assert match.evidence == (
+    assert finding.evidence == (
         "ha-manager crm-command migrate vm:100 pve01",
         "on pve04: for id in 104 105; do qm migrate $id pve01 --online 1 --with-local-disks 1; done",
         "on pve04: for id in 106; do qm migrate $id pve01; done",
@@ -168,9 +168,9 @@ def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_ch
     ]
     world.kill("pve04")
 
-    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0005"]
+    (finding,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0005"]
 
-    assert match.evidence == (
+    assert finding.evidence == (
         "/etc/pve/storage.cfg, nfs: backup: pvesm set backup --nodes pve01",
         "/etc/pve/storage.cfg, dir: scratch: pvesm remove scratch",
         "/etc/pve/ha/rules.cfg, node-affinity: web: ha-manager rules set node-affinity web --nodes pve01:2",
@@ -186,9 +186,9 @@ def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
     world = HaWorld(4)
     world.named.append(("replication.cfg", "local: 104-0", "source pve04"))
 
-    (match,) = [finding for finding in findings_for(world) if finding.code == "REM-W-0005"]
+    (finding,) = [finding for finding in findings_for(world) if finding.code == "REM-W-0005"]
 
-    assert match.evidence == (
+    assert finding.evidence == (
         "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
         "to delete the job: pvesr delete 104-0",
     )
@@ -202,9 +202,9 @@ def test_removal_of_a_dead_node_separates_ha_guests_from_those_needing_manual_re
     world["pve04"].containers = {204: "running"}
     world.kill("pve04")
 
-    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0010"]
+    (finding,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0010"]
 
-    assert match.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
+    assert finding.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
 
 
 def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons() -> None:
@@ -213,9 +213,9 @@ def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons(
     world.named.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
     world.kill("pve04")
 
-    (match,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0015"]
+    (finding,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0015"]
 
-    assert [line.split()[:3] for line in match.evidence] == [
+    assert [line.split()[:3] for line in finding.evidence] == [
         ["ceph", "mon", "remove"],
         ["ceph", "osd", "out"],
         ["for", "id", "in"],
