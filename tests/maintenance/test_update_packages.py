@@ -243,7 +243,7 @@ def test_package_upgrade_step_runs_in_an_unsafe_state_only_if_its_gate_is_remove
         stage = cluster(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         plan = planned(process, without(UPDATE_AND_REBOOT, step, dropped))
-        ids = [step.id for step in plan.lanes[0].steps]
+        ids = [planned_step.id for planned_step in plan.lanes[0].steps]
         before = ids[ids.index(step) - 1]
 
         def violate_gate(
