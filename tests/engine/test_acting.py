@@ -1,4 +1,4 @@
-"""The commands of a step: one node after another, or side by side where each node is by itself."""
+"""Tests that the commands of a step run in sequence, or on all nodes at once if the step is parallel."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from pvefleet.engine.step_execution import StepExecution
 from tests.support.stage import Stage, restarts
 from tests.support.world import World
 
-ACT = tuple(Command(node, ("systemctl", "restart", "corosync"), 5.0) for node in ("pve01", "pve02", "pve01"))
-MINE = Lease("20261121-032104-0001", 1, "somebody@somewhere")
+COMMANDS = tuple(Command(node, ("systemctl", "restart", "corosync"), 5.0) for node in ("pve01", "pve02", "pve01"))
+LEASE = Lease("20261121-032104-0001", 1, "somebody@somewhere")
 
 
 @pytest.fixture
@@ -28,43 +28,43 @@ def stage(tmp_path: Path) -> Stage:
     return Stage(tmp_path / "stage", World(3), restarts)
 
 
-def acted(stage: Stage, *, apart: bool) -> tuple[StepExecution, list[list[str]]]:
-    """Run the commands, and return what became of them, and which nodes were at work at the same time."""
+def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[list[str]]]:
+    """Run the commands, and return the execution and, for each round, the nodes that worked at the same time."""
     site, rounds = stage.process("one").site(), list[list[str]]()
     on_nodes = site.on_nodes
 
-    def noted(work: object, nodes: Sequence[Node], seconds: float) -> object:
+    def record_round(work: object, nodes: Sequence[Node], seconds: float) -> object:
         rounds.append([node.name for node in nodes])
         return on_nodes(work, nodes, seconds)  # type: ignore[arg-type]
 
-    there = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
-    lease.take(MINE, there, on_nodes, quorate=())
-    step = Step(id="restart", title="restart", gate=(), act=ACT, done=(), timeout=1.0, parallel=apart)
-    deed = StepExecution(
+    reachable = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
+    lease.take(LEASE, reachable, on_nodes, quorate=())
+    step = Step(id="restart", title="restart", gate=(), act=COMMANDS, done=(), timeout=1.0, parallel=parallel)
+    execution = StepExecution(
         step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.command_batches(step)
     )
-    step_execution.execute_steps([deed], replace(site, on_nodes=noted), MINE)  # type: ignore[arg-type]
-    return deed, rounds
+    step_execution.execute_steps([execution], replace(site, on_nodes=record_round), LEASE)  # type: ignore[arg-type]
+    return execution, rounds
 
 
-def test_one_after_another_in_their_order(stage: Stage) -> None:
-    deed, rounds = acted(stage, apart=False)
+def test_a_sequential_step_runs_its_commands_one_node_at_a_time_in_order(stage: Stage) -> None:
+    execution, rounds = execute_step(stage, parallel=False)
 
-    assert (deed.answer, rounds) == (None, [["pve01"], ["pve02"], ["pve01"]])
+    assert (execution.answer, rounds) == (None, [["pve01"], ["pve02"], ["pve01"]])
 
 
-def test_side_by_side_each_node_once(stage: Stage) -> None:
-    deed, rounds = acted(stage, apart=True)
+def test_a_parallel_step_contacts_each_node_once_in_a_single_round(stage: Stage) -> None:
+    execution, rounds = execute_step(stage, parallel=True)
 
-    assert (deed.answer, rounds) == (None, [["pve01", "pve02"]])
+    assert (execution.answer, rounds) == (None, [["pve01", "pve02"]])
     assert sorted(node for node, _ in stage.asked) == ["pve01", "pve01", "pve02"]
 
 
-@pytest.mark.parametrize("away", ["pve01", "pve02"])
-def test_what_has_run_on_one_node_is_never_taken_for_nothing(stage: Stage, away: str) -> None:
-    stage.world[away].unreachable = UnreachableReason.TIMEOUT
+@pytest.mark.parametrize("offline", ["pve01", "pve02"])
+def test_a_parallel_step_that_ran_on_only_one_node_counts_as_failed_not_as_not_run(stage: Stage, offline: str) -> None:
+    stage.world[offline].unreachable = UnreachableReason.TIMEOUT
 
-    answer = acted(stage, apart=True)[0].answer
+    answer = execute_step(stage, parallel=True)[0].answer
 
     assert isinstance(answer, Failed)
     assert not isinstance(answer, NotRun)

@@ -1,4 +1,4 @@
-"""Two clusters of one name, worked on from one machine: a run of the one is never taken up in the other."""
+"""Tests that a run is never resumed in another cluster that has the same name and the same workstation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def start(process: Process, run: str) -> None:
 
 @pytest.fixture
 def first(tmp_path: Path) -> Stage:
-    """A cluster in which a run was killed midway."""
+    """Return a cluster in which a run was killed midway."""
     stage = Stage(tmp_path / "first", World(3), restarts)
     process = stage.process("ours", at_moment=lambda _: process.die() if stage.asked else None)
     with pytest.raises(Killed):
@@ -46,7 +46,7 @@ def first(tmp_path: Path) -> Stage:
 
 @pytest.fixture
 def second(tmp_path: Path) -> Stage:
-    """Another one, whose nodes have the same names."""
+    """Return a second cluster with the same node names, but with another authkey and CA."""
     world = World(3)
     world.key = "b" * 64
     for node in world.nodes.values():
@@ -54,18 +54,18 @@ def second(tmp_path: Path) -> Stage:
     return Stage(tmp_path / "second", world, restarts)
 
 
-def on(stage: Stage, machine: Stage) -> Process:
-    """Return a process that works on *stage*, on the machine from which the run was begun in the other cluster."""
-    return Process(stage, machine.process("ours").folder)
+def process_for(stage: Stage, origin: Stage) -> Process:
+    """Return a process that works on *stage* from the workstation that started the run in *origin*."""
+    return Process(stage, origin.process("ours").folder)
 
 
-def move(node: str, there: Stage, here: Stage) -> None:
-    """Have a node bring what it holds of runs."""
-    shutil.copytree(there.root / "nodes" / node / "pvefleet", here.root / "nodes" / node / "pvefleet")
+def copy_node_state(node: str, source: Stage, target: Stage) -> None:
+    """Copy the lease and the run journals of *node* from one cluster to the other."""
+    shutil.copytree(source.root / "nodes" / node / "pvefleet", target.root / "nodes" / node / "pvefleet")
 
 
-def as_format_1(stage: Stage) -> None:
-    """Let every copy be as an older version has written it."""
+def downgrade_to_format_1(stage: Stage) -> None:
+    """Rewrite all journal headers and leases in format 1, which has no cluster fingerprint."""
     for header in (*stage.root.glob("nodes/*/pvefleet/runs/*/header"), *stage.root.glob("machine-*/*/header")):
         data = json.loads(header.read_text())
         del data["fingerprint"]
@@ -74,58 +74,60 @@ def as_format_1(stage: Stage) -> None:
         lease.write_text("\t".join(lease.read_text().split("\t")[:3]) + "\n")
 
 
-def resumed_by_force(process: Process, known: KnownRuns) -> None:
-    (found,) = known.foreign_runs
+def force_resume(process: Process, known: KnownRuns) -> None:
+    (run,) = known.foreign_runs
     site = process.site()
-    runs.resume(found, RESTART, site, last_epoch(found.entries) + 1, list(site.nodes.values()))
+    runs.resume(run, RESTART, site, last_epoch(run.entries) + 1, list(site.nodes.values()))
 
 
-def test_a_run_of_another_cluster_is_a_stranger(first: Stage, second: Stage) -> None:
-    there, here = (journal_copies.read_runs(on(stage, first).site()) for stage in (first, second))
+def test_a_run_of_another_cluster_with_the_same_name_is_listed_as_foreign(first: Stage, second: Stage) -> None:
+    in_first, in_second = (journal_copies.read_runs(process_for(stage, first).site()) for stage in (first, second))
 
-    assert [one.header.id for one in there.runs] == [RUN]
-    assert there.runs[0].judgement.match is ClusterMatch.OURS
-    assert (here.runs, here.leases) == ((), ())
-    assert "authkey bbbbbbbbbbbb" in here.foreign_runs[0].judgement.reason
+    assert [run.header.id for run in in_first.runs] == [RUN]
+    assert in_first.runs[0].judgement.match is ClusterMatch.OURS
+    assert (in_second.runs, in_second.leases) == ((), ())
+    assert "authkey bbbbbbbbbbbb" in in_second.foreign_runs[0].judgement.reason
 
 
-def test_nothing_takes_it_up_whoever_asks(first: Stage, second: Stage) -> None:
-    process = on(second, first)
+def test_resume_refuses_a_run_of_another_cluster_and_runs_no_command(first: Stage, second: Stage) -> None:
+    process = process_for(second, first)
 
     with pytest.raises(Refused, match="is from another cluster: it belongs to the cluster with authkey aaaaaaaaaaaa"):
-        resumed_by_force(process, journal_copies.read_runs(process.site()))
+        force_resume(process, journal_copies.read_runs(process.site()))
 
     assert second.asked == []
 
 
-def test_a_node_that_came_with_a_lease_is_told_of_and_keeps_others_out(first: Stage, second: Stage) -> None:
-    move("pve02", first, second)
-    process = on(second, first)
+def test_a_lease_that_a_node_brought_from_another_cluster_is_reported_and_blocks_changes(
+    first: Stage, second: Stage
+) -> None:
+    copy_node_state("pve02", first, second)
+    process = process_for(second, first)
 
     known = journal_copies.read_runs(process.site())
     with pytest.raises(Refused, match=f"pve02 holds the lease of run {RUN} .* is from another cluster") as caught:
         start(process, NEXT)
 
-    assert [(one.node, one.run) for one in known.foreign_leases] == [("pve02", RUN)]
-    assert not isinstance(caught.value, NotNow), "it does not pass by itself"
+    assert [(lease.node, lease.run) for lease in known.foreign_leases] == [("pve02", RUN)]
+    assert not isinstance(caught.value, NotNow), "the refusal is not transient"
     assert f"fab run.clean --run {RUN}" in caught.value.hint
     assert not list(second.root.glob("nodes/pve0[13]/pvefleet/lease"))
 
 
-def test_a_node_that_is_still_in_the_other_cluster_has_brought_nothing(first: Stage, second: Stage) -> None:
-    """Its lease is in use there."""
-    move("pve02", first, second)
+def test_the_lease_of_a_node_that_still_belongs_to_another_cluster_is_not_reported(first: Stage, second: Stage) -> None:
+    """The node's lease is still in use in the other cluster."""
+    copy_node_state("pve02", first, second)
     second.world["pve02"].overrides["authkey"] = (0, f"{first.world.key}  /etc/corosync/authkey\n", "")
     second.world["pve02"].authority = first.world["pve02"].authority
 
-    known = journal_copies.read_runs(on(second, first).site())
+    known = journal_copies.read_runs(process_for(second, first).site())
 
     assert (known.runs, known.foreign_leases) == ((), ())
-    assert [one.header.id for one in known.foreign_runs] == [RUN]
+    assert [run.header.id for run in known.foreign_runs] == [RUN]
 
 
-def test_a_journal_of_an_older_version_goes_on_and_says_from_then_on_whose_it_is(first: Stage) -> None:
-    as_format_1(first)
+def test_resuming_a_format_1_journal_adds_the_cluster_fingerprint_to_every_copy(first: Stage) -> None:
+    downgrade_to_format_1(first)
     process = first.process("two")
     (before,) = journal_copies.read_runs(process.site()).runs
 
@@ -137,23 +139,25 @@ def test_a_journal_of_an_older_version_goes_on_and_says_from_then_on_whose_it_is
     assert report.state is RunState.DONE
     headers = [*first.root.glob("nodes/*/pvefleet/runs/*/header"), *first.root.glob("machine-two/*/header")]
     assert len(headers) == 4
-    assert {read_header(one.read_text()).fingerprint.authkey for one in headers} == {first.world.key}
-    assert journal_copies.read_runs(on(first, first).site()).runs[0].judgement.match is ClusterMatch.OURS
+    assert {read_header(header.read_text()).fingerprint.authkey for header in headers} == {first.world.key}
+    assert journal_copies.read_runs(process_for(first, first).site()).runs[0].judgement.match is ClusterMatch.OURS
 
 
-def test_a_journal_of_an_older_version_that_no_node_knows_is_of_another_cluster(first: Stage, second: Stage) -> None:
-    """An open run has left its lease on every node: only this machine has this one's journal."""
-    as_format_1(first)
+def test_a_format_1_journal_that_no_node_has_is_treated_as_foreign(first: Stage, second: Stage) -> None:
+    """An open run leaves its lease on every node, but only the workstation has the journal of this run."""
+    downgrade_to_format_1(first)
 
-    known = journal_copies.read_runs(on(second, first).site())
+    known = journal_copies.read_runs(process_for(second, first).site())
 
     assert known.runs == ()
     assert "none of its nodes (pve01, pve02, pve03) has its journal" in known.foreign_runs[0].judgement.reason
 
 
 @pytest.mark.parametrize(("cluster", "nodes"), [("other", ("pve01",)), ("lab", ("elsewhere",))])
-def test_without_a_fingerprint_name_and_nodes_decide(first: Stage, cluster: str, nodes: tuple[str, ...]) -> None:
-    as_format_1(first)
+def test_a_journal_without_a_fingerprint_is_foreign_if_cluster_name_or_nodes_differ(
+    first: Stage, cluster: str, nodes: tuple[str, ...]
+) -> None:
+    downgrade_to_format_1(first)
     for header in first.root.glob("nodes/*/pvefleet/runs/*/header"):
         written = replace(read_header(header.read_text()), cluster=cluster, nodes=nodes)
         header.write_text(written.line + "\n")
@@ -164,8 +168,10 @@ def test_without_a_fingerprint_name_and_nodes_decide(first: Stage, cluster: str,
 
 
 @pytest.mark.parametrize("name", sorted(PROCEDURES))
-def test_whatever_is_planned_knows_which_cluster_it_is_for(name: str) -> None:
+def test_every_procedure_reads_the_facts_that_identify_its_cluster(name: str) -> None:
     procedure = procedure_class(name)
     reads = (CHANGES[name].procedure if isinstance(procedure.reads, property) else procedure).reads
 
-    assert {BASE, QUORUM} & script_for_sections(*(one for one in reads if isinstance(one, Section))).sections
+    assert {BASE, QUORUM} & script_for_sections(
+        *(section for section in reads if isinstance(section, Section))
+    ).sections

@@ -1,4 +1,4 @@
-"""What a node keeps of itself before a risky change, and that nothing is begun without it."""
+"""Tests the configuration backup that each node makes before a risky change, which does not start without it."""
 
 from __future__ import annotations
 
@@ -36,127 +36,129 @@ NAME = "20261121-032104-0001"
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Path]:
-    """A node's root directory, whose pmxcfs has its database open."""
+    """Yield the root directory of a node whose pmxcfs database is open."""
     store = fill(tmp_path)
     yield tmp_path
     store.close()
 
 
-def backups(node: Path) -> list[str]:
+def backup_names(node: Path) -> list[str]:
     return sorted(path.name for path in (node / "var/lib/pvefleet/backups").iterdir() if path.is_dir())
 
 
-def test_it_holds_the_database_its_files_and_the_nodes_own_settings(node: Path) -> None:
-    about = keep(NAME, "cluster.set-totem", root=node)
+def test_node_backup_contains_the_pmxcfs_database_its_files_and_the_node_settings(node: Path) -> None:
+    metadata = keep(NAME, "cluster.set-totem", root=node)
 
-    made = node / "var/lib/pvefleet/backups" / NAME
-    assert (made / "etc/pve/storage.cfg").read_bytes() == STORAGE
-    assert (made / "etc/pve/nodes/pve01/config").read_bytes() == b""
-    assert (made / "etc/corosync/authkey").read_bytes() == SECRET
-    assert "cluster.set-totem" in (made / "RESTORE").read_text()
-    with closing(sqlite3.connect(made / "config.db")) as database:
+    backup = node / "var/lib/pvefleet/backups" / NAME
+    assert (backup / "etc/pve/storage.cfg").read_bytes() == STORAGE
+    assert (backup / "etc/pve/nodes/pve01/config").read_bytes() == b""
+    assert (backup / "etc/corosync/authkey").read_bytes() == SECRET
+    assert "cluster.set-totem" in (backup / "RESTORE").read_text()
+    with closing(sqlite3.connect(backup / "config.db")) as database:
         assert database.execute("SELECT data FROM tree WHERE name = 'storage.cfg'").fetchone() == (STORAGE,)
-    manifest = json.loads((made / "manifest.json").read_text())
+    manifest = json.loads((backup / "manifest.json").read_text())
     assert set(manifest["files"]) >= {"config.db", "etc/pve/priv/shadow.cfg", "etc/network/interfaces"}
-    assert manifest["database_version"] == about["database_version"] > 0
+    assert manifest["database_version"] == metadata["database_version"] > 0
 
 
-def test_it_says_which_cluster_it_is_of_and_how_to_tell_before_it_is_restored(node: Path) -> None:
-    about = keep(NAME, "cluster.backup", root=node)
+def test_node_backup_records_the_cluster_fingerprint_and_a_command_to_verify_it(node: Path) -> None:
+    metadata = keep(NAME, "cluster.backup", root=node)
 
-    made = node / "var/lib/pvefleet/backups" / NAME
-    assert about["fingerprint"] == ":".join(hashlib.sha256(one).hexdigest() for one in (SECRET, AUTHORITY))
-    said = (made / "RESTORE").read_text()
-    command = next(line for line in said.splitlines() if "sha256sum" in line)
+    backup = node / "var/lib/pvefleet/backups" / NAME
+    assert metadata["fingerprint"] == ":".join(hashlib.sha256(content).hexdigest() for content in (SECRET, AUTHORITY))
+    instructions = (backup / "RESTORE").read_text()
+    command = next(line for line in instructions.splitlines() if "sha256sum" in line)
     key = node / "etc/corosync/authkey"
-    for content, fits in ((SECRET, True), (b"another cluster's", False)):
+    for content, matches in ((SECRET, True), (b"another cluster's", False)):
         key.chmod(0o600)
         key.write_bytes(content)
         argv = ["/bin/sh", "-c", command.replace("/etc/corosync/authkey", str(key))]
-        assert (subprocess.run(argv, capture_output=True, check=False).returncode == 0) is fits
+        assert (subprocess.run(argv, capture_output=True, check=False).returncode == 0) is matches
 
 
-def test_a_node_on_its_own_is_told_by_its_authority(node: Path) -> None:
+def test_backup_of_a_standalone_node_is_verified_by_its_ca_certificate(node: Path) -> None:
     (node / "etc/corosync/authkey").unlink()
 
     keep(NAME, "cluster.backup", root=node)
 
-    said = (node / "var/lib/pvefleet/backups" / NAME / "RESTORE").read_text()
-    assert f'echo "{hashlib.sha256(AUTHORITY).hexdigest()}  /etc/pve/pve-root-ca.pem" | sha256sum --check' in said
+    instructions = (node / "var/lib/pvefleet/backups" / NAME / "RESTORE").read_text()
+    assert (
+        f'echo "{hashlib.sha256(AUTHORITY).hexdigest()}  /etc/pve/pve-root-ca.pem" | sha256sum --check' in instructions
+    )
 
 
-def test_nobody_else_can_read_it(node: Path) -> None:
+def test_node_backup_directories_are_accessible_only_to_their_owner(node: Path) -> None:
     keep(NAME, "cluster.backup", root=node)
 
-    folders = [node / "var/lib/pvefleet", node / "var/lib/pvefleet/backups" / NAME]
-    assert [folder.stat().st_mode & 0o777 for folder in folders] == [0o700, 0o700]
+    directories = [node / "var/lib/pvefleet", node / "var/lib/pvefleet/backups" / NAME]
+    assert [directory.stat().st_mode & 0o777 for directory in directories] == [0o700, 0o700]
 
 
-def test_the_last_ten_are_kept(node: Path) -> None:
+def test_only_the_ten_newest_node_backups_are_kept(node: Path) -> None:
     names = [f"20261121-0321{number:02d}-0001" for number in range(KEPT + 2)]
     for name in names:
         keep(name, "cluster.backup", root=node)
 
-    assert backups(node) == names[2:]
+    assert backup_names(node) == names[2:]
 
 
-def test_what_is_needed_to_have_a_removed_node_back_outlives_the_changes_after_it(node: Path) -> None:
+def test_backup_made_before_a_node_removal_survives_the_pruning_of_old_backups(node: Path) -> None:
     names = [f"20261121-0321{number:02d}-0001" for number in range(KEPT + 2)]
     keep(names[0], "cluster.remove", root=node)
     for name in names[1:]:
         keep(name, "cluster.set-totem", root=node)
 
-    assert backups(node) == [names[0], *names[2:]]
+    assert backup_names(node) == [names[0], *names[2:]]
 
 
-def test_a_node_that_is_back_gets_its_own_settings_as_restore_says(node: Path) -> None:
+def test_restore_instructions_of_a_backup_restore_the_settings_of_a_rejoined_node(node: Path) -> None:
     keep(NAME, "cluster.remove", root=node)
-    made = node / "var/lib/pvefleet/backups" / NAME
-    (made / "etc/pve/nodes/pve01/config").write_text("acme: domains=pve01.example.com\n")
+    backup = node / "var/lib/pvefleet/backups" / NAME
+    (backup / "etc/pve/nodes/pve01/config").write_text("acme: domains=pve01.example.com\n")
     cluster = node / "cluster"
     (cluster / "nodes/pve01").mkdir(parents=True)
 
-    said = (made / "RESTORE").read_text()
-    commands = said[said.index("  for file in") : said.index("Then, on NAME")]
+    instructions = (backup / "RESTORE").read_text()
+    commands = instructions[instructions.index("  for file in") : instructions.index("Then, on NAME")]
     commands = commands.replace("NAME", "pve01").replace(" /etc/pve/", f" {cluster}/")
-    subprocess.run(["/bin/sh", "-euc", commands], cwd=made, check=True)
+    subprocess.run(["/bin/sh", "-euc", commands], cwd=backup, check=True)
 
     assert (cluster / "nodes/pve01/config").read_text() == "acme: domains=pve01.example.com\n"
     assert [path.name for path in (cluster / "nodes/pve01").iterdir()] == ["config"]
 
 
-def test_one_that_fails_leaves_nothing_on_a_disk_that_may_be_full(node: Path) -> None:
+def test_a_failed_node_backup_leaves_no_partial_directory(node: Path) -> None:
     (node / "var/lib/pve-cluster").rename(node / "away")
     with pytest.raises(sqlite3.Error):
         keep(NAME, "cluster.backup", root=node)
-    assert backups(node) == []
+    assert backup_names(node) == []
 
 
-def test_one_that_was_killed_is_none_and_goes(node: Path) -> None:
+def test_the_next_node_backup_removes_the_partial_directory_of_a_killed_backup(node: Path) -> None:
     (node / f"var/lib/pvefleet/backups/{NAME}.new/etc").mkdir(parents=True)
     keep("20261121-032105-0002", "cluster.backup", root=node)
-    assert backups(node) == ["20261121-032105-0002"]
+    assert backup_names(node) == ["20261121-032105-0002"]
 
 
-def test_a_nodes_own_python_runs_it_without_anything_of_ours(node: Path) -> None:
-    """As on a node, but for the root directory: the program there takes none."""
+def test_the_backup_program_runs_in_an_isolated_python_without_pvefleet(node: Path) -> None:
+    """The program runs as on a node, except that its root directory is patched, because it has no option for that."""
     text = before_runs.backup_program().replace('Path("/")', f'Path("{node}")')
 
-    done = subprocess.run(
+    result = subprocess.run(
         ["python3", "-ISB", "-", NAME, "cluster.backup"], input=text, text=True, capture_output=True, check=True
     )
 
-    assert json.loads(done.stdout)["name"] == NAME
-    assert backups(node) == [NAME]
+    assert json.loads(result.stdout)["name"] == NAME
+    assert backup_names(node) == [NAME]
 
 
-def with_python(folder: Path, text: str) -> ConfStage:
-    """A stage whose nodes' python3 does this."""
+def stage_with_python_shim(directory: Path, text: str) -> ConfStage:
+    """Return an in-memory cluster on whose nodes ``python3`` runs the shell code *text*."""
 
-    def nothing(_stage: Stage, _name: str, _argv: list[str]) -> None:
-        """Whatever is asked changes nothing."""
+    def no_effects(_stage: Stage, _name: str, _argv: list[str]) -> None:
+        """Leave the cluster unchanged for every command."""
 
-    stage = ConfStage(folder, World(3), nothing)
+    stage = ConfStage(directory, World(3), no_effects)
     (stage.root / "shims/python3").write_text(f"#!/bin/sh\n{text}\n")
     return stage
 
@@ -167,21 +169,21 @@ def start(stage: ConfStage) -> runs.RunReport:
 
 
 @pytest.mark.slow
-def test_every_node_keeps_one_named_after_the_run_before_a_change_of_corosync_conf(tmp_path: Path) -> None:
-    stage = with_python(tmp_path / "stage", 'echo "backup $3 $4" >>"$STAGE_ASKED"; cat >/dev/null')
+def test_every_node_makes_a_backup_named_after_the_run_before_corosync_conf_changes(tmp_path: Path) -> None:
+    stage = stage_with_python_shim(tmp_path / "stage", 'echo "backup $3 $4" >>"$STAGE_ASKED"; cat >/dev/null')
 
     report = start(stage)
 
-    assert [one for one in stage.asked if one[1].startswith("backup")] == [
+    assert [call for call in stage.asked if call[1].startswith("backup")] == [
         (name, f"backup {NAME} cluster.set-totem") for name in ("pve01", "pve02", "pve03")
     ]
     assert any(f"/var/lib/pvefleet/backups/{NAME}" in note for note in report.notes)
 
 
-PRESENCE: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport], list[str]]] = {
+MEMBERSHIP_CHANGES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport], list[str]]] = {
     "cluster.create": (creating.staged, creating.start, ["pve01", "pve02"]),
     "cluster.join": (
-        lambda folder: join_stage.staged(folder, 2, "pve03"),
+        lambda directory: join_stage.staged(directory, 2, "pve03"),
         lambda process: joining.start(process, "pve03"),
         ["pve01", "pve02", "pve03"],
     ),
@@ -189,18 +191,18 @@ PRESENCE: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunR
     "cluster.refresh-node": (refreshing.staged, refreshing.start, ["pve01", "pve02", "pve03"]),
     "cluster.reset": (resetting.staged, resetting.start, ["pve01", "pve02", "pve03"]),
 }
-"""How it is staged and begun, and who keeps a backup."""
+"""For each task: the functions that build its cluster and start its run, and the nodes that make a backup."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", PRESENCE)
-def test_so_does_every_change_of_who_is_in_the_cluster_before_anything_else(tmp_path: Path, name: str) -> None:
-    staged, start_it, nodes = PRESENCE[name]
-    stage = staged(tmp_path / "stage")
-    keeps = '#!/bin/sh\necho "backup $4" >>"$STAGE_ASKED"; cat >/dev/null\n'
-    (stage.root / "shims/python3").write_text(keeps)
+@pytest.mark.parametrize("name", MEMBERSHIP_CHANGES)
+def test_every_membership_change_backs_up_the_nodes_before_any_other_command(tmp_path: Path, name: str) -> None:
+    make_stage, start_run, nodes = MEMBERSHIP_CHANGES[name]
+    stage = make_stage(tmp_path / "stage")
+    shim = '#!/bin/sh\necho "backup $4" >>"$STAGE_ASKED"; cat >/dev/null\n'
+    (stage.root / "shims/python3").write_text(shim)
 
-    start_it(stage.process("one"))
+    start_run(stage.process("one"))
 
     assert stage.asked[: len(nodes)] == [(node, f"backup {name}") for node in nodes]
 
@@ -213,16 +215,16 @@ EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.R
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", EMERGENCIES)
-def test_an_emergency_does_not_wait_for_one_nor_end_at_a_full_disk(tmp_path: Path, name: str) -> None:
-    staged, start_it = EMERGENCIES[name]
-    stage = staged(tmp_path / "stage")
+def test_an_emergency_task_succeeds_although_the_disk_is_too_full_for_a_backup(tmp_path: Path, name: str) -> None:
+    make_stage, start_run = EMERGENCIES[name]
+    stage = make_stage(tmp_path / "stage")
     (stage.root / "shims/python3").write_text(python3(full=True))
 
-    assert start_it(stage.process("one")).state is RunState.DONE
+    assert start_run(stage.process("one")).state is RunState.DONE
 
 
-def test_without_one_nothing_is_begun(tmp_path: Path) -> None:
-    stage = with_python(tmp_path / "stage", 'echo "no backup: No space left on device" >&2; exit 1')
+def test_a_change_is_refused_and_leaves_nothing_behind_if_the_node_backup_fails(tmp_path: Path) -> None:
+    stage = stage_with_python_shim(tmp_path / "stage", 'echo "no backup: No space left on device" >&2; exit 1')
 
     with pytest.raises(Refused, match="No space left on device"):
         start(stage)

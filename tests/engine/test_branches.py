@@ -1,4 +1,4 @@
-"""Sweeps over kill points: what each of the killed processes finds, and that none of them fails unseen."""
+"""Tests that a kill sweep gives each kill point its own files, and that it reports every failed check."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from tests.support.stage import Process, Stage, restarts
 from tests.support.world import World
 
 
-def fresh(folder: Path) -> Stage:
-    return Stage(folder, World(2), restarts)
+def make_stage(directory: Path) -> Stage:
+    return Stage(directory, World(2), restarts)
 
 
-def begin(process: Process) -> None:
-    """Four moments, a file written between each and the next."""
+def write_files(process: Process) -> None:
+    """Pass four kill points, and write a file after each of them."""
     for number in range(4):
         process.moment()
         (process.stage.root / f"written-{number}").touch()
 
 
-def test_each_finds_the_files_as_they_were_and_leaves_none_to_the_others(tmp_path: Path) -> None:
-    def check(stage: Stage, moment: int) -> None:
-        assert len(list(stage.root.glob("written-*"))) == moment
+def test_each_kill_point_of_a_sweep_sees_only_the_files_written_before_it(tmp_path: Path) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
+        assert len(list(stage.root.glob("written-*"))) == kill_point
         (stage.root / "written-by-the-next-one").touch()
 
-    branches.kill_at_each(tmp_path, fresh, begin, check, range(4))
+    branches.kill_at_each(tmp_path, make_stage, write_files, check, range(4))
 
 
-def test_a_check_that_fails_is_told_with_its_moment(tmp_path: Path) -> None:
-    def check(_stage: Stage, moment: int) -> None:
-        assert moment < 1, "it was lost"
+def test_a_failed_check_at_a_kill_point_fails_the_sweep_with_its_message(tmp_path: Path) -> None:
+    def check(_stage: Stage, kill_point: int) -> None:
+        assert kill_point < 1, "it was lost"
 
     with pytest.raises((pytest.fail.Exception, AssertionError), match="it was lost"):
-        branches.kill_at_each(tmp_path, fresh, begin, check, range(4))
+        branches.kill_at_each(tmp_path, make_stage, write_files, check, range(4))

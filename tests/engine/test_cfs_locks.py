@@ -62,7 +62,7 @@ def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path
     assert "/etc/pve/priv/lock/file-corosync_conf" in messages[0]
 
 
-def test_lock_of_another_subsystem_delays_nothing(tmp_path: Path) -> None:
+def test_a_stale_cfs_lock_of_another_subsystem_does_not_delay_a_step(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.leave_stale_lock("file-replication_cfg", program="pvesr")
 
@@ -72,7 +72,7 @@ def test_lock_of_another_subsystem_delays_nothing(tmp_path: Path) -> None:
     assert (stage.root / "locks/file-replication_cfg").exists()
 
 
-def test_gate_is_checked_again_after_the_wait(tmp_path: Path) -> None:
+def test_a_gate_is_checked_again_after_waiting_for_a_cfs_lock(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
     manager = stage.world.ha.manager

@@ -1,4 +1,4 @@
-"""Options and premises in a journal: what goes in comes out, and nothing else does."""
+"""Tests that options and premises survive a round trip through the journal, and that invalid data is rejected."""
 
 from __future__ import annotations
 
@@ -50,15 +50,15 @@ OUTER = st.builds(
 
 @pytest.mark.slow
 @given(OUTER)
-def test_what_is_journalled_comes_back(value: Outer) -> None:
+def test_journal_codec_round_trips_nested_dataclasses_through_json(value: Outer) -> None:
     assert decode(Outer, json.loads(json.dumps(encode(value)))) == value
 
 
-GOOD: dict[str, Any] = encode(Outer(("a",), (1, True), None, {}, frozenset({Colour.RED})))
+VALID: dict[str, Any] = encode(Outer(("a",), (1, True), None, {}, frozenset({Colour.RED})))
 
 
 @pytest.mark.parametrize(
-    ("change", "what"),
+    ("change", "message"),
     [
         ({"names": "a"}, "Outer.names: expected a list"),
         ({"names": [1]}, r"Outer.names\[0\]: expected str"),
@@ -70,19 +70,19 @@ GOOD: dict[str, Any] = encode(Outer(("a",), (1, True), None, {}, frozenset({Colo
         ({"more": 1}, "Outer has fields from a newer version of pvefleet: more"),
     ],
 )
-def test_what_does_not_fit_is_refused_and_named(change: dict[str, Any], what: str) -> None:
-    with pytest.raises(BadJournal, match=what):
-        decode(Outer, GOOD | change)
+def test_journal_decoding_rejects_invalid_data_and_names_the_problem(change: dict[str, Any], message: str) -> None:
+    with pytest.raises(BadJournal, match=message):
+        decode(Outer, VALID | change)
 
 
-def test_what_an_older_version_did_not_know_takes_its_default() -> None:
-    older = {name: value for name, value in GOOD.items() if name != "since"}
+def test_journal_decoding_accepts_a_missing_field_only_if_it_has_a_default() -> None:
+    older = {name: value for name, value in VALID.items() if name != "since"}
 
     assert decode(Outer, older | {"names": ["b"]}) == Outer(("b",), (1, True), None, {}, frozenset({Colour.RED}))
     with pytest.raises(BadJournal, match="Outer lacks pair"):
         decode(Outer, {name: value for name, value in older.items() if name != "pair"})
 
 
-def test_what_has_no_place_in_a_journal_is_refused() -> None:
+def test_journal_encoding_rejects_an_unsupported_type() -> None:
     with pytest.raises(TypeError, match="set has no place"):
         encode({1})

@@ -1,4 +1,7 @@
-"""What steps run on a node ends between two of its commands: resumed it ends as undisturbed, undone as it was."""
+"""Tests runs whose script on a node is interrupted between two commands.
+
+A resume must reach the same result as an undisturbed run, and an undo must restore the initial state.
+"""
 
 from __future__ import annotations
 
@@ -38,37 +41,38 @@ from tests.support.takeover import take_up
 
 @dataclass(frozen=True)
 class Change:
-    """A change whose steps run scripts, and the node on which they are cut short.
+    """A change whose steps run scripts, and the node on which the scripts are interrupted.
 
     Attributes:
-        kind: the procedure.
-        staged: makes the cluster it is made to.
-        start: begins it.
-        node: where most of it runs.
-        through: is the cluster as it is to be afterwards?
-        back: and where it was taken back? None: nothing takes it back.
-        resumable: whether a cut can leave the run open. Otherwise the process, which survives the cut, closes the run.
+        kind: the procedure class.
+        staged: builds the in-memory cluster.
+        start: starts the run.
+        node: the node that runs most of the commands.
+        is_applied: checks that the cluster has reached the goal.
+        is_undone: checks that the cluster is back in its initial state. None if the change has no undo.
+        resumable: whether an interruption can leave the run open. Otherwise the process, which survives the
+            interruption, closes the run.
     """
 
     kind: type[Any]
     staged: Callable[[Path], Any]
     start: Callable[[Process], RunReport]
     node: str
-    through: Callable[[Any], bool]
-    back: Callable[[Any], bool] | None = None
+    is_applied: Callable[[Any], bool]
+    is_undone: Callable[[Any], bool] | None = None
     resumable: bool = True
 
 
-def snapshots(folder: Path, world: SnapshotWorld, *, lock: str = "") -> SnapshotStage:
-    """A stage with guest 100, and with a lock that a task has left on it."""
+def snapshot_stage(directory: Path, world: SnapshotWorld, *, lock: str = "") -> SnapshotStage:
+    """Return an in-memory cluster with guest 100, which has the *lock* that a task left behind."""
     conf = world.conf(100)
     conf.options |= {"lock": lock} if lock else {}
     world.write(100, conf)
-    return staged(folder, world)
+    return staged(directory, world)
 
 
-def begun(procedure: Procedure[Any]) -> Callable[[Process], RunReport]:
-    """What plans a procedure and begins it."""
+def starter_for(procedure: Procedure[Any]) -> Callable[[Process], RunReport]:
+    """Return a function that plans *procedure* and starts its run."""
 
     def start(process: Process) -> RunReport:
         site = process.site()
@@ -110,24 +114,24 @@ CHANGES = {
         ),
         Change(
             PruneSnapshots,
-            # An earlier deletion was killed with its task: its lock is taken off first.
-            lambda folder: snapshots(folder, deleting.world(1), lock="snapshot-delete"),
-            begun(deleting.prune(Keep(last=3))),
+            # The task of an earlier deletion was killed, so its lock is removed first.
+            lambda directory: snapshot_stage(directory, deleting.world(1), lock="snapshot-delete"),
+            starter_for(deleting.prune(Keep(last=3))),
             "pve01",
             lambda stage: len(stage.guests.snapshots(100)) == 4,
             resumable=False,
         ),
         Change(
             RollbackGuest,
-            lambda folder: snapshots(folder, returning.world()),
-            begun(returning.back()),
+            lambda directory: snapshot_stage(directory, returning.world()),
+            starter_for(returning.back()),
             "pve01",
             lambda stage: stage.run == ["qm rollback 100 three"],
         ),
         Change(
             UnlockGuest,
-            lambda folder: snapshots(folder, deleting.world(1), lock="snapshot"),
-            begun(UnlockGuest("100")),
+            lambda directory: snapshot_stage(directory, deleting.world(1), lock="snapshot"),
+            starter_for(UnlockGuest("100")),
             "pve01",
             lambda stage: stage.left_behind() == [],
             resumable=False,
@@ -135,7 +139,7 @@ CHANGES = {
         Change(
             MigrateGuest,
             moving.staged,
-            begun(MigrateGuest("100", "pve03")),
+            starter_for(MigrateGuest("100", "pve03")),
             "pve01",
             lambda stage: moving.place(stage) == "pve03",
             resumable=False,
@@ -145,59 +149,65 @@ CHANGES = {
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("whole", [False, True], ids=["script", "node"])
+@pytest.mark.parametrize("whole_node", [False, True], ids=["script", "node"])
 @pytest.mark.parametrize("name", CHANGES)
-def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bool) -> None:
+def test_a_change_recovers_after_its_script_is_interrupted_between_any_two_commands(
+    tmp_path: Path, name: str, whole_node: bool
+) -> None:
     change = CHANGES[name]
-    calm: ConfStage = change.staged(tmp_path / "calm")
-    count = cut_short(calm, change.node)
-    change.start(calm.process("one"))
+    undisturbed: ConfStage = change.staged(tmp_path / "calm")
+    count = cut_short(undisturbed, change.node)
+    change.start(undisturbed.process("one"))
     assert count.read_text(), "the change runs no command that can be cut"
 
     resumed = SWEPT.total()
-    for number, at in enumerate(moments(len(count.read_text()), 3, anchored=True)):
-        stage: ConfStage = change.staged(tmp_path / f"cut-{at}")
-        cut_short(stage, change.node, at=at + 1, whole=whole)
+    for number, position in enumerate(moments(len(count.read_text()), 3, anchored=True)):
+        stage: ConfStage = change.staged(tmp_path / f"cut-{position}")
+        cut_short(stage, change.node, at=position + 1, whole=whole_node)
         first = change.start(stage.process("one"))
         if first.state is not RunState.DONE:
-            # One is gone on with, the next is taken back.
-            forth = change.back is None or (number + whole) % 2 == 0
-            how, goal = (runs.resume, RunState.DONE) if forth else (runs.undo, RunState.UNDONE)
+            # Alternate between resume and undo.
+            resumes = change.is_undone is None or (number + whole_node) % 2 == 0
+            action, goal = (runs.resume, RunState.DONE) if resumes else (runs.undo, RunState.UNDONE)
             if first.state is RunState.PARTLY:
-                # It has left nothing, and is over: whoever wants it begins anew.
+                # The run is closed and has left nothing behind, so the operator starts a new run.
                 report: RunReport | None = change.start(stage.process("two"))
             else:
-                report = take_up(stage.process("two"), change.kind, how, sweep=f"{goal} after a script was cut short")
+                report = take_up(
+                    stage.process("two"), change.kind, action, sweep=f"{goal} after a script was cut short"
+                )
             assert report is not None
-            assert report.state is goal, (at, first.steps, report.steps)
-            assert (change.through if forth else change.back)(stage), at
+            assert report.state is goal, (position, first.steps, report.steps)
+            assert (change.is_applied if resumes else change.is_undone)(stage), position
         else:
-            assert change.through(stage), at
+            assert change.is_applied(stage), position
         stage.pass_time(120)
-        assert stage.left_behind() == [], at
+        assert stage.left_behind() == [], position
     assert (SWEPT.total() > resumed) == change.resumable
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("whole", [False, True], ids=["script", "node"])
-def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: Path, whole: bool) -> None:
-    def staged(folder: Path) -> Stage:
-        stage = expecting.alone(folder)
-        # As a delnode leaves it whose own reload has cost quorum.
+@pytest.mark.parametrize("whole_node", [False, True], ids=["script", "node"])
+def test_lowering_expected_votes_resumes_after_an_interruption_between_any_two_commands(
+    tmp_path: Path, whole_node: bool
+) -> None:
+    def staged(directory: Path) -> Stage:
+        stage = expecting.alone(directory)
+        # pvecm delnode leaves this lock behind if its own reload causes a loss of quorum.
         (stage.root / "locks" / "file-corosync_conf").mkdir()
         return stage
 
-    calm = staged(tmp_path / "calm")
-    count = cut_short(calm, "pve01")
-    assert expecting.start(calm.process("one")).state is RunState.DONE
+    undisturbed = staged(tmp_path / "calm")
+    count = cut_short(undisturbed, "pve01")
+    assert expecting.start(undisturbed.process("one")).state is RunState.DONE
 
     resumed = SWEPT.total()
-    for at in moments(len(count.read_text()), 3, anchored=True):
-        stage = staged(tmp_path / f"cut-{at}")
-        cut_short(stage, "pve01", at=at + 1, whole=whole)
+    for position in moments(len(count.read_text()), 3, anchored=True):
+        stage = staged(tmp_path / f"cut-{position}")
+        cut_short(stage, "pve01", at=position + 1, whole=whole_node)
         if expecting.start(stage.process("one")).state is not RunState.DONE:
             report = take_up(stage.process("two"), SetExpectedVotes, sweep="done after a script was cut short")
             assert report is not None
-            assert report.state is RunState.DONE, (at, report.steps)
-        assert stage.world.expected == 1, at
+            assert report.state is RunState.DONE, (position, report.steps)
+        assert stage.world.expected == 1, position
     assert SWEPT.total() > resumed, "no cut left a run to resume"

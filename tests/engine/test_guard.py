@@ -1,4 +1,4 @@
-"""The scripts on a node: what they run, and what is made of what they print."""
+"""Tests the guard scripts that run on a node, and the parsers of their output."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.clocked
 
 
 @pytest.mark.parametrize(
-    ("output", "said"),
+    ("output", "expected"),
     [
         ("", ""),
         ("exit 0\n", ""),
@@ -49,37 +49,37 @@ pytestmark = pytest.mark.clocked
         ("cannot open 'x'\nusage:\n\tsnapshot [-r] <dataset@snap>\nexit 2\n", "cannot open 'x' (exit status 2)"),
     ],
 )
-def test_the_first_command_that_failed_is_quoted(output: str, said: str) -> None:
-    assert first_failure(output) == said
+def test_first_failure_quotes_the_error_of_the_first_failed_command(output: str, expected: str) -> None:
+    assert first_failure(output) == expected
 
 
 @pytest.mark.parametrize(
-    ("output", "said"),
+    ("output", "expected"),
     [("", "no output"), ("armed\nexit 0\nthe record has changed\n\nexit 75\n", "the record has changed")],
 )
-def test_one_that_refuses_is_quoted_by_its_last_line(output: str, said: str) -> None:
-    assert last_output_line(output) == said
+def test_last_output_line_returns_the_message_of_a_refusing_command(output: str, expected: str) -> None:
+    assert last_output_line(output) == expected
 
 
 @pytest.mark.parametrize(
     ("output", "seconds"),
     [("ever\n", inf), ("1700000010.500 1700000008.450\n", 2.0), ("17.0 17.01\n", 0.0), ("", 0.0), ("17.0 -\n", 0.0)],
 )
-def test_how_long_nobody_had_a_lease_is_known_or_taken_for_no_time_at_all(output: str, seconds: float) -> None:
+def test_lease_idle_time_is_parsed_and_is_zero_for_unusable_output(output: str, seconds: float) -> None:
     assert lease_idle_seconds(output) == pytest.approx(seconds)
 
 
-def given_up(tmp_path: Path, refusals: int, meanwhile: str = ":") -> Path:
-    """Give the lock in /etc/pve up, whose removal fails so many times; return where it was."""
+def release_cluster_lock(tmp_path: Path, refusals: int, on_refusal: str = ":") -> Path:
+    """Release the lock in /etc/pve while ``rmdir`` fails *refusals* times, and return the lock's path."""
     lock = tmp_path / "lock"
     lock.mkdir()
     (lock / "owner").write_text("run\n")
-    refuses = tmp_path / "rmdir"
-    refuses.write_text(
-        f'#!/bin/sh\necho >>"$0.asked"\n[ "$(wc -l <"$0.asked")" -gt {refusals} ] || {{ {meanwhile}; exit 1; }}\n'
+    shim = tmp_path / "rmdir"
+    shim.write_text(
+        f'#!/bin/sh\necho >>"$0.asked"\n[ "$(wc -l <"$0.asked")" -gt {refusals} ] || {{ {on_refusal}; exit 1; }}\n'
         'exec /bin/rmdir "$@"\n'
     )
-    refuses.chmod(0o755)
+    shim.chmod(0o755)
     text = RELEASE.replace(BASE, str(tmp_path / "base")).replace(CLUSTER_LOCK, str(lock))
     argv = ["/bin/sh", "-s", "--", "run", "1", "0"]
     subprocess.run(argv, input=text.replace("PATH=", f"PATH={tmp_path}:"), text=True, timeout=20, check=True)
@@ -89,37 +89,39 @@ def given_up(tmp_path: Path, refusals: int, meanwhile: str = ":") -> Path:
 
 @pytest.mark.clocked
 @pytest.mark.parametrize("refusals", [1, 3])
-def test_the_lock_in_etc_pve_is_given_up_also_where_pmxcfs_refuses_for_a_moment(tmp_path: Path, refusals: int) -> None:
-    assert not given_up(tmp_path, refusals).exists()
+def test_the_cluster_lock_is_released_although_pmxcfs_briefly_refuses_the_removal(
+    tmp_path: Path, refusals: int
+) -> None:
+    assert not release_cluster_lock(tmp_path, refusals).exists()
 
 
 @pytest.mark.clocked
-def test_it_is_left_to_another_run_that_has_taken_it_meanwhile(tmp_path: Path) -> None:
-    assert (given_up(tmp_path, 1, 'echo another >"$1/owner"') / "owner").read_text() == "another\n"
+def test_a_retried_release_keeps_the_cluster_lock_that_another_run_has_taken(tmp_path: Path) -> None:
+    assert (release_cluster_lock(tmp_path, 1, 'echo another >"$1/owner"') / "owner").read_text() == "another\n"
 
 
-def test_queued_commands_begin_behind_the_others_of_their_step_unless_one_of_those_refuses(tmp_path: Path) -> None:
+def test_queued_commands_start_after_the_other_commands_of_their_step_unless_one_refuses(tmp_path: Path) -> None:
     (tmp_path / "lease").write_text("run\t1\tme\n")
     (tmp_path / "runs" / "run").mkdir(parents=True)
 
-    def look(text: str) -> Command:
+    def check(text: str) -> Command:
         return Command("pve01", ("sh", "-c", text), 5.0, may_refuse=True)
 
     def task(name: str) -> Command:
         return Command("pve01", ("true",), 5.0, queued=Queued(name, 9.0, 1))
 
     parts = [
-        StepCommands((task("a"), look("ls tasks 2>/dev/null || echo none yet")), "begin a", "end a"),
-        StepCommands((look(f"echo whom?; exit {REFUSED}"), task("b")), "begin b", "end b"),
-        StepCommands((look("echo alone"),), "begin c", "end c"),
+        StepCommands((task("a"), check("ls tasks 2>/dev/null || echo none yet")), "begin a", "end a"),
+        StepCommands((check(f"echo whom?; exit {REFUSED}"), task("b")), "begin b", "end b"),
+        StepCommands((check("echo alone"),), "begin c", "end c"),
     ]
 
     script = commands_script(parts, nonce="7").replace(BASE, str(tmp_path))
     argv = ["/bin/sh", "-s", "--", "run", "1", "2"]
-    done = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path)
+    result = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path)
 
-    assert (done.returncode, done.stderr) == (GuardStatus.OK, "")
-    assert split_step_output(done.stdout, "7") == {
+    assert (result.returncode, result.stderr) == (GuardStatus.OK, "")
+    assert split_step_output(result.stdout, "7") == {
         0: ("none yet\nexit 0\nexit 0\n", False),
         1: (f"whom?\nexit {REFUSED}\n", True),
         2: ("alone\nexit 0\n", False),
@@ -129,7 +131,9 @@ def test_queued_commands_begin_behind_the_others_of_their_step_unless_one_of_tho
 
 
 @pytest.mark.parametrize("paused", [False, True])
-def test_what_came_up_before_is_written_down_whether_or_not_anything_is_done(tmp_path: Path, paused: bool) -> None:
+def test_the_guard_script_writes_pending_journal_entries_even_if_the_run_is_paused(
+    tmp_path: Path, paused: bool
+) -> None:
     (tmp_path / "lease").write_text("run\t1\tme\n")
     run = tmp_path / "runs" / "run"
     run.mkdir(parents=True)
@@ -139,96 +143,96 @@ def test_what_came_up_before_is_written_down_whether_or_not_anything_is_done(tmp
 
     script = commands_script([part], nonce="7", before=["one is done", "another is done"]).replace(BASE, str(tmp_path))
     argv = ["/bin/sh", "-s", "--", "run", "1", "2"]
-    done = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
+    result = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
 
-    assert done.returncode == (GuardStatus.PAUSED if paused else GuardStatus.OK)
+    assert result.returncode == (GuardStatus.PAUSED if paused else GuardStatus.OK)
     written = [line for line in (run / "journal").read_text().splitlines() if line]
     assert written == ["one is done", "another is done", *([] if paused else ["begin a", "end a"])]
 
 
-def acted(folder: Path, command: Command) -> subprocess.CompletedProcess[str]:
-    (folder / "lease").write_text("run\t1\tme\n")
-    (folder / "runs" / "run").mkdir(parents=True)
-    script = commands_script([StepCommands((command,), "begin", "end")], nonce="7").replace(BASE, str(folder))
+def run_guarded(directory: Path, command: Command) -> subprocess.CompletedProcess[str]:
+    (directory / "lease").write_text("run\t1\tme\n")
+    (directory / "runs" / "run").mkdir(parents=True)
+    script = commands_script([StepCommands((command,), "begin", "end")], nonce="7").replace(BASE, str(directory))
     argv = ["/bin/sh", "-s", "--", "run", "1", "0.1"]
     return subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
 
 
-def test_nothing_is_run_while_another_command_acts_on_the_node(tmp_path: Path) -> None:
+def test_the_guard_script_runs_nothing_while_another_command_holds_the_node_lock(tmp_path: Path) -> None:
     with (tmp_path / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        done = acted(tmp_path, Command("pve01", ("touch", f"{tmp_path}/ran"), 5.0))
+        result = run_guarded(tmp_path, Command("pve01", ("touch", f"{tmp_path}/ran"), 5.0))
 
-    assert (done.returncode, (tmp_path / "ran").exists()) == (GuardStatus.BUSY, False)
-
-
-def test_a_command_is_ended_at_its_limit(tmp_path: Path) -> None:
-    done = acted(tmp_path, Command("pve01", ("sleep", "60"), 0.1))
-
-    assert (done.returncode, split_step_output(done.stdout, "7")) == (GuardStatus.OK, {0: ("exit 124\n", False)})
+    assert (result.returncode, (tmp_path / "ran").exists()) == (GuardStatus.BUSY, False)
 
 
-def test_queued_commands_are_begun_together_and_so_is_the_time_that_takes() -> None:
-    alone = Command("pve01", ("true",), 5.0)
-    many = [Command("pve01", ("true",), 20.0, queued=Queued(str(number), 9.0, 1)) for number in range(100)]
+def test_the_guard_script_terminates_a_command_at_its_timeout(tmp_path: Path) -> None:
+    result = run_guarded(tmp_path, Command("pve01", ("sleep", "60"), 0.1))
 
-    assert script_timeout([alone, alone]) == 2 * 11 + 15
-    assert script_timeout([alone, *many]) == 11 + 26 + 15
+    assert (result.returncode, split_step_output(result.stdout, "7")) == (GuardStatus.OK, {0: ("exit 124\n", False)})
 
 
-def test_what_a_script_did_not_come_to_is_missing_in_what_it_says() -> None:
+def test_the_script_timeout_counts_all_queued_commands_as_one_submission() -> None:
+    direct = Command("pve01", ("true",), 5.0)
+    queued = [Command("pve01", ("true",), 20.0, queued=Queued(str(number), 9.0, 1)) for number in range(100)]
+
+    assert script_timeout([direct, direct]) == 2 * 11 + 15
+    assert script_timeout([direct, *queued]) == 11 + 26 + 15
+
+
+def test_split_step_output_omits_steps_that_the_script_did_not_finish() -> None:
     assert split_step_output("one\nexit 0\n@7 0 \ntwo\n", "7") == {0: ("one\nexit 0\n", False)}
     assert split_step_output("", "7") == {}
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_a_hung_cluster_file_system_costs_the_authority_alone(tmp_path: Path, hangs: bool) -> None:
-    key, authority = tmp_path / "authkey", tmp_path / "authority"
+def test_listing_runs_omits_only_the_ca_digest_when_pmxcfs_hangs(tmp_path: Path, hangs: bool) -> None:
+    key, ca_file = tmp_path / "authkey", tmp_path / "authority"
     key.write_text("key")
-    # Nobody writes into it: whoever reads there waits.
-    os.mkfifo(authority) if hangs else authority.write_text("certificate")
+    # Reading the FIFO blocks, because no process writes to it.
+    os.mkfifo(ca_file) if hangs else ca_file.write_text("certificate")
     (tmp_path / "lease").write_text("run\t1\tme\n")
     text = (
         list_runs_script()
         .replace(BASE, str(tmp_path))
         .replace("/etc/corosync/authkey", str(key))
-        .replace(CA_CERTIFICATE, str(authority))
+        .replace(CA_CERTIFICATE, str(ca_file))
     )
 
     argv = ["/bin/sh", "-s", "--", "7"]
-    done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=20, check=False)
+    result = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=20, check=False)
 
-    digests = [sha256(one).hexdigest() for one in (b"key", b"certificate")]
-    known = f"{digests[0]}:" if hangs else f"{digests[0]}:{digests[1]}\n"
-    assert done.stdout == f"@7 cluster\n{known}\n@7 lease\nrun\t1\tme\n@7 end\n"
+    digests = [sha256(content).hexdigest() for content in (b"key", b"certificate")]
+    fingerprint = f"{digests[0]}:" if hangs else f"{digests[0]}:{digests[1]}\n"
+    assert result.stdout == f"@7 cluster\n{fingerprint}\n@7 lease\nrun\t1\tme\n@7 end\n"
 
 
-def looked_at(folder: Path, count: int, *, closed: str = "") -> tuple[str, int]:
-    """What a node with so many old runs prints, and how much memory all processes for that touched."""
+def list_runs(directory: Path, count: int, *, closed: str = "") -> tuple[str, int]:
+    """List *count* old runs on a node. Return the output, and the minor page faults of all processes involved."""
     for number in range(count):
-        place = folder / "runs" / f"20250101-{number:06d}-0001"
-        place.mkdir(parents=True)
-        (place / "header").write_text("{}\n")
-        (place / "journal").write_text("\n{}" if number else "\nopen")
+        run_directory = directory / "runs" / f"20250101-{number:06d}-0001"
+        run_directory.mkdir(parents=True)
+        (run_directory / "header").write_text("{}\n")
+        (run_directory / "journal").write_text("\n{}" if number else "\nopen")
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt
-    text = list_runs_script(closed).replace(BASE, str(folder))
+    text = list_runs_script(closed).replace(BASE, str(directory))
     argv = ["/bin/sh", "-s", "--", "7"]
-    done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=60, check=True)
-    return done.stdout, resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt - before
+    result = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=60, check=True)
+    return result.stdout, resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt - before
 
 
-def test_thousands_of_runs_are_read_by_as_many_processes_as_one(tmp_path: Path) -> None:
-    _, of_one = looked_at(tmp_path / "one", 1)
-    said, of_many = looked_at(tmp_path / "many", 1000)
+def test_listing_a_thousand_runs_does_not_start_a_process_for_each_run(tmp_path: Path) -> None:
+    _, faults_for_one = list_runs(tmp_path / "one", 1)
+    output, faults_for_many = list_runs(tmp_path / "many", 1000)
 
-    assert (said.count("/header\n{}\n"), said.count("/journal\n\n{}")) == (1000, 999)
-    assert said.count("\n@7 file\n") == 2000, "each begins on a line of its own"
-    assert of_many < 5 * of_one
+    assert (output.count("/header\n{}\n"), output.count("/journal\n\n{}")) == (1000, 999)
+    assert output.count("\n@7 file\n") == 2000, "each file marker starts on its own line"
+    assert faults_for_many < 5 * faults_for_one
 
 
-def test_who_looks_lets_go_of_old_runs_that_are_over(tmp_path: Path) -> None:
-    said, _ = looked_at(tmp_path, MAX_KEPT_RUNS + 7, closed="[{]}")
+def test_listing_runs_on_a_node_prunes_old_closed_runs_and_keeps_open_ones(tmp_path: Path) -> None:
+    output, _ = list_runs(tmp_path, MAX_KEPT_RUNS + 7, closed="[{]}")
 
-    left = sorted(path.name for path in (tmp_path / "runs").iterdir())
-    assert left[:2] == ["20250101-000000-0001", "20250101-000007-0001"]
-    assert said.count("/header\n") == len(left) == MAX_KEPT_RUNS + 1
+    remaining = sorted(path.name for path in (tmp_path / "runs").iterdir())
+    assert remaining[:2] == ["20250101-000000-0001", "20250101-000007-0001"]
+    assert output.count("/header\n") == len(remaining) == MAX_KEPT_RUNS + 1

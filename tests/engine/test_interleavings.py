@@ -1,8 +1,8 @@
-"""Failover and the way back, while anything happens at any moment: the node dies, is cut off and returns, replication
-runs, guests are shut down and get snapshots, and the tool is killed.
+"""Tests failover and failback under random interleavings of events.
 
-Whatever happens in whatever order: no guest runs twice, no configuration is lost or doubled, and no write that only one
-disk has is overwritten without a word.
+The node dies, is isolated and returns, replication runs, guests are shut down and get snapshots, and pvefleet is
+killed. In every order of events, no guest runs twice, no configuration is lost or duplicated, and no unreplicated data
+is silently overwritten.
 """
 
 from __future__ import annotations
@@ -38,149 +38,149 @@ PROCEDURES: dict[str, Any] = {
     "salvage": Salvage("pve02"),
     "failback": Failback("pve02", "@all"),
 }
-MOMENT = st.integers(0, 140)
-"""When the tool is killed, or something else happens; a failover has about a hundred moments."""
+KILL_POINT = st.integers(0, 140)
+"""The kill point at which pvefleet is killed or an event occurs. A failover has about 100 kill points."""
 NEVER = 10_000
-"""A moment that does not come."""
+"""A kill point that is never reached."""
 EVENTS = ("it returns", "it dies", "time passes", "guests rest")
-MEANWHILE = st.dictionaries(MOMENT, st.sampled_from(EVENTS), max_size=4)
-"""What happens while a process of the tool is at work, and when."""
+CONCURRENT_EVENTS = st.dictionaries(KILL_POINT, st.sampled_from(EVENTS), max_size=4)
+"""The events that occur while a pvefleet process runs, by kill point."""
 
 
 class Interleavings(RuleBasedStateMachine):
-    """One history of a cluster."""
+    """A state machine that generates one history of a cluster."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.folder = Path(tempfile.mkdtemp(prefix="interleavings-"))
-        self.stage: LivingStage = living(self.folder / "stage")
+        self.directory = Path(tempfile.mkdtemp(prefix="interleavings-"))
+        self.stage: LivingStage = living(self.directory / "stage")
         self.processes = 0
 
     @initialize()
     def begin(self) -> None:
-        """Something is on the disks."""
+        """Write initial data to the guests' disks."""
         self.stage.write()
 
     def teardown(self) -> None:
-        """Count it."""
+        """Count the history for the sweep report, and remove its files."""
         SWEPT["histories of failover and failback"] += 1
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)
 
     @property
-    def apart(self) -> bool:
-        """Is pve02 cut off?"""
+    def isolated(self) -> bool:
+        """Whether pve02 is isolated from the other nodes."""
         return self.stage.world["pve02"].part == 1
 
     @property
     def moved(self) -> bool:
-        """Is any guest away from home?"""
+        """Whether any guest is on a node other than pve02."""
         return set(self.stage.places.values()) != {"pve02"}
 
     @property
     def left_open(self) -> bool:
-        """Does any node hold a run's lease?"""
+        """Whether any node holds the lease of a run."""
         return any(self.stage.root.glob("nodes/*/pvefleet/lease"))
 
-    @precondition(lambda self: not self.stage.dead and not self.apart and not self.moved)
-    @rule(cut=st.integers(0, 3), broken=st.sampled_from([0, 100, 101]), kill=MOMENT, meanwhile=MEANWHILE)
-    def incident(self, cut: int, broken: int, kill: int, meanwhile: Mapping[int, str]) -> None:
-        """pve02 dies, or is only cut off, and its guests are taken over; one of them may not start any more."""
+    @precondition(lambda self: not self.stage.dead and not self.isolated and not self.moved)
+    @rule(cut=st.integers(0, 3), broken=st.sampled_from([0, 100, 101]), kill=KILL_POINT, events=CONCURRENT_EVENTS)
+    def incident(self, cut: int, broken: int, kill: int, events: Mapping[int, str]) -> None:
+        """Kill or isolate pve02, and fail over its guests. The guest *broken* fails to start."""
         self.stage.fails(broken)
-        self._time_passes()
+        self._write_and_replicate()
         self.stage.die() if cut else self.stage.isolate()
-        self._change("failover", kill, meanwhile)
+        self._change("failover", kill, events)
 
-    @precondition(lambda self: (self.stage.dead or self.apart) and "pve02" in self.stage.places.values())
-    @rule(kill=MOMENT, meanwhile=MEANWHILE)
-    def fail_over_again(self, kill: int, meanwhile: Mapping[int, str]) -> None:
-        """Somebody else tries it, who knows nothing of the first."""
-        self._change("failover", kill, meanwhile)
+    @precondition(lambda self: (self.stage.dead or self.isolated) and "pve02" in self.stage.places.values())
+    @rule(kill=KILL_POINT, events=CONCURRENT_EVENTS)
+    def fail_over_again(self, kill: int, events: Mapping[int, str]) -> None:
+        """Start a second failover, as an operator would who does not know about the first."""
+        self._change("failover", kill, events)
 
     @precondition(lambda self: self.left_open)
-    @rule(how=st.sampled_from([runs.resume, runs.undo, runs.clean]), kill=MOMENT, meanwhile=MEANWHILE)
-    def take_up(self, how: Callable[..., Any], kill: int, meanwhile: Mapping[int, str]) -> None:
-        """Somebody else goes on with what is open, takes it back, or cleans up."""
-        process = self._process(kill, meanwhile)
+    @rule(operation=st.sampled_from([runs.resume, runs.undo, runs.clean]), kill=KILL_POINT, events=CONCURRENT_EVENTS)
+    def take_over(self, operation: Callable[..., Any], kill: int, events: Mapping[int, str]) -> None:
+        """Resume, undo or abort the open runs from another process."""
+        process = self._process(kill, events)
 
-        def go() -> None:
+        def action() -> None:
             site = process.site()
             known = journal_copies.read_runs(site)
-            for found in open_runs(known):
-                epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
-                procedure = runs.procedure_of(found.header, procedure_class(found.header.procedure))
-                how(found, procedure, site, epoch, [site.nodes[name] for name in found.header.nodes])
+            for run in open_runs(known):
+                epoch = max([last_epoch(run.entries), *(lease.epoch for lease in known.leases)]) + 1
+                procedure = runs.procedure_of(run.header, procedure_class(run.header.procedure))
+                operation(run, procedure, site, epoch, [site.nodes[name] for name in run.header.nodes])
 
-        self._try(go)
+        self._try(action)
 
-    @precondition(lambda self: self.stage.dead or self.apart)
+    @precondition(lambda self: self.stage.dead or self.isolated)
     @rule()
     def node_returns(self) -> None:
-        """It is switched on, or heard again; guests write, and the schedulers have their passes."""
+        """Power on or reconnect pve02. Then let the guests write and the replication schedulers run."""
         self._return()
-        self._time_passes()
+        self._write_and_replicate()
 
     @rule()
-    def guests_rest(self) -> None:
-        """They are shut down, and get their nightly snapshot."""
+    def shut_down_and_snapshot_guests(self) -> None:
+        """Shut down the guests, and take their nightly snapshot."""
         self.stage.rest()
 
-    @precondition(lambda self: not self.stage.dead and not self.apart and self.moved)
-    @rule(what=st.sampled_from(["salvage", "failback"]), kill=MOMENT, meanwhile=MEANWHILE)
-    def go_back(self, what: str, kill: int, meanwhile: Mapping[int, str]) -> None:
-        """The node has returned, and is to have its guests again."""
-        self._change(what, kill, meanwhile)
-        self._time_passes()
+    @precondition(lambda self: not self.stage.dead and not self.isolated and self.moved)
+    @rule(name=st.sampled_from(["salvage", "failback"]), kill=KILL_POINT, events=CONCURRENT_EVENTS)
+    def salvage_or_fail_back(self, name: str, kill: int, events: Mapping[int, str]) -> None:
+        """Run a salvage or a failback after pve02 has returned."""
+        self._change(name, kill, events)
+        self._write_and_replicate()
 
     @invariant()
     def nothing_runs_twice(self) -> None:
-        """Not now, and at no moment since the beginning."""
+        """Check that no guest has run on two nodes at any time so far."""
         assert self.stage.twice == []
 
     @invariant()
     def nothing_is_lost_or_doubled(self) -> None:
-        """Two guests, two configurations."""
+        """Check that each of the two guests has exactly one configuration."""
         assert sorted(vmid for _, _, vmid in self.stage.cluster.shared.confs) == [100, 101]
 
     @invariant()
-    def nothing_is_overwritten_without_a_word(self) -> None:
-        """By no copy and by no migration."""
+    def nothing_is_overwritten_silently(self) -> None:
+        """Check that no replication and no migration has silently overwritten data."""
         assert self.stage.eaten == []
 
-    def _change(self, what: str, kill: int, meanwhile: Mapping[int, str]) -> None:
-        procedure, process = PROCEDURES[what], self._process(kill, meanwhile)
+    def _change(self, name: str, kill: int, events: Mapping[int, str]) -> None:
+        procedure, process = PROCEDURES[name], self._process(kill, events)
         if isinstance(procedure, Failover):
             procedure = replace(procedure, begun=str(self.processes))
 
-        def go() -> None:
+        def action() -> None:
             site = process.site()
             plan = planning.plan(procedure, site.observe(procedure.reads), ())
             if plan.report.steps and not plan.report.refusals:
                 runs.start(plan, site, f"20261121-0321{self.processes:02d}-0001")
 
-        self._try(go)
+        self._try(action)
 
-    def _time_passes(self) -> None:
-        """Guests write, the schedulers have a pass, and guests write again."""
+    def _write_and_replicate(self) -> None:
+        """Let the guests write, the replication schedulers run, and the guests write again."""
         self.stage.write()
         self.stage.pass_time(60)
         self.stage.tick()
         self.stage.write()
 
-    def _process(self, kill: int, meanwhile: Mapping[int, str]) -> Process:
+    def _process(self, kill: int, events: Mapping[int, str]) -> Process:
         self.processes += 1
 
-        def happens(moment: int) -> None:
-            match meanwhile.get(moment):
-                case "it returns" if self.stage.dead or self.apart:
+        def trigger_event(kill_point: int) -> None:
+            match events.get(kill_point):
+                case "it returns" if self.stage.dead or self.isolated:
                     self._return()
                 case "it dies" if not self.stage.dead:
                     self.stage.die()
                 case "time passes":
-                    self._time_passes()
+                    self._write_and_replicate()
                 case "guests rest":
                     self.stage.rest()
 
-        return self.stage.process(f"number-{self.processes}", kill_at=kill, at_moment=happens)
+        return self.stage.process(f"number-{self.processes}", kill_at=kill, at_moment=trigger_event)
 
     def _return(self) -> None:
         if self.stage.dead:
@@ -188,26 +188,26 @@ class Interleavings(RuleBasedStateMachine):
         else:
             self.stage.heal()
 
-    def _try(self, go: Callable[[], None]) -> None:
+    def _try(self, action: Callable[[], None]) -> None:
         with contextlib.suppress(Killed, Refused, Superseded):
-            go()
+            action()
         self.stage.pass_time(30)
 
 
 @pytest.mark.slow
-def test_the_history_in_which_a_snapshot_hid_what_a_guest_had_written() -> None:
-    """One guest does not start, which keeps the run open; the other one writes, and is off when all is taken back."""
+def test_undo_of_a_failover_keeps_guest_writes_that_a_later_snapshot_hides() -> None:
+    """One guest fails to start, which keeps the run open. The other guest writes, and is off during the undo."""
     history = Interleavings()
     history.begin()
-    history.incident(cut=1, broken=101, kill=NEVER, meanwhile={})
-    assert history.stage.runs == {100: "pve03"}, "there has to be something to take back"
+    history.incident(cut=1, broken=101, kill=NEVER, events={})
+    assert history.stage.runs == {100: "pve03"}, "the undo needs a guest that has run"
 
     history.stage.write()
-    history.guests_rest()
-    history.take_up(runs.undo, NEVER, {})
+    history.shut_down_and_snapshot_guests()
+    history.take_over(runs.undo, NEVER, {})
     history.node_returns()
 
-    history.nothing_is_overwritten_without_a_word()
+    history.nothing_is_overwritten_silently()
     history.nothing_runs_twice()
     history.teardown()
 

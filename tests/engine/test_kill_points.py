@@ -31,7 +31,7 @@ def act(stage: Stage) -> None:
 
 
 def undisturbed(directory: Path, *actions: Callable[[Stage], None]) -> KillPoints:
-    """Return the kill points of a run that has a moment after each action."""
+    """Return the kill points of a run that has one kill point after each action."""
     stage = Stage(directory, World(2), restarts)
     points = KillPoints(stage)
     for action in actions:
@@ -67,13 +67,13 @@ def test_a_sweep_that_leaves_an_open_run_alone_fails(tmp_path: Path) -> None:
 
 def test_every_in_memory_kill_sweep_uses_the_shared_checks() -> None:
     texts = {path: path.read_text() for path in Path(__file__).parents[1].rglob("test_*.py")}
-    loops = [path for path, text in texts.items() if "kill_at=moment" in text]
+    loops = [path for path, text in texts.items() if re.search(r"kill_at=(moment|kill_point)", text)]
 
     assert len(loops) > 10
     assert [path for path in loops if not re.search(r"KillPoints\(|branches\.sweep\(", texts[path])] == []
 
 
-def test_take_up_counts_nothing_when_no_run_is_open(tmp_path: Path) -> None:
+def test_resuming_adds_nothing_to_the_sweep_count_when_no_run_is_open(tmp_path: Path) -> None:
     before = SWEPT.total()
 
     assert take_up(Stage(tmp_path, World(2), restarts).process("two"), RestartCorosync) is None

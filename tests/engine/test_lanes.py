@@ -1,4 +1,4 @@
-"""Lanes side by side in memory: bounded by what they use, one look for all, one's failure the others' matter or not."""
+"""Tests parallel lanes in memory: concurrency limits, shared polls, retries, and the effect of a failed lane."""
 
 from __future__ import annotations
 
@@ -32,23 +32,23 @@ RUN = "20261121-032104-0001"
 
 @dataclass
 class Crates:
-    """What the lanes of these tests work on: each is packed by a command, and has been a while later.
+    """The toy workload of these tests. A command starts to pack a crate, and the crate is packed some time later.
 
     Attributes:
         seconds: how long packing takes.
-        broken: crates whose packing fails for good.
-        busy: crates that somebody else holds, until so many seconds have gone by.
-        clumsy: crates whose first packings come to nothing, and how many.
+        broken: the crates whose packing fails permanently.
+        busy: the crates that another user holds, each with the seconds until it is released.
+        transient_failures: for each crate, the number of initial attempts that fail without an effect.
     """
 
     seconds: float = 3.0
     broken: frozenset[str] = frozenset()
     busy: dict[str, float] = field(default_factory=dict)
-    clumsy: Counter[str] = field(default_factory=Counter)
+    transient_failures: Counter[str] = field(default_factory=Counter)
     packed: set[str] = field(default_factory=set)
     working: set[str] = field(default_factory=set)
     failed: set[str] = field(default_factory=set)
-    most: Counter[str] = field(default_factory=Counter)
+    peak_concurrency: Counter[str] = field(default_factory=Counter)
     started: Counter[str] = field(default_factory=Counter)
 
     def effects(self, stage: Stage, node: str, argv: list[str]) -> None:
@@ -60,13 +60,15 @@ class Crates:
         self.started[crate] += 1
         self.working.add(crate)
         self.failed.discard(crate)
-        self.most[node] = max(self.most[node], sum(home(one) == node for one in self.working))
+        self.peak_concurrency[node] = max(
+            self.peak_concurrency[node], sum(node_of(other) == node for other in self.working)
+        )
         stage.later(self.seconds, lambda: self._end(crate))
 
     def _end(self, crate: str) -> None:
         self.working.discard(crate)
-        if crate in self.broken or self.clumsy[crate] > 0:
-            self.clumsy[crate] -= 1
+        if crate in self.broken or self.transient_failures[crate] > 0:
+            self.transient_failures[crate] -= 1
             self.failed.add(crate)
         else:
             self.packed.add(crate)
@@ -74,7 +76,7 @@ class Crates:
     def is_packed(self, _facts: ClusterFacts, *, crate: str) -> Verdict:
         return MET if crate in self.packed else unmet(f"{crate} is not packed")
 
-    def goes_well(self, _facts: ClusterFacts, *, crate: str) -> Verdict:
+    def has_not_failed(self, _facts: ClusterFacts, *, crate: str) -> Verdict:
         if crate not in self.failed:
             return MET
         return (
@@ -87,19 +89,19 @@ class Crates:
         return unmet(f"somebody holds {crate}") if crate in self.busy else MET
 
 
-def home(crate: str) -> str:
-    """The node that a crate is on."""
+def node_of(crate: str) -> str:
+    """Return the node that holds *crate*."""
     return f"pve{int(crate.removeprefix('crate')) % 3 + 1:02d}"
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """Nothing: the options say it all."""
+    """An empty premise, because the procedure depends only on its options."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pack(Procedure[Premise]):
-    """Pack crates, each in a lane of its own."""
+    """A procedure that packs crates, each in its own lane."""
 
     name: ClassVar[str] = "cluster.lanes"
     reads: ClassVar[frozenset[Section]] = frozenset()
@@ -108,7 +110,7 @@ class Pack(Procedure[Premise]):
     crates: ClassVar[Crates]
 
     count: int
-    patience: float = 0.0
+    gate_timeout: float = 0.0
     watched: bool = False
 
     @property
@@ -128,27 +130,27 @@ class Pack(Procedure[Premise]):
                 id=f"pack/{crate}",
                 title=f"pack {crate}",
                 gate=(partial(self.crates.is_free, crate=crate),),
-                act=(Command(home(crate), ("systemctl", "start", crate), 5.0),),
+                act=(Command(node_of(crate), ("systemctl", "start", crate), 5.0),),
                 done=(partial(self.crates.is_packed, crate=crate),),
-                settled=(partial(self.crates.goes_well, crate=crate),),
+                settled=(partial(self.crates.has_not_failed, crate=crate),),
                 watch=(Command("pve01", ("/bin/sh", "-c", 'echo watch >>"$STAGE_ASKED"'), 5.0),)
                 if self.watched
                 else (),
                 timeout=30.0,
-                gate_timeout=self.patience,
+                gate_timeout=self.gate_timeout,
             )
-            yield Lane((step,), (Use(f"node:{home(crate)}", 2),))
+            yield Lane((step,), (Use(f"node:{node_of(crate)}", 2),))
 
 
 @dataclass(frozen=True, slots=True)
 class PackAll(Pack):
-    """The same, where one that fails stops the others."""
+    """A variant of Pack in which a failed lane stops all other lanes."""
 
     stops_all: ClassVar[bool] = True
 
 
-def staged(folder: Path, crates: Crates) -> Stage:
-    stage = Stage(folder, World(3), crates.effects)
+def make_stage(directory: Path, crates: Crates) -> Stage:
+    stage = Stage(directory, World(3), crates.effects)
     Pack.crates = crates
     for crate, seconds in crates.busy.items():
         stage.later(seconds, partial(crates.busy.pop, crate))
@@ -165,24 +167,24 @@ def phases(report: RunReport) -> dict[str, str]:
     return {step.id.removeprefix("pack/"): step.phase for step in report.steps}
 
 
-def test_as_many_at_once_as_there_is_room_for_and_looks_that_serve_all(tmp_path: Path) -> None:
+def test_lanes_run_up_to_the_per_node_limit_and_share_round_trips(tmp_path: Path) -> None:
     crates = Crates()
-    stage = staged(tmp_path / "stage", crates)
+    stage = make_stage(tmp_path / "stage", crates)
     process = stage.process("one")
 
     report = start(process, Pack(30))
 
     assert report.state is RunState.DONE
     assert crates.started == dict.fromkeys(crates.packed, 1)
-    assert crates.most == {"pve01": 2, "pve02": 2, "pve03": 2}
-    # Each crate is a script that packs it; the journal is written for all that have ended together, on three nodes.
+    assert crates.peak_concurrency == {"pve01": 2, "pve02": 2, "pve03": 2}
+    # One script packs each crate. Lanes that end together share one journal write on each of the three nodes.
     scripts = process.moments // 2
     assert scripts < 30 + 3 * 30
 
 
-def test_a_lane_that_fails_is_told_of_and_stops_no_other(tmp_path: Path) -> None:
+def test_a_failed_lane_is_reported_and_does_not_stop_other_lanes(tmp_path: Path) -> None:
     crates = Crates(broken=frozenset({"crate1"}))
-    stage = staged(tmp_path / "stage", crates)
+    stage = make_stage(tmp_path / "stage", crates)
 
     report = start(stage.process("one"), Pack(9))
 
@@ -193,9 +195,9 @@ def test_a_lane_that_fails_is_told_of_and_stops_no_other(tmp_path: Path) -> None
     assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
-def test_where_one_stops_all_the_others_begin_nothing_more(tmp_path: Path) -> None:
+def test_no_further_lane_starts_after_a_failure_if_the_procedure_sets_stops_all(tmp_path: Path) -> None:
     crates = Crates(broken=frozenset({"crate1"}))
-    stage = staged(tmp_path / "stage", crates)
+    stage = make_stage(tmp_path / "stage", crates)
 
     report = start(stage.process("one"), PackAll(12))
 
@@ -205,8 +207,8 @@ def test_where_one_stops_all_the_others_begin_nothing_more(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("watched", [False, True])
-def test_a_node_that_tells_when_there_is_something_new_saves_looks(tmp_path: Path, watched: bool) -> None:
-    process = staged(tmp_path / "stage", Crates()).process("one")
+def test_a_step_with_a_watch_command_finishes_without_repeated_polls(tmp_path: Path, watched: bool) -> None:
+    process = make_stage(tmp_path / "stage", Crates()).process("one")
 
     report = start(process, Pack(1, watched=watched))
 
@@ -214,42 +216,44 @@ def test_a_node_that_tells_when_there_is_something_new_saves_looks(tmp_path: Pat
     assert any(event.event == "waiting" for event in process.events) is not watched
 
 
-def test_what_is_held_by_somebody_is_waited_for_and_the_others_go_on(tmp_path: Path) -> None:
+def test_a_blocked_lane_waits_up_to_its_gate_timeout_while_other_lanes_continue(tmp_path: Path) -> None:
     crates = Crates(busy={"crate0": 40.0, "crate1": 1000.0})
-    stage = staged(tmp_path / "stage", crates)
+    stage = make_stage(tmp_path / "stage", crates)
 
-    report = start(stage.process("one"), Pack(6, patience=100.0))
+    report = start(stage.process("one"), Pack(6, gate_timeout=100.0))
 
     assert phases(report) == {f"crate{n}": "refused" if n == 1 else "done" for n in range(6)}
     assert next(step.why for step in report.steps if step.phase == "refused") == "somebody holds crate1"
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
-def test_without_patience_a_plan_is_refused_where_no_lane_can_begin(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", Crates(busy=dict.fromkeys(("crate0", "crate1"), 50.0)))
+def test_a_plan_without_a_gate_timeout_is_refused_if_no_lane_can_start(tmp_path: Path) -> None:
+    stage = make_stage(tmp_path / "stage", Crates(busy=dict.fromkeys(("crate0", "crate1"), 50.0)))
     facts = stage.process("one").site().observe(frozenset())
 
     assert len(planning.plan(Pack(2), facts, ()).report.refusals) == 2
     assert planning.plan(Pack(3), facts, ()).report.refusals == ()
-    assert planning.plan(Pack(2, patience=9.0), facts, ()).report.refusals == ()
+    assert planning.plan(Pack(2, gate_timeout=9.0), facts, ()).report.refusals == ()
     assert len(planning.plan(PackAll(3), facts, ()).report.refusals) == 2
 
 
 @pytest.mark.parametrize(("times", "phase"), [(2, "done"), (9, "refused")])
-def test_what_comes_to_nothing_is_tried_again_with_pauses_that_grow(tmp_path: Path, times: int, phase: str) -> None:
-    crates = Crates(clumsy=Counter(crate0=times))
-    stage = staged(tmp_path / "stage", crates)
+def test_a_step_that_fails_transiently_without_effect_is_tried_up_to_five_times(
+    tmp_path: Path, times: int, phase: str
+) -> None:
+    crates = Crates(transient_failures=Counter(crate0=times))
+    stage = make_stage(tmp_path / "stage", crates)
 
-    report = start(stage.process("one"), Pack(1, patience=100.0))
+    report = start(stage.process("one"), Pack(1, gate_timeout=100.0))
 
     assert phases(report) == {"crate0": phase}
     assert crates.started["crate0"] == min(times + 1, 5)
-    # Where nothing came of it, nothing was changed.
+    # The failed attempts changed nothing, so the run counts as refused.
     assert report.exit_code is (ExitCode.OK if phase == "done" else ExitCode.REFUSED)
 
 
-def test_interrupted_it_has_nothing_more_begin_on_the_nodes(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", Crates())
+def test_ctrl_c_pauses_the_run_on_all_nodes_and_a_resume_completes_it(tmp_path: Path) -> None:
+    stage = make_stage(tmp_path / "stage", Crates())
     process = stage.process("one")
 
     def interrupt(event: RunEvent) -> None:
@@ -260,44 +264,46 @@ def test_interrupted_it_has_nothing_more_begin_on_the_nodes(tmp_path: Path) -> N
     with pytest.raises(Interrupted, match="no further step starts"):
         runs.start(plan, replace(process.site(), on_event=interrupt), RUN)
 
-    found = [stage.root / "nodes" / name / "pvefleet" / "runs" / RUN / "pause" for name in ("pve01", "pve02", "pve03")]
-    assert all(path.exists() for path in found)
+    pause_files = [
+        stage.root / "nodes" / name / "pvefleet" / "runs" / RUN / "pause" for name in ("pve01", "pve02", "pve03")
+    ]
+    assert all(path.exists() for path in pause_files)
 
     report = take_up(stage.process("two"), Pack)
     assert report is not None
     assert report.state is RunState.DONE
-    assert not any(path.exists() for path in found)
+    assert not any(path.exists() for path in pause_files)
 
 
-def test_old_runs_that_are_over_go_and_open_ones_stay(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", Crates())
+def test_starting_a_run_prunes_old_closed_runs_and_keeps_open_ones(tmp_path: Path) -> None:
+    stage = make_stage(tmp_path / "stage", Crates())
     process = stage.process("one")
-    places = [stage.root / "nodes" / "pve01" / "pvefleet" / "runs", process.folder]
-    for place in places:
+    directories = [stage.root / "nodes" / "pve01" / "pvefleet" / "runs", process.folder]
+    for directory in directories:
         for number in range(MAX_KEPT_RUNS + 4):
             entry = Entry(1, 1, "", "", RunState.STOPPED if number == 1 else RunState.DONE)
-            (place / f"20250101-{number:06d}-0001").mkdir(parents=True)
-            (place / f"20250101-{number:06d}-0001" / "journal").write_text(f"\n{entry.line}\n")
+            (directory / f"20250101-{number:06d}-0001").mkdir(parents=True)
+            (directory / f"20250101-{number:06d}-0001" / "journal").write_text(f"\n{entry.line}\n")
 
     start(process, Pack(1))
 
-    for place in places:
-        kept = sorted(path.name for path in place.iterdir())
+    for directory in directories:
+        kept = sorted(path.name for path in directory.iterdir())
         assert kept[:2] == ["20250101-000001-0001", "20250101-000005-0001"]
         assert len(kept) == MAX_KEPT_RUNS + 1
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_each_is_packed_once(tmp_path: Path) -> None:
-    calm = staged(tmp_path / "calm", Crates())
-    points = KillPoints(calm)
+def test_parallel_lanes_run_no_command_twice_when_killed_at_any_point_and_resumed(tmp_path: Path) -> None:
+    undisturbed = make_stage(tmp_path / "calm", Crates())
+    points = KillPoints(undisturbed)
     start(points.process, Pack(4))
 
-    for moment in points.each(points.process.moments):
+    for kill_point in points.each(points.process.moments):
         crates = Crates()
-        stage = staged(tmp_path / f"killed-{moment}", crates)
+        stage = make_stage(tmp_path / f"killed-{kill_point}", crates)
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment), Pack(4))
+            start(stage.process("one", kill_at=kill_point), Pack(4))
         report = take_up(stage.process("two"), Pack)
-        assert report is None or report.state is RunState.DONE, moment
-        assert set(crates.started.values()) <= {1}, moment
+        assert report is None or report.state is RunState.DONE, kill_point
+        assert set(crates.started.values()) <= {1}, kill_point

@@ -45,7 +45,7 @@ def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
 def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_path: Path) -> None:
     stage = staged(tmp_path, world(2))
     process = stage.process("one")
-    process.at_moment = lambda _moment: process.die() if lease_file(stage).exists() else None
+    process.at_moment = lambda _kill_point: process.die() if lease_file(stage).exists() else None
     with suppress(Killed):
         run_with_late_node(process)
     assert lease_file(stage).exists()

@@ -1,4 +1,4 @@
-"""The lease: what the nodes say of the time before it was taken."""
+"""Tests taking a lease: stale cluster locks, and the idle time that the nodes report."""
 
 from __future__ import annotations
 
@@ -20,24 +20,22 @@ from tests.support.world import World
 RUNS = ("20261121-032104-0001", "20261121-032104-0002")
 
 
-@pytest.mark.parametrize("over", [True, False])
-def test_the_lock_of_a_run_that_is_over_and_had_no_quorum_at_its_end_keeps_nobody_out(
-    tmp_path: Path, over: bool
-) -> None:
+@pytest.mark.parametrize("closed", [True, False])
+def test_a_leftover_cluster_lock_blocks_a_new_lease_only_while_its_run_is_open(tmp_path: Path, closed: bool) -> None:
     stage = Stage(tmp_path / "stage", World(1), restarts)
     site = stage.process("one").site()
     nodes = list(site.nodes.values())
     first, second = (Lease(run, 1, "somebody@somewhere") for run in RUNS)
     lease.take(first, nodes, site.on_nodes, quorate=("pve01",))
     owner = stage.root / "locks" / "pvefleet" / "owner"
-    folder = stage.root / "nodes" / "pve01" / "pvefleet"
-    if over:
+    directory = stage.root / "nodes" / "pve01" / "pvefleet"
+    if closed:
         entry = Entry(1, 1, "2026-11-21T03:21:05Z", "", RunState.DONE)
-        (folder / "runs" / RUNS[0] / "journal").write_text(f"{entry.line}\n")
-    # All that it could give up.
-    (folder / "lease").unlink()
+        (directory / "runs" / RUNS[0] / "journal").write_text(f"{entry.line}\n")
+    # Without quorum, the run could release only the node's lease and not the lock in /etc/pve.
+    (directory / "lease").unlink()
 
-    if over:
+    if closed:
         assert lease.take(second, nodes, site.on_nodes, quorate=("pve01",)).notes == ()
         assert owner.read_text() == f"{RUNS[1]}\n"
     else:
@@ -46,22 +44,22 @@ def test_the_lock_of_a_run_that_is_over_and_had_no_quorum_at_its_end_keeps_nobod
         assert owner.read_text() == f"{RUNS[0]}\n"
 
 
-def test_each_node_says_since_when_nobody_had_one_there(tmp_path: Path) -> None:
+def test_lease_idle_time_is_the_shortest_time_that_any_node_reports(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), restarts)
     site = stage.process("one").site()
     nodes = list(site.nodes.values())
 
-    def calm(number: int) -> float:
-        mine = Lease(f"20261121-032104-000{number}", 1, "somebody@somewhere")
-        taken = lease.take(mine, nodes, site.on_nodes, quorate=())
-        assert lease.release(mine, nodes, site.on_nodes) == ()
+    def idle_seconds(number: int) -> float:
+        new_lease = Lease(f"20261121-032104-000{number}", 1, "somebody@somewhere")
+        taken = lease.take(new_lease, nodes, site.on_nodes, quorate=())
+        assert lease.release(new_lease, nodes, site.on_nodes) == ()
         return taken.idle_seconds
 
-    def age(name: str, seconds: float) -> None:
+    def backdate(name: str, seconds: float) -> None:
         then = time.time() - seconds
         os.utime(stage.root / "nodes" / name / "pvefleet", (then, then))
 
-    assert calm(1) == inf, "nobody ever had one"
+    assert idle_seconds(1) == inf, "no node has ever held a lease"
     for name, seconds in (("pve01", 90000.0), ("pve02", 3000.0), ("pve03", 90000.0)):
-        age(name, seconds)
-    assert 2999 < calm(2) < 3600, "the node counts where somebody had one last"
+        backdate(name, seconds)
+    assert 2999 < idle_seconds(2) < 3600, "the node with the most recent lease counts"

@@ -26,13 +26,13 @@ class NoPremise:
     """The scripted procedure depends on no facts."""
 
 
-def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: bool = False) -> tuple[RunReport, bool]:
+def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: bool = False) -> tuple[RunReport, bool]:
     """Run one lane of named steps, and return the report and whether a node still holds the lease.
 
     A step whose name contains ``fails`` never reaches its goal. The first word selects the kind of step.
     The steps named *final* form a final lane. With *abort*, the stopped run is then aborted.
     """
-    stage = Stage(folder, World(3), lambda *_: None)
+    stage = Stage(directory, World(3), lambda *_: None)
 
     def build_step(name: str) -> Step:
         def is_done(_facts: ClusterFacts) -> Verdict:

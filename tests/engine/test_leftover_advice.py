@@ -1,4 +1,4 @@
-"""What a run, ``run.show`` and ``cluster.status`` advise after a native failure, and which locks a resume removes."""
+"""Tests the advice of a run, ``run.show`` and ``cluster.status`` after a native failure, and lock removal on resume."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ ROLLBACK = ("snapshot.rollback", "qm rollback 100")
 Fail = Callable[[str, str, Ending, str], FailedRun]
 
 
-def _fail(folder: Path, monkeypatch: pytest.MonkeyPatch, name: str, call: str, ending: Ending, left: str) -> FailedRun:
-    return FailedRun(folder, monkeypatch, SCENARIOS[name], call, find_leftover(call, ending, left))
+def _fail(
+    directory: Path, monkeypatch: pytest.MonkeyPatch, name: str, call: str, ending: Ending, left: str
+) -> FailedRun:
+    return FailedRun(directory, monkeypatch, SCENARIOS[name], call, find_leftover(call, ending, left))
 
 
 @pytest.fixture
@@ -41,7 +43,7 @@ def test_a_failed_join_advises_the_resume(fail: Fail) -> None:
     assert fail("cluster.join", "pvecm add", Ending.KILLED, "listed without configuration").advice == RESUME
 
 
-def test_a_failover_whose_start_has_failed_leads_to_the_start_and_keeps_its_notes(fail: Fail) -> None:
+def test_a_failover_with_a_failed_start_advises_guest_start_and_keeps_its_salvage_note(fail: Fail) -> None:
     run = fail("guest.failover", "qm start 101", Ending.ERROR, "unchanged")
 
     assert run.advice == f"fab run.clean --run {RUN}"
@@ -94,7 +96,7 @@ def test_an_undo_that_leaves_a_migrate_lock_is_not_reported_as_complete(fail: Fa
     assert [row.not_undone for row in run.operator.last.runs] == [1]
 
 
-def test_a_deletion_that_needs_force_is_not_resumed_again(fail: Fail) -> None:
+def test_a_snapshot_deletion_that_needs_force_is_aborted_instead_of_resumed_again(fail: Fail) -> None:
     run = fail("snapshot.rollback", "qm delsnapshot 100", Ending.POWER_CUT, "without disks")
 
     abort = run.operator.type(run.advice)
@@ -110,7 +112,7 @@ def test_an_interrupted_replication_fails_without_waiting_for_the_timeout(fail: 
     assert run.operator.last.seconds < 120
 
 
-def test_show_does_not_lead_back_to_the_status(fail: Fail) -> None:
+def test_run_show_advises_a_resume_instead_of_pointing_back_to_cluster_status(fail: Fail) -> None:
     run = fail("cluster.shutdown", "qm shutdown 110", Ending.ERROR, "unchanged")
 
     assert run.advice == "fab cluster.status"
@@ -144,7 +146,9 @@ def test_resume_waits_for_its_running_task_and_then_removes_its_lock(fail: Fail)
     [(*ROLLBACK, "half rolled back"), ("snapshot.rollback", "qm delsnapshot 100", "half deleted")],
 )
 @pytest.mark.parametrize("holder", ["another kind of lock", "another task"])
-def test_resume_keeps_a_foreign_lock(fail: Fail, name: str, call: str, left: str, holder: str) -> None:
+def test_resume_does_not_remove_a_guest_lock_that_the_run_does_not_own(
+    fail: Fail, name: str, call: str, left: str, holder: str
+) -> None:
     run = fail(name, call, Ending.POWER_CUT, left)
     if holder == "another task":
         run.stage.world.task("pve01", "qmrollback", 100)

@@ -1,4 +1,7 @@
-"""A native command ends badly, and leaves what the real program leaves. The advice leads to the goal or the start."""
+"""Tests runs in which a native command fails and leaves the same state as the real program.
+
+Following the advice must lead to the goal or back to the initial state.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 
 def _with_containers(stage: Any) -> None:
-    """Turn the VMs of a snapshot stage into containers that HA does not manage."""
+    """Turn the VMs of an in-memory snapshot cluster into containers that HA does not manage."""
     world = stage.world
     for (node, _, vmid), text in dict(world.shared.confs).items():
         del world.shared.confs[node, "qemu", vmid]
@@ -44,7 +47,7 @@ SCENARIOS = scenarios.SCENARIOS | {
     },
     "guest.restore, container": scenarios.Scenario(
         restore_stage.damaged_container_world().restore("103"),
-        lambda folder: restore_stage.staged(folder, restore_stage.damaged_container_world()),
+        lambda directory: restore_stage.staged(directory, restore_stage.damaged_container_world()),
     ),
 }
 MIGRATIONS = ("qm migrate 100", "pct migrate 102")
@@ -91,32 +94,32 @@ CASES = [pytest.param(name, call, id=f"{name}: {call}") for name, calls in CALLS
 
 
 def failed_runs(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, name: str, call: str, *endings: Ending
+    directory: Path, monkeypatch: pytest.MonkeyPatch, name: str, call: str, *endings: Ending
 ) -> Iterator[FailedRun]:
     """Yield a run for a seeded leftover of *call* with one of these *endings*. A complete sweep takes all of them."""
     leftovers = [leftover for leftover in leftovers_of(call) if leftover.ending in endings]
     for index in moments(len(leftovers), sample=1):
         print(f"{leftovers[index].ending}, {leftovers[index].name}")
-        yield FailedRun(folder / str(index), monkeypatch, SCENARIOS[name], call, leftovers[index])
+        yield FailedRun(directory / str(index), monkeypatch, SCENARIOS[name], call, leftovers[index])
 
 
-def run_undisturbed(name: str, folder: Path) -> Any:
-    """Return the stage after a run without a failure."""
-    stage = SCENARIOS[name].make_stage(folder / "undisturbed")
+def run_undisturbed(name: str, directory: Path) -> Any:
+    """Return the in-memory cluster after a run without a failure."""
+    stage = SCENARIOS[name].make_stage(directory / "undisturbed")
     context = replace(stage.process("first").site(), read_secret=lambda _name: SCENARIOS[name].secret.encode())
     assert runs.start(SCENARIOS[name].plan(stage), context, RUN).state is RunState.DONE
     return stage
 
 
-def goal_of(name: str, folder: Path) -> State:
+def goal_of(name: str, directory: Path) -> State:
     if name not in _GOALS:
-        _GOALS[name] = cluster_state(run_undisturbed(name, folder))
+        _GOALS[name] = cluster_state(run_undisturbed(name, directory))
     return _GOALS[name]
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize(("name", "call"), CASES)
-def test_the_advice_leads_to_the_goal_or_back_to_the_start(
+def test_advice_after_a_failed_native_command_leads_to_the_goal_or_the_initial_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, call: str
 ) -> None:
     goal = goal_of(name, tmp_path)

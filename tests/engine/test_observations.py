@@ -1,4 +1,4 @@
-"""Looks at a cluster: when one serves again, and when another is due."""
+"""Tests when the poller reuses cached facts and when it must poll again."""
 
 from __future__ import annotations
 
@@ -15,40 +15,40 @@ from tests.support.world import World
 BOTH = frozenset({HA, TASKS})
 
 
-def test_a_look_serves_again_for_a_moment_for_what_it_has_read(tmp_path: Path) -> None:
+def test_cached_facts_are_reused_only_while_fresh_and_for_the_sections_read(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
-    looks = Poller(stage.process("one").site())
+    poller = Poller(stage.process("one").site())
 
-    assert looks.cached(frozenset()) is None
-    facts = looks.poll(BOTH)
-    assert looks.cached(frozenset({TASKS})) is facts
-    assert looks.cached(BOTH | {GUESTS}) is None
+    assert poller.cached(frozenset()) is None
+    facts = poller.poll(BOTH)
+    assert poller.cached(frozenset({TASKS})) is facts
+    assert poller.cached(BOTH | {GUESTS}) is None
 
     stage.pass_time(MAX_CACHE_AGE)
-    assert looks.cached(BOTH) is None
+    assert poller.cached(BOTH) is None
 
 
-def test_where_somebody_else_may_have_done_something_it_has_to_have_begun_since(tmp_path: Path) -> None:
+def test_cached_facts_are_rejected_if_another_run_may_have_acted_since_the_poll_began(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
-    looks = Poller(stage.process("one").site())
-    facts = looks.poll(BOTH)
+    poller = Poller(stage.process("one").site())
+    facts = poller.poll(BOTH)
     stage.pass_time(0.2)
 
-    assert looks.cached(BOTH, idle_seconds=0.3) is facts
-    assert looks.cached(BOTH, idle_seconds=0.2) is None
+    assert poller.cached(BOTH, idle_seconds=0.3) is facts
+    assert poller.cached(BOTH, idle_seconds=0.2) is None
 
 
-def test_it_says_nothing_any_more_once_something_is_done_or_a_new_one_has_failed(tmp_path: Path) -> None:
+def test_cached_facts_are_discarded_after_invalidation_or_a_failed_poll(tmp_path: Path) -> None:
     site = Stage(tmp_path / "stage", World(2), restarts).process("one").site()
-    looks = Poller(site)
+    poller = Poller(site)
 
-    looks.poll(BOTH)
-    looks.invalidate()
-    assert looks.cached(BOTH) is None
+    poller.poll(BOTH)
+    poller.invalidate()
+    assert poller.cached(BOTH) is None
 
-    looks.poll(BOTH)
-    looks.context = replace(site, observe=lambda _sections: 1 / 0)
+    poller.poll(BOTH)
+    poller.context = replace(site, observe=lambda _sections: 1 / 0)
     try:
-        looks.poll(BOTH)
+        poller.poll(BOTH)
     except ZeroDivisionError:
-        assert looks.cached(BOTH) is None
+        assert poller.cached(BOTH) is None

@@ -1,4 +1,4 @@
-"""Planning: what may come right by itself is waited for a few seconds before a change is refused for it."""
+"""Tests that planning waits a few seconds for a transient problem to clear before it refuses a change."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def plan(stage: Stage) -> planning.Planned:
-    procedure, looks = RestartCorosync(), Poller(stage.process("one").site())
-    return planning.plan_with_retry(procedure, looks.poll(procedure.reads), (), looks)
+    procedure, poller = RestartCorosync(), Poller(stage.process("one").site())
+    return planning.plan_with_retry(procedure, poller.poll(procedure.reads), (), poller)
 
 
-def test_what_is_well_again_after_a_moment_refuses_nothing(stage: Stage) -> None:
+def test_planning_does_not_refuse_for_a_link_failure_that_clears_within_seconds(stage: Stage) -> None:
     stage.later(2.0, lambda: stage.world.cut.discard(("pve03", 1)))
 
     assert plan(stage).report.refusals == ()
 
 
-def test_what_stays_as_it_is_does_and_the_time_for_it_is_bounded(stage: Stage) -> None:
-    began = stage.now
+def test_planning_refuses_for_a_persistent_link_failure_within_ten_seconds(stage: Stage) -> None:
+    started = stage.now
 
     assert len(plan(stage).report.refusals) == 1
-    assert stage.now - began < 10.0
+    assert stage.now - started < 10.0
 
 
-def test_a_risk_that_nobody_has_taken_refuses_at_once(tmp_path: Path) -> None:
+def test_planning_refuses_an_unaccepted_risk_without_waiting(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
-    began = stage.now
+    started = stage.now
 
     assert plan(stage).report.refusals
-    assert stage.now == began
+    assert stage.now == started

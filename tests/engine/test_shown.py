@@ -1,4 +1,4 @@
-"""How a run is counted and told: what was there to mend, and had nothing to, is no step of it."""
+"""Tests that a run report omits a cleanup step that had nothing to clean up."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ CLEAR = Step(id="clear", title="clear what is left", gate=(), act=(), done=(), t
 JOIN = Step(id="join", title="join", gate=(), act=(), done=(), timeout=1.0)
 
 
-def told(phase: str) -> list[str]:
+def reported_ids(phase: str) -> list[str]:
     entries = [Entry(1, number, "now", step, phase) for number, step in enumerate(("clear", "join"))]
     return [step.id for step in reported_steps([Lane((CLEAR, JOIN))], entries)]
 
 
-def test_a_step_that_mends_counts_only_where_there_was_something_to_mend() -> None:
-    assert told(Phase.ALREADY) == ["join"]
-    assert told(Phase.DONE) == ["clear", "join"]
+def test_a_cleanup_step_is_reported_only_if_it_had_something_to_clean_up() -> None:
+    assert reported_ids(Phase.ALREADY) == ["join"]
+    assert reported_ids(Phase.DONE) == ["clear", "join"]
     assert [step.id for step in reported_steps([Lane((CLEAR, JOIN))], ())] == ["join"]

@@ -23,23 +23,23 @@ from tests.support.takeover import take_up
 NODES = ["pve01", "pve02", "pve03"]
 
 
-def cluster(folder: Path) -> SnapshotStage:
-    """Return a stage on which the rollback of VM 100 fails, and VMs 201 and 202 have stale locks."""
-    made = world(ha=True)
+def cluster(directory: Path) -> SnapshotStage:
+    """Return an in-memory cluster in which the rollback of VM 100 fails, and VMs 201 and 202 have stale locks."""
+    model = world(ha=True)
     for vmid in (201, 202):
-        made.vm(vmid, "pve02", "lock: backup\n")
-    made.vm(203, "pve02", "scsi0: local-zfs:vm-203-disk-0,size=4G\n")
-    return staged(folder, made, fails={100: "I/O error"})
+        model.vm(vmid, "pve02", "lock: backup\n")
+    model.vm(203, "pve02", "scsi0: local-zfs:vm-203-disk-0,size=4G\n")
+    return staged(directory, model, fails={100: "I/O error"})
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> SnapshotStage:
-    """A stage with a failed, open rollback."""
-    made = cluster(tmp_path)
-    process = made.process("rollback")
+    """Return an in-memory cluster with a failed, open rollback."""
+    stage = cluster(tmp_path)
+    process = stage.process("rollback")
     assert runs.start(planned(process, back()), process.site(), RUN).state is RunState.STUCK
-    made.fails.clear()
-    return made
+    stage.fails.clear()
+    return stage
 
 
 def change(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
@@ -66,27 +66,27 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
     assert (resumed.state, stage.left_behind()) == (RunState.DONE, [])
 
 
-def test_a_dead_lease_holder_does_not_block_the_rescue(stage: SnapshotStage) -> None:
+def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stopped_run(stage: SnapshotStage) -> None:
     stage.guests.kill("pve03")
 
     assert change(stage, RemoveLock("201")).state is RunState.DONE
     assert lease_holders(stage) == NODES[:2]
 
 
-def test_the_guest_of_the_stopped_run_stays_blocked(stage: SnapshotStage) -> None:
+def test_a_stopped_run_blocks_unlocking_its_own_guest(stage: SnapshotStage) -> None:
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("100"), Accept("SNT-W-0013", "100", "known"))
 
     assert lease_holders(stage) == NODES
 
 
-def test_a_change_that_is_not_a_rescue_stays_blocked(stage: SnapshotStage) -> None:
+def test_a_stopped_run_blocks_a_routine_snapshot_of_an_unrelated_guest(stage: SnapshotStage) -> None:
     with pytest.raises(LeaseHeld):
         change(stage, CreateSnapshots("203", "later"))
 
 
 @pytest.mark.parametrize(("timer", "blocks"), [("pvefleet-fallback", True), ("pvefleet-blackbox", False)])
-def test_an_armed_revert_blocks_the_rescue_and_the_agent_does_not(
+def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_does_not(
     stage: SnapshotStage, timer: str, blocks: bool
 ) -> None:
     (stage.root / "nodes/pve03/timers").write_text(f"{timer}.timer loaded active waiting A timer\n")
@@ -99,21 +99,21 @@ def test_an_armed_revert_blocks_the_rescue_and_the_agent_does_not(
     assert lease_holders(stage) == NODES
 
 
-def test_a_running_task_blocks_the_rescue(stage: SnapshotStage) -> None:
+def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
     stage.guests.jobs["pve03"]["other"] = Job("other", ["qm", "rollback", "100", "three"], 0, runs=True)
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
-def test_an_unreadable_task_list_blocks_the_rescue(stage: SnapshotStage) -> None:
+def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
     stage.guests["pve03"].overrides["detached-tasks"] = (124, "", "")
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
-def test_a_resume_that_has_just_taken_the_lease_blocks_the_rescue(stage: SnapshotStage) -> None:
+def test_a_resume_that_has_just_taken_the_lease_blocks_unlocking_another_guest(stage: SnapshotStage) -> None:
     site = stage.process("resume").site()
     lease.take(Lease(RUN, 2, site.owner), [site.nodes["pve03"]], site.on_nodes, quorate=())
 
@@ -123,7 +123,7 @@ def test_a_resume_that_has_just_taken_the_lease_blocks_the_rescue(stage: Snapsho
     assert lease_holders(stage) == NODES
 
 
-def test_a_run_whose_process_may_be_alive_blocks_the_rescue(tmp_path: Path) -> None:
+def test_a_run_whose_process_may_be_alive_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     process = stage.process("rollback", kill_at=20)
     with pytest.raises(Killed):
@@ -135,9 +135,9 @@ def test_a_run_whose_process_may_be_alive_blocks_the_rescue(tmp_path: Path) -> N
         change(stage, RemoveLock("201"))
 
 
-def kill_rollback(folder: Path, workstation: str) -> SnapshotStage:
-    """Return a stage with an open rollback whose process was killed on *workstation*, and whose task has ended."""
-    stage = cluster(folder)
+def kill_rollback(directory: Path, workstation: str) -> SnapshotStage:
+    """Return a cluster with an open rollback whose process was killed on *workstation*, and whose task has ended."""
+    stage = cluster(directory)
     process = stage.process(workstation, kill_at=20)
     with pytest.raises(Killed):
         runs.start(planned(process, back()), process.site(), RUN)
@@ -145,21 +145,21 @@ def kill_rollback(folder: Path, workstation: str) -> SnapshotStage:
     return stage
 
 
-def test_a_run_that_was_killed_on_this_workstation_does_not_block_the_rescue(tmp_path: Path) -> None:
+def test_a_run_killed_on_this_workstation_does_not_block_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
 
     assert change(stage, RemoveLock("201")).state is RunState.DONE
     assert lease_holders(stage) == NODES
 
 
-def test_a_live_process_on_this_workstation_blocks_the_rescue(tmp_path: Path) -> None:
+def test_a_live_run_on_this_workstation_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
 
     with journal_copies.mark_active(stage.process("change-2").folder, RUN), pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
-def test_a_killed_run_that_another_workstation_has_resumed_blocks_the_rescue(tmp_path: Path) -> None:
+def test_a_killed_run_resumed_on_another_workstation_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
     with pytest.raises(Killed):
         take_up(stage.process("elsewhere", kill_at=22), RollbackGuest)
