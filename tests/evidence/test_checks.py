@@ -1,4 +1,4 @@
-"""The ladder of evidence: what each rung needs, and that nothing but more looking climbs it."""
+"""Tests the evidence levels E0 to E4: what each level requires, and that missing information never raises the level."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ ARMED = FencingState("pve01", "active", "active", False, seconds_without_quorum=
 OFF = (PowerReading(100.0, Power.OFF, "PowerState Off"), PowerReading(103.0, Power.OFF, "PowerState Off"))
 
 
-def holding(proof: Proof) -> list[str]:
-    return [rung.level.value for rung in proof.rungs if rung.holds]
+def levels_met(proof: Proof) -> list[str]:
+    return [result.level.value for result in proof.rungs if result.holds]
 
 
-class TestRungs:
+class TestEvidenceLevels:
     @pytest.mark.parametrize(
-        ("evidence", "level", "rungs"),
+        ("evidence", "level", "met_levels"),
         [
             (silent(), Level.E1, ["E1"]),
             (silent(WORKSTATION, "pve01"), Level.E1, ["E1"]),
@@ -49,51 +49,55 @@ class TestRungs:
             (silent("pve01", power=OFF, statement=WORD, fencing=(ARMED,)), Level.E0, []),
         ],
     )
-    def test_what_reaches_which_level(self, evidence: Evidence, level: Level, rungs: list[str]) -> None:
+    def test_each_combination_of_evidence_reaches_the_expected_level(
+        self, evidence: Evidence, level: Level, met_levels: list[str]
+    ) -> None:
         proof = evaluate_evidence(evidence, Level.E4)
-        assert (proof.level, holding(proof), proof.alive) == (level, rungs, False)
+        assert (proof.level, levels_met(proof), proof.alive) == (level, met_levels, False)
 
-    @pytest.mark.parametrize("way", list(ProbeMethod))
-    def test_one_sign_of_life_outweighs_everything(self, way: ProbeMethod) -> None:
+    @pytest.mark.parametrize("method", list(ProbeMethod))
+    def test_one_sign_of_life_outweighs_all_evidence_that_a_node_is_down(self, method: ProbeMethod) -> None:
         best = silent(power=OFF, statement=WORD, fencing=(ARMED,))
         proof = evaluate_evidence(
-            replace(best, probes=(*best.probes, look("pve03", way, "x", ProbeSign.ALIVE))), Level.E2
+            replace(best, probes=(*best.probes, look("pve03", method, "x", ProbeSign.ALIVE))), Level.E2
         )
-        assert (proof.alive, proof.level, proof.suffices, holding(proof)) == (True, Level.E0, False, [])
-        assert [(one.code, one.acceptable) for one in proof.findings] == [
+        assert (proof.alive, proof.level, proof.suffices, levels_met(proof)) == (True, Level.E0, False, [])
+        assert [(finding.code, finding.acceptable) for finding in proof.findings] == [
             ("EVD-E-0001", False),
             ("EVD-W-0004", False),
         ]
-        name = {ProbeMethod.MEMBER: "membership", ProbeMethod.LRM: "LRM"}.get(way, way.value)
+        name = {ProbeMethod.MEMBER: "membership", ProbeMethod.LRM: "LRM"}.get(method, method.value)
         assert proof.findings[0].evidence == (f"pve03: {name} x: answers",)
 
-    def test_a_bmc_that_says_on_is_a_sign_of_life(self) -> None:
+    def test_a_bmc_that_reports_power_on_is_a_sign_of_life(self) -> None:
         proof = evaluate_evidence(
             silent(statement=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3
         )
         assert (proof.alive, proof.suffices) == (True, False)
 
     @pytest.mark.parametrize("name", [WORKSTATION, "pve01"])
-    def test_a_vantage_point_that_hears_nobody_does_not_count(self, name: str) -> None:
-        whole = silent(WORKSTATION, "pve01")
-        deaf = tuple(replace(one, deaf="hears nobody") if one.name == name else one for one in whole.vantages)
-        proof = evaluate_evidence(replace(whole, vantages=deaf), Level.E3)
+    def test_a_vantage_point_that_reaches_no_other_node_gives_no_evidence(self, name: str) -> None:
+        complete = silent(WORKSTATION, "pve01")
+        deaf = tuple(
+            replace(vantage, deaf="hears nobody") if vantage.name == name else vantage for vantage in complete.vantages
+        )
+        proof = evaluate_evidence(replace(complete, vantages=deaf), Level.E3)
         assert (proof.level, proof.alive) == (Level.E0, False)
         assert f"{name}: hears nobody" in proof.findings[0].evidence
 
     @pytest.mark.parametrize("sign", [ProbeSign.UNKNOWN, None])
-    def test_what_was_not_looked_at_is_not_silent(self, sign: ProbeSign | None) -> None:
-        whole = silent(WORKSTATION, "pve01")
-        gone = whole.probes[2]
-        looks = tuple(one for one in whole.probes if one is not gone)
+    def test_a_missing_or_inconclusive_probe_does_not_count_as_no_response(self, sign: ProbeSign | None) -> None:
+        complete = silent(WORKSTATION, "pve01")
+        missing = complete.probes[2]
+        probes = tuple(probe for probe in complete.probes if probe is not missing)
         evidence = replace(
-            whole, probes=looks if sign is None else (*looks, replace(gone, sign=sign, why="no ping here"))
+            complete, probes=probes if sign is None else (*probes, replace(missing, sign=sign, why="no ping here"))
         )
         proof = evaluate_evidence(evidence, Level.E3)
         assert proof.level is Level.E0
-        assert [one.code for one in proof.findings] == ["EVD-E-0002"]
-        said = "not probed" if sign is None else "no ping here"
-        assert proof.findings[0].evidence == (f"pve01: ping 10.77.0.2: {said}",)
+        assert [finding.code for finding in proof.findings] == ["EVD-E-0002"]
+        reason = "not probed" if sign is None else "no ping here"
+        assert proof.findings[0].evidence == (f"pve01: ping 10.77.0.2: {reason}",)
 
 
 class TestWatchdog:
@@ -121,23 +125,25 @@ class TestWatchdog:
             ({"seconds_since_lrm_round": None}, "last LRM status update is unknown"),
         ],
     )
-    def test_every_doubt_counts(self, change: dict[str, object], doubt: str) -> None:
+    def test_any_doubt_about_the_watchdog_reset_prevents_evidence_level_e2(
+        self, change: dict[str, object], doubt: str
+    ) -> None:
         proof = evaluate_evidence(silent(fencing=(replace(ARMED, **change),)), Level.E2)  # type: ignore[arg-type]
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert any(doubt in line for line in proof.rungs[1].lines), proof.rungs[1].lines
 
-    def test_it_is_enough_where_the_policy_asks_for_no_more(self) -> None:
+    def test_watchdog_evidence_suffices_only_if_the_required_level_is_e2(self) -> None:
         assert evaluate_evidence(silent(fencing=(ARMED,)), Level.E2).suffices
         assert not evaluate_evidence(silent(fencing=(ARMED,)), Level.E3).suffices
 
-    def test_one_peer_who_knows_is_enough(self) -> None:
-        blind = FencingState("pve03", None, None, None, None, None)
-        assert evaluate_evidence(silent(fencing=(blind, ARMED)), Level.E2).suffices
+    def test_one_peer_that_knows_the_fencing_state_is_enough_for_level_e2(self) -> None:
+        uninformed = FencingState("pve03", None, None, None, None, None)
+        assert evaluate_evidence(silent(fencing=(uninformed, ARMED)), Level.E2).suffices
 
 
-class TestWord:
+class TestOperatorStatement:
     @pytest.mark.parametrize(
-        ("word", "why"),
+        ("statement", "why"),
         [
             (None, "no operator has stated that pve02 is off"),
             (
@@ -154,12 +160,14 @@ class TestWord:
             ),
         ],
     )
-    def test_the_exact_text_and_a_reason(self, word: OperatorStatement | None, why: str) -> None:
-        proof = evaluate_evidence(silent(statement=word), Level.E3)
+    def test_an_operator_statement_needs_the_exact_text_and_a_reason(
+        self, statement: OperatorStatement | None, why: str
+    ) -> None:
+        proof = evaluate_evidence(silent(statement=statement), Level.E3)
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert why in proof.rungs[2].why
 
-    def test_the_reason_is_told(self) -> None:
+    def test_level_e3_quotes_the_reason_from_the_operator_statement(self) -> None:
         assert "I pulled both plugs" in evaluate_evidence(silent(statement=WORD), Level.E3).rungs[2].why
 
 
@@ -175,52 +183,58 @@ class TestBmc:
             ((OFF[0], PowerReading(103.0, Power.UNKNOWN, "no answer")), False),
         ],
     )
-    def test_off_twice_some_seconds_apart(self, power: tuple[PowerReading, ...], holds: bool) -> None:
+    def test_level_e4_needs_two_power_off_readings_some_seconds_apart(
+        self, power: tuple[PowerReading, ...], holds: bool
+    ) -> None:
         assert evaluate_evidence(silent(power=power), Level.E4).suffices is holds
 
     @pytest.mark.parametrize(
         ("host_name", "power"),
         [("", Power.OFF), ("pve02", Power.OFF), ("PVE02.example.net", Power.OFF), ("pve03", Power.UNKNOWN)],
     )
-    def test_the_bmc_of_another_machine_says_nothing(self, host_name: str, power: Power) -> None:
+    def test_a_power_reading_is_unknown_if_the_bmc_reports_another_host_name(
+        self, host_name: str, power: Power
+    ) -> None:
         reading = PowerReading(1.0, Power.OFF, "PowerState Off", BmcMachine(host_name))
         assert checked_reading(reading, "pve02").power is power
 
 
 class TestMinimum:
-    def test_the_strongest_means_at_hand(self) -> None:
+    def test_the_default_minimum_level_is_e4_with_a_bmc_and_e3_without(self) -> None:
         assert (default_minimum(has_bmc=True), default_minimum(has_bmc=False)) == (Level.E4, Level.E3)
 
     @pytest.mark.parametrize("minimum", [Level.E0, Level.E1])
-    def test_silence_alone_never_suffices_whatever_is_asked_for(self, minimum: Level) -> None:
+    def test_unanswered_probes_alone_never_suffice_even_if_the_minimum_is_e0_or_e1(self, minimum: Level) -> None:
         proof = evaluate_evidence(silent(), minimum)
         assert (proof.level, proof.minimum, proof.suffices) == (Level.E1, Level.E2, False)
-        assert [(one.code, one.acceptable) for one in proof.findings] == [("EVD-E-0003", False)]
+        assert [(finding.code, finding.acceptable) for finding in proof.findings] == [("EVD-E-0003", False)]
 
-    def test_a_finding_says_what_each_rung_lacks(self) -> None:
-        (found,) = evaluate_evidence(silent(fencing=(replace(ARMED, seconds_without_quorum=30.0),)), Level.E4).findings
-        assert found.message == (
+    def test_insufficient_evidence_gives_a_finding_with_a_line_for_each_missing_level(self) -> None:
+        (finding,) = evaluate_evidence(
+            silent(fencing=(replace(ARMED, seconds_without_quorum=30.0),)), Level.E4
+        ).findings
+        assert finding.message == (
             "pve02 is not confirmed down: evidence level is E1 (unresponsive), but E4 (BMC reports power "
             "off) is required"
         )
-        assert [line[:2] for line in found.evidence] == ["E2", "E3", "E4"]
+        assert [line[:2] for line in finding.evidence] == ["E2", "E3", "E4"]
 
-    def test_nothing_is_found_where_it_suffices(self) -> None:
+    def test_sufficient_evidence_produces_no_findings(self) -> None:
         assert evaluate_evidence(silent(power=OFF), Level.E4).findings == ()
 
 
 SIGNS = st.sampled_from([*[ProbeSign.SILENT] * 6, ProbeSign.UNKNOWN, ProbeSign.ALIVE])
 AGES = st.one_of(st.none(), st.floats(0, 400))
-TRUTH = st.sampled_from([None, True, False, False])
+OPTIONAL_BOOLEANS = st.sampled_from([None, True, False, False])
 
 
 @st.composite
 def evidences(draw: st.DrawFn) -> Evidence:
-    """Evidence of any kind, likelier to be good than pure chance would make it."""
+    """Generate arbitrary evidence, biased towards evidence that the node is down."""
     names = draw(st.lists(st.sampled_from(sorted(PATHS)), unique=True))
     vantages = tuple(Vantage(name, PATHS[name], draw(st.sampled_from(["", "", "", "hears nobody"]))) for name in names)
-    looks = [look(name, way, place, draw(SIGNS)) for name in names for way, place in PATHS[name]]
-    kept = tuple(one for one in looks if draw(st.integers(0, 9)))
+    probes = [look(name, method, place, draw(SIGNS)) for name in names for method, place in PATHS[name]]
+    kept = tuple(probe for probe in probes if draw(st.integers(0, 9)))
     fencing = draw(
         st.lists(
             st.builds(
@@ -228,7 +242,7 @@ def evidences(draw: st.DrawFn) -> Evidence:
                 st.sampled_from(["pve01", "pve03"]),
                 st.sampled_from([None, "active", "active", "wait_for_agent_lock"]),
                 st.sampled_from([None, "active", "active", "maintenance"]),
-                TRUTH,
+                OPTIONAL_BOOLEANS,
                 AGES,
                 AGES,
             ),
@@ -242,70 +256,84 @@ def evidences(draw: st.DrawFn) -> Evidence:
         st.just("read"),
     )
     power = draw(st.lists(readings, max_size=3))
-    word = draw(st.sampled_from([None, WORD, OperatorStatement("pve02 is off", ""), OperatorStatement("yes", "x")]))
-    return Evidence("pve02", vantages, kept, tuple(fencing), tuple(power), word)
+    statement = draw(
+        st.sampled_from([None, WORD, OperatorStatement("pve02 is off", ""), OperatorStatement("yes", "x")])
+    )
+    return Evidence("pve02", vantages, kept, tuple(fencing), tuple(power), statement)
 
 
-def without_one(evidence: Evidence) -> list[Evidence]:
-    """Every evidence that lacks one thing that this one has."""
+def reduced_variants(evidence: Evidence) -> list[Evidence]:
+    """Return all variants of *evidence* that lack one piece of information."""
     fewer: list[Evidence] = []
     for name in ("vantages", "probes", "fencing", "power"):
         items = getattr(evidence, name)
-        fewer += [replace(evidence, **{name: (*items[:at], *items[at + 1 :])}) for at in range(len(items))]
-    for at, one in enumerate(evidence.fencing):
+        fewer += [replace(evidence, **{name: (*items[:index], *items[index + 1 :])}) for index in range(len(items))]
+    for index, state in enumerate(evidence.fencing):
         for field in ("state", "mode", "disarmed", "seconds_without_quorum", "seconds_since_lrm_round"):
-            blind = replace(one, **{field: None})
-            fewer.append(replace(evidence, fencing=(*evidence.fencing[:at], blind, *evidence.fencing[at + 1 :])))
+            uninformed = replace(state, **{field: None})
+            fewer.append(
+                replace(evidence, fencing=(*evidence.fencing[:index], uninformed, *evidence.fencing[index + 1 :]))
+            )
     return [*fewer, replace(evidence, statement=None)]
 
 
-def is_sign(gone: Evidence, whole: Evidence) -> bool:
-    """Was it a sign of life that *gone* lacks? To look away from one is no way to hear nothing; see the next test."""
-    lives = sum(one.sign is ProbeSign.ALIVE for one in whole.probes) - sum(
-        one.sign is ProbeSign.ALIVE for one in gone.probes
+def lacks_sign_of_life(reduced: Evidence, complete: Evidence) -> bool:
+    """Check whether *reduced* lacks a sign of life that *complete* has.
+
+    Dropping a sign of life can raise the level, so a separate test covers that case.
+    """
+    lost_probes = sum(probe.sign is ProbeSign.ALIVE for probe in complete.probes) - sum(
+        probe.sign is ProbeSign.ALIVE for probe in reduced.probes
     )
-    on = sum(one.power is Power.ON for one in whole.power) - sum(one.power is Power.ON for one in gone.power)
-    return lives + on > 0
+    lost_readings = sum(reading.power is Power.ON for reading in complete.power) - sum(
+        reading.power is Power.ON for reading in reduced.power
+    )
+    return lost_probes + lost_readings > 0
 
 
-class TestWhateverWasSeen:
+class TestEvidenceProperties:
     @pytest.mark.slow
     @given(
         evidences(), st.sampled_from(sorted(PATHS)), st.sampled_from(list(ProbeMethod)), st.sampled_from(list(Level))
     )
-    def test_a_sign_of_life_always_gives_e0(
-        self, evidence: Evidence, name: str, way: ProbeMethod, minimum: Level
+    def test_a_sign_of_life_always_gives_evidence_level_e0(
+        self, evidence: Evidence, name: str, method: ProbeMethod, minimum: Level
     ) -> None:
         proof = evaluate_evidence(
-            replace(evidence, probes=(*evidence.probes, look(name, way, "anywhere", ProbeSign.ALIVE))), minimum
+            replace(evidence, probes=(*evidence.probes, look(name, method, "anywhere", ProbeSign.ALIVE))), minimum
         )
         assert (proof.level, proof.alive, proof.suffices) == (Level.E0, True, False)
-        assert not any(one.acceptable for one in proof.findings)
+        assert not any(finding.acceptable for finding in proof.findings)
 
     @pytest.mark.slow
     @given(evidences(), st.sampled_from(list(Level)))
-    def test_less_information_never_raises_the_level(self, evidence: Evidence, minimum: Level) -> None:
+    def test_less_information_never_raises_the_evidence_level(self, evidence: Evidence, minimum: Level) -> None:
         before = evaluate_evidence(evidence, minimum)
-        for fewer in without_one(evidence):
-            if not is_sign(fewer, evidence):
+        for fewer in reduced_variants(evidence):
+            if not lacks_sign_of_life(fewer, evidence):
                 after = evaluate_evidence(fewer, minimum)
                 assert after.level.rank <= before.level.rank
                 assert before.suffices or not after.suffices
 
     @pytest.mark.slow
     @given(evidences())
-    def test_what_a_vantage_point_heard_cannot_be_dropped_into_silence(self, evidence: Evidence) -> None:
-        """A required path from which life was heard, with that look dropped, was not looked at: still not silent."""
-        heard = {(one.vantage, one.way, one.place) for one in evidence.probes if one.sign is ProbeSign.ALIVE}
+    def test_dropping_an_answered_probe_does_not_make_its_vantage_point_count_for_level_e1(
+        self, evidence: Evidence
+    ) -> None:
+        """A required path whose result was dropped counts as not probed, and not as unresponsive."""
+        responses = {
+            (probe.vantage, probe.way, probe.place) for probe in evidence.probes if probe.sign is ProbeSign.ALIVE
+        }
         proof = evaluate_evidence(
-            replace(evidence, probes=tuple(one for one in evidence.probes if one.sign is not ProbeSign.ALIVE)), Level.E4
+            replace(evidence, probes=tuple(probe for probe in evidence.probes if probe.sign is not ProbeSign.ALIVE)),
+            Level.E4,
         )
         counted = proof.rungs[0].why.split(" any probe from ")[1].split(" and ") if proof.rungs[0].holds else []
-        assert not {name for name, _, _ in heard} & set(counted)
+        assert not {name for name, _, _ in responses} & set(counted)
 
     @pytest.mark.slow
     @given(evidences(), st.sampled_from(list(Level)))
-    def test_it_suffices_or_says_why_not(self, evidence: Evidence, minimum: Level) -> None:
+    def test_evidence_has_findings_exactly_when_it_is_insufficient(self, evidence: Evidence, minimum: Level) -> None:
         proof = evaluate_evidence(evidence, minimum)
         assert proof.suffices is (proof.findings == ())
         assert proof.level is not Level.E1 or not proof.suffices

@@ -1,4 +1,4 @@
-"""From facts and probes to evidence: who counts as a vantage point, what each of them saw, what the watchdog did."""
+"""Tests how facts and probes become evidence: probe targets, vantage points, signs of life and the watchdog."""
 
 from __future__ import annotations
 
@@ -26,119 +26,127 @@ ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22), links=((0,
 
 
 def world() -> HaWorld:
-    """Three nodes, a guest under HA on pve02, which has been dead for five minutes."""
-    made = HaWorld(3)
-    made.add("vm:100", "pve02")
-    made.die("pve02", seconds=300)
-    return made
+    """Return three nodes, of which pve02 has an HA guest and has been dead for five minutes."""
+    cluster = HaWorld(3)
+    cluster.add("vm:100", "pve02")
+    cluster.die("pve02", seconds=300)
+    return cluster
 
 
-def facts_of(made: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
-    """The cluster, whose members have been the same for so many seconds."""
-    facts = made.facts(HA, EVIDENCE)
+def facts_of(cluster: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
+    """Return the facts of a cluster whose membership has not changed for *unchanged* seconds."""
+    facts = cluster.facts(HA, EVIDENCE)
     nodes = []
     for node in facts.nodes:
-        members = frozenset(one.nodeid for one in node.quorum.value.members) if node.quorum.value else frozenset()
+        members = frozenset(member.nodeid for member in node.quorum.value.members) if node.quorum.value else frozenset()
         nodes.append(node.with_value(EVIDENCE, Seen("journal", (Formation(NOW - unchanged, members),))))
     return replace(facts, nodes=tuple(nodes))
 
 
-def nothing_heard(where: Suspect, *names: str) -> dict[str, ProbeRound]:
-    """Looks for a node that answers nowhere, from this machine and the named peers."""
+def unanswered_probes(suspect: Suspect, *names: str) -> dict[str, ProbeRound]:
+    """Return unanswered probes of all addresses of a node, from the workstation and from the peers *names*."""
     probed = {}
     for name in (WORKSTATION, *names):
-        places = where.from_here if name == WORKSTATION else where.from_peers
+        addresses = suspect.from_here if name == WORKSTATION else suspect.from_peers
         probed[name] = ProbeRound(
-            tuple(ProbeResult(name, way, at, ProbeSign.SILENT, "no answer") for one in places for way, at in one.paths)
+            tuple(
+                ProbeResult(name, method, target, ProbeSign.SILENT, "no answer")
+                for address in addresses
+                for method, target in address.paths
+            )
         )
     return probed
 
 
-def gathered(
-    made: HaWorld, *, entry: NodeEntry = ENTRY, without: str = "", power: tuple[PowerReading, ...] = ()
+def gather_evidence(
+    cluster: HaWorld, *, entry: NodeEntry = ENTRY, without: str = "", power: tuple[PowerReading, ...] = ()
 ) -> Evidence:
-    facts = facts_of(made)
+    facts = facts_of(cluster)
     peers = [node.name for node in facts.responding_nodes if node.name not in (entry.name, without)]
-    return build_evidence(entry, facts, Observations(nothing_heard(probe_targets(entry, facts), *peers), power=power))
+    return build_evidence(
+        entry, facts, Observations(unanswered_probes(probe_targets(entry, facts), *peers), power=power)
+    )
 
 
-def level(found: Evidence) -> Level:
-    return evaluate_evidence(found, Level.E4).level
+def level(evidence: Evidence) -> Level:
+    return evaluate_evidence(evidence, Level.E4).level
 
 
-class TestWhereItIsLookedFor:
-    def test_from_here_at_its_addresses_and_also_at_its_links(self) -> None:
-        places = probe_targets(replace(ENTRY, alternatives=(Endpoint("192.0.2.22", 22),)), facts_of(world())).from_here
-        assert [(str(one.endpoint), one.needed) for one in places] == [
+class TestProbeTargets:
+    def test_the_workstation_must_probe_ssh_addresses_and_also_tries_corosync_links(self) -> None:
+        addresses = probe_targets(
+            replace(ENTRY, alternatives=(Endpoint("192.0.2.22", 22),)), facts_of(world())
+        ).from_here
+        assert [(str(address.endpoint), address.needed) for address in addresses] == [
             ("192.0.2.2:22", True),
             ("192.0.2.22:22", True),
             ("10.77.0.2:22", False),
             ("10.78.0.2:22", False),
         ]
 
-    def test_from_peers_at_its_links_by_corosync_conf_too(self) -> None:
-        places = probe_targets(replace(ENTRY, links=()), facts_of(world())).from_peers
-        assert [str(one.endpoint) for one in places] == ["10.77.0.2:22", "10.78.0.2:22", "192.0.2.2:22"]
+    def test_peers_probe_the_link_addresses_from_corosync_conf(self) -> None:
+        addresses = probe_targets(replace(ENTRY, links=()), facts_of(world())).from_peers
+        assert [str(address.endpoint) for address in addresses] == ["10.77.0.2:22", "10.78.0.2:22", "192.0.2.2:22"]
 
-    def test_behind_a_forwarder_its_own_sshd_has_the_usual_port(self) -> None:
+    def test_peers_probe_port_22_of_a_node_that_is_behind_a_port_forwarder(self) -> None:
         entry = replace(ENTRY, endpoint=Endpoint("127.0.0.2", 2222))
-        where = probe_targets(entry, facts_of(world()))
-        assert [str(one.endpoint) for one in where.from_here] == ["127.0.0.2:2222"]
-        assert [str(one.endpoint) for one in where.from_peers] == ["10.77.0.2:22", "10.78.0.2:22"]
+        suspect = probe_targets(entry, facts_of(world()))
+        assert [str(address.endpoint) for address in suspect.from_here] == ["127.0.0.2:2222"]
+        assert [str(address.endpoint) for address in suspect.from_peers] == ["10.77.0.2:22", "10.78.0.2:22"]
 
-    def test_behind_a_gateway_this_machine_cannot_look(self) -> None:
+    def test_the_workstation_has_no_probe_targets_for_a_node_behind_a_gateway(self) -> None:
         assert probe_targets(replace(ENTRY, gateway="bastion"), facts_of(world())).from_here == ()
 
 
 class TestVantagePoints:
-    def test_a_dead_node_is_silent_from_all(self) -> None:
-        found = gathered(world())
-        assert [one.name for one in found.vantages] == [WORKSTATION, "pve01", "pve03"]
+    def test_a_dead_node_is_reported_as_unresponsive_from_every_vantage_point(self) -> None:
+        evidence = gather_evidence(world())
+        assert [vantage.name for vantage in evidence.vantages] == [WORKSTATION, "pve01", "pve03"]
         assert (
-            evaluate_evidence(found, Level.E4).rungs[0].why
+            evaluate_evidence(evidence, Level.E4).rungs[0].why
             == "no response to any probe from workstation and pve01 and pve03"
         )
 
-    def test_a_peer_that_was_not_probed_does_not_count(self) -> None:
-        rung = evaluate_evidence(gathered(world(), without="pve03"), Level.E4).rungs[0]
-        assert rung.why == "no response to any probe from workstation and pve01"
+    def test_a_peer_that_ran_no_probes_does_not_count_as_a_vantage_point(self) -> None:
+        first_level = evaluate_evidence(gather_evidence(world(), without="pve03"), Level.E4).rungs[0]
+        assert first_level.why == "no response to any probe from workstation and pve01"
 
-    def test_with_one_peer_left_it_takes_this_machine_as_well(self) -> None:
-        made = world()
-        made.die("pve03")
-        assert level(gathered(made)) is Level.E1
+    def test_the_workstation_and_the_only_surviving_peer_reach_level_e1_together(self) -> None:
+        cluster = world()
+        cluster.die("pve03")
+        assert level(gather_evidence(cluster)) is Level.E1
 
-    def test_a_peer_whose_corosync_does_not_answer_does_not_count(self) -> None:
-        made = world()
-        made["pve01"].corosync = "frozen"
-        made["pve03"].corosync = "frozen"
-        assert level(gathered(made)) is Level.E0
+    def test_a_peer_with_unresponsive_corosync_does_not_count_as_a_vantage_point(self) -> None:
+        cluster = world()
+        cluster["pve01"].corosync = "frozen"
+        cluster["pve03"].corosync = "frozen"
+        assert level(gather_evidence(cluster)) is Level.E0
 
-    def test_a_peer_that_is_cut_off_itself_does_not_count(self) -> None:
-        made = world()
-        made["pve03"].part = 1
-        deaf = {one.name: one.deaf for one in gathered(made).vantages}
+    def test_an_isolated_peer_does_not_count_as_a_vantage_point(self) -> None:
+        cluster = world()
+        cluster["pve03"].part = 1
+        deaf = {vantage.name: vantage.deaf for vantage in gather_evidence(cluster).vantages}
         assert deaf["pve03"] == "has no corosync link to any other node, so its probes do not count"
 
-    def test_the_last_node_standing_has_nobody_to_hear(self) -> None:
-        made = world()
-        made.die("pve03")
-        assert all(one.deaf == "" for one in gathered(made).vantages)
+    def test_the_last_surviving_node_counts_as_a_vantage_point_without_any_link(self) -> None:
+        cluster = world()
+        cluster.die("pve03")
+        assert all(vantage.deaf == "" for vantage in gather_evidence(cluster).vantages)
 
-    def test_a_machine_that_reaches_nobody_hears_nobody(self) -> None:
+    def test_a_workstation_that_reaches_no_node_directly_is_not_a_valid_vantage_point(self) -> None:
         facts = facts_of(world())
         detour = tuple(replace(node, via="10.77.0.1:22 via pve03") for node in facts.nodes)
-        heard = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
-        found = build_evidence(ENTRY, replace(facts, nodes=detour), Observations(heard))
-        assert {one.name: bool(one.deaf) for one in found.vantages} == {
+        probed = unanswered_probes(probe_targets(ENTRY, facts), "pve01", "pve03")
+        evidence = build_evidence(ENTRY, replace(facts, nodes=detour), Observations(probed))
+        assert {vantage.name: bool(vantage.deaf) for vantage in evidence.vantages} == {
             WORKSTATION: True,
             "pve01": False,
             "pve03": False,
         }
 
-    def test_a_node_that_corosync_does_not_list_is_never_silent(self) -> None:
-        stranger = replace(ENTRY, name="old", pve_name="old", links=())
-        assert level(gathered(world(), entry=stranger)) is Level.E0
+    def test_a_node_that_corosync_does_not_list_stays_at_evidence_level_e0(self) -> None:
+        unlisted = replace(ENTRY, name="old", pve_name="old", links=())
+        assert level(gather_evidence(world(), entry=unlisted)) is Level.E0
 
 
 class TestGateway:
@@ -153,23 +161,23 @@ class TestGateway:
             (UnreachableReason.REFUSED, "192.0.2.1:22 via bastion", ProbeSign.ALIVE, False),
         ],
     )
-    def test_what_it_could_not_connect_to_is_its_look(
+    def test_a_failed_connection_through_a_gateway_counts_as_a_probe_from_the_gateway(
         self, reason: UnreachableReason, via: str, sign: ProbeSign, deaf: bool
     ) -> None:
-        made = world()
-        made["pve02"].unreachable = reason
-        facts = facts_of(made)
+        cluster = world()
+        cluster["pve02"].unreachable = reason
+        facts = facts_of(cluster)
         nodes = tuple(replace(node, via=via) for node in facts.nodes)
-        probed = nothing_heard(probe_targets(self.ENTRY, facts), "pve01", "pve03")
-        found = build_evidence(self.ENTRY, replace(facts, nodes=nodes), Observations(probed))
-        assert [one.sign for one in found.probes if one.vantage == "bastion"] == [sign]
-        assert (found.vantages[0].name, bool(found.vantages[0].deaf)) == ("bastion", deaf)
+        probed = unanswered_probes(probe_targets(self.ENTRY, facts), "pve01", "pve03")
+        evidence = build_evidence(self.ENTRY, replace(facts, nodes=nodes), Observations(probed))
+        assert [probe.sign for probe in evidence.probes if probe.vantage == "bastion"] == [sign]
+        assert (evidence.vantages[0].name, bool(evidence.vantages[0].deaf)) == ("bastion", deaf)
 
 
 class TestSignsOfLife:
-    def test_an_answer_to_a_command(self) -> None:
-        made = HaWorld(3)
-        assert any("ran commands" in sign for sign in signs_of_life(gathered(made)))
+    def test_a_node_that_runs_commands_shows_a_sign_of_life(self) -> None:
+        cluster = HaWorld(3)
+        assert any("ran commands" in sign for sign in signs_of_life(gather_evidence(cluster)))
 
     @pytest.mark.parametrize(
         ("reason", "alive"),
@@ -188,159 +196,169 @@ class TestSignsOfLife:
             (UnreachableReason.KEY_FILE, False),
         ],
     )
-    def test_how_far_the_login_came(self, reason: UnreachableReason, alive: bool) -> None:
-        made = world()
-        made["pve02"].unreachable = reason
-        assert bool(signs_of_life(gathered(made))) is alive
+    def test_a_failed_ssh_login_is_a_sign_of_life_only_if_the_node_responded(
+        self, reason: UnreachableReason, alive: bool
+    ) -> None:
+        cluster = world()
+        cluster["pve02"].unreachable = reason
+        assert bool(signs_of_life(gather_evidence(cluster))) is alive
 
     @pytest.mark.parametrize("reason", [UnreachableReason.NO_BANNER, UnreachableReason.CLOSED])
-    def test_a_forwarder_is_no_sign(self, reason: UnreachableReason) -> None:
-        made = world()
-        made["pve02"].unreachable = reason
+    def test_a_connection_that_only_a_port_forwarder_accepts_is_not_a_sign_of_life(
+        self, reason: UnreachableReason
+    ) -> None:
+        cluster = world()
+        cluster["pve02"].unreachable = reason
         entry = replace(ENTRY, endpoint=Endpoint("127.0.0.2", 2222))
-        assert signs_of_life(gathered(made, entry=entry)) == ()
+        assert signs_of_life(gather_evidence(cluster, entry=entry)) == ()
 
-    def test_an_answer_that_broke_off(self) -> None:
+    def test_a_command_timeout_after_a_successful_login_is_a_sign_of_life(self) -> None:
         facts = facts_of(world())
-        broke = TimedOut("pve02", "pve02 did not answer in time", seconds=9)
-        nodes = tuple(replace(node, error=broke) if node.name == "pve02" else node for node in facts.nodes)
-        found = build_evidence(ENTRY, replace(facts, nodes=nodes), Observations({}))
-        assert signs_of_life(found) == ("workstation: login: the SSH login succeeded: pve02 did not answer in time",)
+        timeout = TimedOut("pve02", "pve02 did not answer in time", seconds=9)
+        nodes = tuple(replace(node, error=timeout) if node.name == "pve02" else node for node in facts.nodes)
+        evidence = build_evidence(ENTRY, replace(facts, nodes=nodes), Observations({}))
+        assert signs_of_life(evidence) == ("workstation: login: the SSH login succeeded: pve02 did not answer in time",)
 
-    def test_a_peer_counts_it_as_a_member_over_the_other_link(self) -> None:
-        made = world()
-        made["pve02"].corosync = "running"
-        made.cut.add(("pve02", 0))
-        signs = signs_of_life(gathered(made))
+    def test_corosync_membership_over_the_remaining_link_is_a_sign_of_life(self) -> None:
+        cluster = world()
+        cluster["pve02"].corosync = "running"
+        cluster.cut.add(("pve02", 0))
+        signs = signs_of_life(gather_evidence(cluster))
         assert "pve01: membership: corosync member" in signs
         assert "pve03: link 1: connected" in signs
         assert not any("link 0" in sign for sign in signs)
 
     @pytest.mark.parametrize(("online", "alive"), [(1, True), (0, False)])
-    def test_the_cluster_file_system_of_a_peer(self, online: int, alive: bool) -> None:
-        made = world()
+    def test_a_node_that_pmxcfs_on_a_peer_lists_as_online_shows_a_sign_of_life(self, online: int, alive: bool) -> None:
+        cluster = world()
         members = (
             '{"nodename": "pve03", "version": 3, "cluster": {"name": "lab", "version": 3, "nodes": 1, "quorate": 1}, '
             f'"nodelist": {{"pve02": {{"id": 2, "online": {online}}}}}}}'
         )
-        made["pve03"].overrides["members"] = (0, members, "")
-        assert (signs_of_life(gathered(made)) == ("pve03: pmxcfs: online",)) is alive
+        cluster["pve03"].overrides["members"] = (0, members, "")
+        assert (signs_of_life(gather_evidence(cluster)) == ("pve03: pmxcfs: online",)) is alive
 
     @pytest.mark.parametrize(("later", "alive"), [(0, False), (-5, True), (5, True)])
-    def test_its_ha_agent_reports_between_two_readings(self, later: int, alive: bool) -> None:
-        """Whichever of them was first."""
+    def test_an_lrm_timestamp_that_changes_between_two_reads_is_a_sign_of_life(self, later: int, alive: bool) -> None:
+        """The order of the two reads does not matter."""
         facts = facts_of(world())
         files = facts.nodes[0].ha and facts.nodes[0].ha.files.value
         assert files
         first = dict(files.lrms)["pve02"].value
         assert first
         second: Seen[LrmStatus] = Seen("lrm_status", replace(first, timestamp=first.timestamp + later))
-        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
+        probed = unanswered_probes(probe_targets(ENTRY, facts), "pve01", "pve03")
         probed["pve01"] = replace(probed["pve01"], lrm_status=second)
         signs = signs_of_life(build_evidence(ENTRY, facts, Observations(probed)))
         assert signs == (("pve01: LRM: status timestamp advanced by 5 s",) if alive else ())
 
-    def test_one_that_was_seen_before(self) -> None:
-        """Also by somebody who cannot be asked any more."""
+    def test_a_sign_of_life_from_an_earlier_probe_round_still_counts(self) -> None:
+        """The sign counts even if the peer that saw it is no longer available."""
         facts = facts_of(world())
         before = ProbeResult("pve04", ProbeMethod.PING, "10.77.0.2", ProbeSign.ALIVE, "replies")
-        found = build_evidence(
-            ENTRY, facts, Observations(nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03"), (before,))
+        evidence = build_evidence(
+            ENTRY, facts, Observations(unanswered_probes(probe_targets(ENTRY, facts), "pve01", "pve03"), (before,))
         )
-        assert evaluate_evidence(found, Level.E2).alive
+        assert evaluate_evidence(evidence, Level.E2).alive
 
 
 class TestWatchdog:
-    def test_an_armed_node_that_had_its_time(self) -> None:
-        found = gathered(world())
-        assert (level(found), found.fencing[0].seconds_without_quorum) == (Level.E2, 300.0)
+    def test_an_armed_node_reaches_level_e2_after_five_minutes_without_quorum(self) -> None:
+        evidence = gather_evidence(world())
+        assert (level(evidence), evidence.fencing[0].seconds_without_quorum) == (Level.E2, 300.0)
 
-    def test_the_time_of_the_membership_counts_not_that_of_the_agent(self) -> None:
+    def test_an_old_lrm_status_does_not_give_level_e2_after_a_recent_membership_change(self) -> None:
         facts = facts_of(world(), unchanged=30.0)
-        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
+        probed = unanswered_probes(probe_targets(ENTRY, facts), "pve01", "pve03")
         assert level(build_evidence(ENTRY, facts, Observations(probed))) is Level.E1
 
-    def test_the_time_of_the_agent_can_only_speak_against_it(self) -> None:
-        made = world()
-        made.ha.agent_ages["pve02"] = 20
-        assert level(gathered(made)) is Level.E1
+    def test_a_recent_lrm_status_update_prevents_evidence_level_e2(self) -> None:
+        cluster = world()
+        cluster.ha.agent_ages["pve02"] = 20
+        assert level(gather_evidence(cluster)) is Level.E1
 
-    def test_a_node_without_guests_under_ha_has_no_watchdog(self) -> None:
-        made = world()
-        made.ha.agents["pve02"]["state"] = "wait_for_agent_lock"
-        assert level(gathered(made)) is Level.E1
+    def test_a_node_with_an_idle_lrm_gives_no_watchdog_evidence(self) -> None:
+        cluster = world()
+        cluster.ha.agents["pve02"]["state"] = "wait_for_agent_lock"
+        assert level(gather_evidence(cluster)) is Level.E1
 
-    def test_ha_that_is_disarmed_has_none(self) -> None:
-        made = world()
-        made.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
-        assert level(gathered(made)) is Level.E1
+    def test_disarmed_ha_gives_no_watchdog_evidence(self) -> None:
+        cluster = world()
+        cluster.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
+        assert level(gather_evidence(cluster)) is Level.E1
 
-    def test_the_other_side_may_have_quorum(self) -> None:
-        """Two of three nodes are silent: together they would have quorum, and no watchdog would fire."""
-        made = world()
-        made.die("pve03", seconds=300)
-        found = gathered(made)
-        assert (level(found), found.fencing[0].seconds_without_quorum) == (Level.E1, 0)
+    def test_there_is_no_watchdog_evidence_if_the_unresponsive_nodes_could_be_quorate(self) -> None:
+        """Two of three nodes are unresponsive. Together they could have quorum, and then no watchdog would fire."""
+        cluster = world()
+        cluster.die("pve03", seconds=300)
+        evidence = gather_evidence(cluster)
+        assert (level(evidence), evidence.fencing[0].seconds_without_quorum) == (Level.E1, 0)
 
-    def test_expected_votes_set_by_hand_do_not_hide_that(self) -> None:
-        made = world()
-        made.die("pve03", seconds=300)
-        made.expected = 1
-        assert gathered(made).fencing[0].seconds_without_quorum == 0
+    def test_lowered_expected_votes_do_not_hide_that_the_unresponsive_nodes_may_be_quorate(self) -> None:
+        cluster = world()
+        cluster.die("pve03", seconds=300)
+        cluster.expected = 1
+        assert gather_evidence(cluster).fencing[0].seconds_without_quorum == 0
 
     @pytest.mark.parametrize(
         ("flag", "since"),
         [("WaitForAll", 300), ("2Node", 0), ("AutoTieBreaker", 0), ("LastManStanding", 0), ("AllowDownscale", 0)],
     )
-    def test_where_less_than_a_majority_may_be_enough_no_watchdog_has_to_fire(self, flag: str, since: int) -> None:
-        made = world()
-        exit_, text, said = made.answer("pve03", "quorum")
+    def test_quorum_flags_that_allow_a_quorate_minority_prevent_watchdog_evidence(self, flag: str, since: int) -> None:
+        cluster = world()
+        exit_, text, stderr = cluster.answer("pve03", "quorum")
         assert isinstance(text, str)
-        made["pve03"].overrides["quorum"] = (
+        cluster["pve03"].overrides["quorum"] = (
             exit_,
             text.replace("Flags:            ", f"Flags:            {flag} "),
-            said,
+            stderr,
         )
-        assert gathered(made).fencing[0].seconds_without_quorum == since
+        assert gather_evidence(cluster).fencing[0].seconds_without_quorum == since
 
     @pytest.mark.parametrize("option", ["two_node: 1", "auto_tie_breaker: 1", "last_man_standing: 1"])
-    def test_also_where_that_is_written_and_the_node_alone_may_have_been_started_with_it(self, option: str) -> None:
-        made = world()
+    def test_corosync_conf_options_that_allow_a_quorate_minority_prevent_watchdog_evidence(self, option: str) -> None:
+        cluster = world()
         for name in ("pve01", "pve03"):
             for source in ("conf-local", "conf-cluster"):
-                exit_, text, said = made.answer(name, source)
+                exit_, text, stderr = cluster.answer(name, source)
                 assert isinstance(text, str)
-                made[name].overrides[source] = (exit_, text.replace("quorum {\n", f"quorum {{\n  {option}\n"), said)
-        assert gathered(made).fencing[0].seconds_without_quorum == 0
+                cluster[name].overrides[source] = (
+                    exit_,
+                    text.replace("quorum {\n", f"quorum {{\n  {option}\n"),
+                    stderr,
+                )
+        assert gather_evidence(cluster).fencing[0].seconds_without_quorum == 0
 
     @pytest.mark.parametrize(("votes_here", "since"), [(True, 50.0), (False, 0.0)])
-    def test_a_qdevice_counts_from_when_its_vote_brought_quorum(self, votes_here: bool, since: float) -> None:
-        """Until then it may have voted for the other one, whose watchdog had no reason to fire."""
-        made = HaWorld(2)
-        made.device = Device(voteless=set() if votes_here else {"pve01"})
-        made.add("vm:100", "pve02")
-        made.die("pve02", seconds=300)
-        facts = facts_of(made)
+    def test_time_without_quorum_counts_from_when_the_qdevice_voted_for_the_survivor(
+        self, votes_here: bool, since: float
+    ) -> None:
+        """Until then, the QDevice may have voted for the other node, whose watchdog had no reason to fire."""
+        cluster = HaWorld(2)
+        cluster.device = Device(voteless=set() if votes_here else {"pve01"})
+        cluster.add("vm:100", "pve02")
+        cluster.die("pve02", seconds=300)
+        facts = facts_of(cluster)
         alone = frozenset({1})
         formed = Seen("journal", (Formation(NOW - 300, alone), Formation(NOW - 50, alone)))
         facts = replace(facts, nodes=tuple(node.with_value(EVIDENCE, formed) for node in facts.nodes))
-        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01")
+        probed = unanswered_probes(probe_targets(ENTRY, facts), "pve01")
         assert build_evidence(ENTRY, facts, Observations(probed)).fencing[0].seconds_without_quorum == since
 
 
-def test_readings_of_another_machines_bmc_count_for_nothing() -> None:
+def test_power_off_readings_from_the_bmc_of_another_node_are_not_evidence() -> None:
     readings = tuple(PowerReading(at, Power.OFF, "PowerState Off", BmcMachine("pve03")) for at in (1.0, 9.0))
-    found = gathered(world(), power=readings)
-    assert [one.power for one in found.power] == [Power.UNKNOWN, Power.UNKNOWN]
-    assert level(found) is Level.E2
+    evidence = gather_evidence(world(), power=readings)
+    assert [reading.power for reading in evidence.power] == [Power.UNKNOWN, Power.UNKNOWN]
+    assert level(evidence) is Level.E2
 
 
 @pytest.mark.parametrize("proxy", ["ProxyCommand", "pve01", None])
-def test_the_workstation_is_no_vantage_point_behind_a_proxy_of_ssh(proxy: str | None) -> None:
-    made = world()
-    made.die("pve03")
+def test_the_workstation_is_not_a_vantage_point_behind_an_ssh_proxy(proxy: str | None) -> None:
+    cluster = world()
+    cluster.die("pve03")
     entry = replace(ENTRY, openssh=SshDestination("pve02"), proxy=proxy)
 
-    assert level(gathered(made, entry=replace(entry, proxy=""))) is Level.E1
-    assert level(gathered(made, entry=entry)) is Level.E0
-    assert level(gathered(world(), entry=entry)) is not Level.E0
+    assert level(gather_evidence(cluster, entry=replace(entry, proxy=""))) is Level.E1
+    assert level(gather_evidence(cluster, entry=entry)) is Level.E0
+    assert level(gather_evidence(world(), entry=entry)) is not Level.E0

@@ -1,4 +1,4 @@
-"""Until when a node's guests may have written, by its last report to HA."""
+"""Tests the bounds for the last write of a node's guests, which are derived from its last LRM status update."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from tests.support.ha_world import HaWorld
 from tests.support.world import NOW
 
 
-def test_a_node_that_nobody_misses_has_no_end() -> None:
+def test_a_node_that_is_still_a_member_has_no_failure_time_and_may_have_written_until_now() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     facts = world.ha_facts()
 
-    found = last_write_bounds(build_ha_model(facts, membership(facts)), "pve02", missed=0, now=NOW, died=None)
+    bounds = last_write_bounds(build_ha_model(facts, membership(facts)), "pve02", missed=0, now=NOW, died=None)
 
-    assert (found.gone, found.latest) == (0, int(NOW))
+    assert (bounds.gone, bounds.latest) == (0, int(NOW))

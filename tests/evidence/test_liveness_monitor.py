@@ -1,4 +1,4 @@
-"""Nodes that are looked for all the time: what was seen between two questions counts, and what was not seen as well."""
+"""Tests continuous probing: signs of life between two queries count, and failed probes give no evidence."""
 
 from __future__ import annotations
 
@@ -33,38 +33,38 @@ REPLIES = ("0", "", "")
 
 @dataclass
 class Peer(Scripted):
-    """A vantage point that counts its looks.
+    """A vantage point that counts its probe rounds.
 
     Attributes:
-        looks: how many have begun.
-        fails: does it fail to look?
+        rounds: the number of rounds that have started.
+        fails: whether each round fails.
     """
 
-    looks: int = 0
+    rounds: int = 0
     fails: bool = False
     _began: threading.Condition = field(default_factory=threading.Condition)
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Look."""
+        """Count the probe round, and then fail or return the scripted answers."""
         with self._began:
-            self.looks += 1
+            self.rounds += 1
             self._began.notify_all()
         if self.fails:
             raise Unreachable(self.name, "no more sessions", reason=UnreachableReason.NO_SESSION)
         return super().run(argv, timeout=timeout, stdin=stdin)
 
-    def until(self, looks: int) -> None:
-        """Wait until so many looks have begun."""
+    def wait_for_rounds(self, count: int) -> None:
+        """Wait until *count* rounds have started."""
         with self._began:
-            assert self._began.wait_for(lambda: self.looks >= looks, timeout=10)
+            assert self._began.wait_for(lambda: self.rounds >= count, timeout=10)
 
-    def looks_again(self) -> None:
-        """Wait until it has looked by the answers that it has now."""
-        self.until(self.looks + 2)
+    def wait_for_full_round(self) -> None:
+        """Wait until a complete round has used the current answers."""
+        self.wait_for_rounds(self.rounds + 2)
 
 
-class Story:
-    """pve02 is dead, and looked for by two others. This machine cannot look: a gateway stands between."""
+class MonitoredCluster:
+    """pve02 is dead, and two peers probe it. The workstation cannot probe it, because it is behind a gateway."""
 
     def __init__(self) -> None:
         self.world = World(3)
@@ -75,126 +75,133 @@ class Story:
             for name in ("pve02", "pve01", "pve03")
         ]
         nodes = (Peer(name="pve02", fails=True), *self.peers.values())
-        self._lookouts: list[LivenessMonitor] = []
+        self._monitors: list[LivenessMonitor] = []
         self.fleet = Fleet(Environment({}, False), "lab", (), tuple(entries), nodes, Policy())
 
     def _links(self, name: str) -> tuple[tuple[int, str], ...]:
         return tuple((link, f"10.{77 + link}.0.{self.world[name].nodeid}") for link in range(2))
 
     def monitor(self, *dead: str, every: float = 0.02) -> LivenessMonitor:
-        """Somebody new who looks."""
-        self._lookouts.append(LivenessMonitor(self.fleet, dead, every=every))
-        return self._lookouts[-1]
+        """Return a new monitor that presumes the nodes *dead* to be down."""
+        self._monitors.append(LivenessMonitor(self.fleet, dead, every=every))
+        return self._monitors[-1]
 
-    def end(self) -> None:
-        """Nobody looks any more."""
-        for one in self._lookouts:
-            one.stop()
+    def stop_monitors(self) -> None:
+        """Stop all monitors."""
+        for monitor in self._monitors:
+            monitor.stop()
 
-    def ask(self, monitor: LivenessMonitor) -> Observations:
-        """What is known of pve02 now."""
+    def observations(self, monitor: LivenessMonitor) -> Observations:
+        """Return the current observations of pve02."""
         return monitor.observations([self.entry], self.world.facts())["pve02"]
 
 
 @pytest.fixture
-def story() -> Iterator[Story]:
-    made = Story()
-    yield made
-    made.end()
+def cluster() -> Iterator[MonitoredCluster]:
+    cluster = MonitoredCluster()
+    yield cluster
+    cluster.stop_monitors()
 
 
-def alive(found: Observations) -> set[str]:
-    """Who has seen a sign of life."""
-    last = {name for name, one in found.probed.items() for look in one.results if look.sign is ProbeSign.ALIVE}
-    return last | {look.vantage for look in found.signs}
+def witnesses(observations: Observations) -> set[str]:
+    """Return the vantage points that have seen a sign of life."""
+    last = {
+        name
+        for name, probe_round in observations.probed.items()
+        for probe in probe_round.results
+        if probe.sign is ProbeSign.ALIVE
+    }
+    return last | {probe.vantage for probe in observations.signs}
 
 
-def test_a_silent_node_is_silent_from_everybody(story: Story) -> None:
-    found = story.ask(story.monitor("pve02"))
+def test_the_monitor_sees_no_sign_of_life_of_a_dead_node_from_any_vantage_point(cluster: MonitoredCluster) -> None:
+    observations = cluster.observations(cluster.monitor("pve02"))
 
-    assert found.probed.keys() == {WORKSTATION, "pve01", "pve03"}
-    assert alive(found) == set()
-
-
-def test_a_sign_of_life_between_two_questions_counts_though_it_is_silent_again(story: Story) -> None:
-    monitor = story.monitor("pve02")
-    assert alive(story.ask(monitor)) == set()
-
-    story.peers["pve03"].answers[PING] = REPLIES
-    story.peers["pve03"].looks_again()
-    del story.peers["pve03"].answers[PING]
-    story.peers["pve03"].looks_again()
-
-    assert wait_until(lambda: alive(story.ask(monitor)) == {"pve03"})
-    assert alive(story.ask(story.monitor("pve02"))) == set(), "who goes on with the run looks anew"
+    assert observations.probed.keys() == {WORKSTATION, "pve01", "pve03"}
+    assert witnesses(observations) == set()
 
 
-def test_so_does_a_report_of_its_ha_agent(story: Story) -> None:
+def test_the_monitor_remembers_a_sign_of_life_that_occurred_between_two_queries(cluster: MonitoredCluster) -> None:
+    monitor = cluster.monitor("pve02")
+    assert witnesses(cluster.observations(monitor)) == set()
+
+    cluster.peers["pve03"].answers[PING] = REPLIES
+    cluster.peers["pve03"].wait_for_full_round()
+    del cluster.peers["pve03"].answers[PING]
+    cluster.peers["pve03"].wait_for_full_round()
+
+    assert wait_until(lambda: witnesses(cluster.observations(monitor)) == {"pve03"})
+    assert witnesses(cluster.observations(cluster.monitor("pve02"))) == set(), "a resumed run starts with a new monitor"
+
+
+def test_the_monitor_keeps_the_first_lrm_status_so_that_a_later_update_is_detected(cluster: MonitoredCluster) -> None:
     def report(timestamp: int) -> tuple[str, str, str]:
         return "0", json.dumps({"state": "active", "mode": "active", "timestamp": timestamp, "results": {}}), ""
 
-    monitor, peer = story.monitor("pve02"), story.peers["pve01"]
+    monitor, peer = cluster.monitor("pve02"), cluster.peers["pve01"]
     peer.answers["agent-0"] = report(17)
-    story.ask(monitor)
+    cluster.observations(monitor)
     peer.answers["agent-0"] = report(22)
-    peer.looks_again()
+    peer.wait_for_full_round()
 
-    agent = story.ask(monitor).probed["pve01"].lrm_status
-    assert agent is not None
-    assert agent.value is not None
-    assert agent.value.timestamp == 17, "what the cluster's files say now is compared with that"
-
-
-def test_a_node_that_is_being_shut_down_may_answer_until_it_was_found_silent(story: Story) -> None:
-    monitor, peer = story.monitor(), story.peers["pve01"]
-    peer.answers[PING] = REPLIES
-    assert alive(story.ask(monitor)) == {"pve01"}
-
-    del peer.answers[PING]
-    assert wait_until(lambda: alive(story.ask(monitor)) == set())
-
-    peer.answers[PING] = REPLIES
-    peer.looks_again()
-    del peer.answers[PING]
-    peer.looks_again()
-    assert wait_until(lambda: alive(story.ask(monitor)) == {"pve01"})
+    lrm_status = cluster.observations(monitor).probed["pve01"].lrm_status
+    assert lrm_status is not None
+    assert lrm_status.value is not None
+    assert lrm_status.value.timestamp == 17, "the current LRM status is compared with the first"
 
 
-def test_whose_last_look_has_failed_has_not_found_it_silent(story: Story) -> None:
-    monitor = story.monitor("pve02")
-    story.ask(monitor)
-
-    story.peers["pve03"].fails = True
-
-    assert wait_until(lambda: story.ask(monitor).probed.keys() == {WORKSTATION, "pve01"})
-
-
-def test_while_something_is_done_they_are_looked_for_though_nobody_asks(
-    story: Story, monkeypatch: pytest.MonkeyPatch
+def test_signs_of_life_of_a_node_that_shuts_down_persist_only_after_it_was_unresponsive(
+    cluster: MonitoredCluster,
 ) -> None:
-    monitor, peer = story.monitor("pve02"), story.peers["pve03"]
-    story.ask(monitor)
+    monitor, peer = cluster.monitor(), cluster.peers["pve01"]
+    peer.answers[PING] = REPLIES
+    assert witnesses(cluster.observations(monitor)) == {"pve01"}
+
+    del peer.answers[PING]
+    assert wait_until(lambda: witnesses(cluster.observations(monitor)) == set())
+
+    peer.answers[PING] = REPLIES
+    peer.wait_for_full_round()
+    del peer.answers[PING]
+    peer.wait_for_full_round()
+    assert wait_until(lambda: witnesses(cluster.observations(monitor)) == {"pve01"})
+
+
+def test_the_monitor_omits_a_peer_whose_last_probe_round_failed(cluster: MonitoredCluster) -> None:
+    monitor = cluster.monitor("pve02")
+    cluster.observations(monitor)
+
+    cluster.peers["pve03"].fails = True
+
+    assert wait_until(lambda: cluster.observations(monitor).probed.keys() == {WORKSTATION, "pve01"})
+
+
+def test_keep_running_makes_the_monitor_probe_without_being_queried(
+    cluster: MonitoredCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monitor, peer = cluster.monitor("pve02"), cluster.peers["pve03"]
+    cluster.observations(monitor)
     monkeypatch.setattr(watch, "UNASKED", 0.0)
 
     monitor.keep_running()
 
-    peer.until(peer.looks + 20)
+    peer.wait_for_rounds(peer.rounds + 20)
 
 
-def test_everybody_looks_while_the_cluster_is_being_read_and_that_look_serves(story: Story) -> None:
-    monitor = story.monitor("pve02", every=10.0)
-    monitor.begin([story.entry])
-    for peer in story.peers.values():
-        peer.until(1)
+def test_the_monitor_reuses_the_probe_round_that_started_during_fact_collection(cluster: MonitoredCluster) -> None:
+    monitor = cluster.monitor("pve02", every=10.0)
+    monitor.begin([cluster.entry])
+    for peer in cluster.peers.values():
+        peer.wait_for_rounds(1)
 
-    story.ask(monitor)
+    cluster.observations(monitor)
 
-    assert [peer.looks for peer in story.peers.values()] == [1, 1]
+    assert [peer.rounds for peer in cluster.peers.values()] == [1, 1]
 
 
 @pytest.mark.parametrize(("timeout_seconds", "is_read"), [(None, False), (30, True)])
 def test_the_monitor_waits_for_a_slow_bmc_if_its_timeout_is_raised(
-    story: Story, monkeypatch: pytest.MonkeyPatch, timeout_seconds: float | None, is_read: bool
+    cluster: MonitoredCluster, monkeypatch: pytest.MonkeyPatch, timeout_seconds: float | None, is_read: bool
 ) -> None:
     def status() -> PowerReading:
         time.sleep(0.3)
@@ -204,6 +211,6 @@ def test_the_monitor_waits_for_a_slow_bmc_if_its_timeout_is_raised(
     monkeypatch.setattr(liveness_monitor, "MAX_PROBE_AGE", 0.02)
     monkeypatch.setattr(liveness_monitor, "bmc_of", lambda *_: Mock(node="pve02", status=status))
     bmc = BmcEntry("redfish", Endpoint("127.0.0.1", 1), "u", timeout_seconds=timeout_seconds)
-    story.entry = replace(story.entry, bmc=bmc)
+    cluster.entry = replace(cluster.entry, bmc=bmc)
 
-    assert bool(story.ask(story.monitor("pve02")).power) is is_read
+    assert bool(cluster.observations(cluster.monitor("pve02")).power) is is_read

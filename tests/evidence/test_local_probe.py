@@ -1,4 +1,7 @@
-"""Probes from this host: only a probe that was sent and not answered is silent. No packet is sent in these tests."""
+"""Tests probes from the workstation, without sending any packet.
+
+Only a probe that was sent and not answered shows that a node is unresponsive.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +88,9 @@ def host(monkeypatch: pytest.MonkeyPatch) -> Host:
         (AttributeError("no such call"), ProbeSign.UNKNOWN),
     ],
 )
-def test_a_failed_connection(host: Host, error: Exception, sign: ProbeSign) -> None:
+def test_a_failed_tcp_probe_from_the_workstation_is_classified_by_its_error(
+    host: Host, error: Exception, sign: ProbeSign
+) -> None:
     host.error = error
 
     assert host.probe(ProbeMethod.TCP) is sign
@@ -106,7 +111,9 @@ def test_a_failed_connection(host: Host, error: Exception, sign: ProbeSign) -> N
         (None, ProbeSign.UNKNOWN),
     ],
 )
-def test_the_result_of_ping(host: Host, ping: FakePing | None, sign: ProbeSign) -> None:
+def test_a_ping_from_the_workstation_is_classified_by_exit_status_and_error_text(
+    host: Host, ping: FakePing | None, sign: ProbeSign
+) -> None:
     host.ping = ping
 
     assert host.probe(ProbeMethod.PING) is sign

@@ -1,4 +1,4 @@
-"""What speaks against cutting a node's power, and what has to be typed for it."""
+"""Tests the findings and the confirmation text for powering off a node, and the exit codes of the power report."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
 ON = PowerReading(1.0, Power.ON, "PowerState On", BmcMachine("pve02"))
 
 
-def test_a_dead_node_asks_for_its_name() -> None:
+def test_powering_off_a_dead_node_requires_only_its_name_as_confirmation() -> None:
     world = World(3)
     world.kill("pve02")
     viewers = quorate_viewers(world.facts(), ENTRY)
@@ -33,43 +33,48 @@ def test_a_dead_node_asks_for_its_name() -> None:
     )
 
 
-def test_a_living_member_asks_for_more() -> None:
+def test_powering_off_a_quorate_member_requires_kill_and_its_name_as_confirmation() -> None:
     viewers = quorate_viewers(World(3).facts(), ENTRY)
     assert viewers == ("pve01", "pve02", "pve03")
     assert power_off_confirmation(ENTRY, viewers) == "kill pve02"
-    assert [(one.code, one.acceptable) for one in power_off_findings(ENTRY, ON, viewers)] == [("EVD-E-0006", True)]
+    assert [(finding.code, finding.acceptable) for finding in power_off_findings(ENTRY, ON, viewers)] == [
+        ("EVD-E-0006", True)
+    ]
 
 
-def test_the_vote_that_the_others_need_asks_for_still_more() -> None:
+def test_a_power_off_that_would_break_quorum_requires_a_confirmation_that_says_so() -> None:
     world = World(3)
     world.kill("pve03")
     facts = world.facts()
     viewers, needed = quorate_viewers(facts, ENTRY), quorum_loss_reason(facts, ENTRY)
     assert power_off_confirmation(ENTRY, viewers, needed) == "kill pve02 and quorum"
-    assert [one.code for one in power_off_findings(ENTRY, ON, viewers, needed=needed)] == ["EVD-E-0006", "EVD-E-0007"]
+    assert [finding.code for finding in power_off_findings(ENTRY, ON, viewers, needed=needed)] == [
+        "EVD-E-0006",
+        "EVD-E-0007",
+    ]
     assert quorum_loss_reason(World(3).facts(), ENTRY) == ""
 
 
-def test_a_run_that_may_be_at_work_there_is_named() -> None:
-    (found,) = power_off_findings(ENTRY, ON, (), run="20261121-032104-0001")
-    assert (found.code, found.acceptable) == ("EVD-W-0008", True)
-    assert "20261121-032104-0001" in found.message
+def test_power_off_warns_about_a_run_that_may_be_active_on_the_node() -> None:
+    (finding,) = power_off_findings(ENTRY, ON, (), run="20261121-032104-0001")
+    assert (finding.code, finding.acceptable) == ("EVD-W-0008", True)
+    assert "20261121-032104-0001" in finding.message
 
 
-def test_a_node_that_is_alone_has_no_quorum_to_lose() -> None:
+def test_an_isolated_node_is_in_no_quorate_membership_before_a_power_off() -> None:
     world = World(3)
     world["pve02"].part = 1
     assert quorate_viewers(world.facts(), ENTRY) == ()
 
 
 @pytest.mark.parametrize("name", ["pve03", "pve03.example.net"])
-def test_the_bmc_of_another_machine_is_never_acceptable(name: str) -> None:
+def test_power_off_through_the_bmc_of_another_node_cannot_be_accepted(name: str) -> None:
     reading = PowerReading(1.0, Power.ON, "PowerState On", BmcMachine(name, serial="X1"))
-    (found,) = power_off_findings(ENTRY, reading, ())
-    assert (found.code, found.acceptable, found.evidence) == ("EVD-E-0005", False, ("serial number X1",))
+    (finding,) = power_off_findings(ENTRY, reading, ())
+    assert (finding.code, finding.acceptable, finding.evidence) == ("EVD-E-0005", False, ("serial number X1",))
 
 
-def test_its_guests_are_named_by_any_nodes_list() -> None:
+def test_power_off_lists_the_guests_of_a_dead_node_as_its_peers_report_them() -> None:
     world = World(3)
     world["pve02"].vms = {100: "running"}
     world["pve03"].vms = {101: "running"}
@@ -90,6 +95,8 @@ def test_its_guests_are_named_by_any_nodes_list() -> None:
         (PowerOutcome.NOT_PROVEN, Power.UNKNOWN, ExitCode.OUTCOME_UNKNOWN),
     ],
 )
-def test_exit_codes(outcome: PowerOutcome, power: Power, exit_code: ExitCode) -> None:
+def test_the_exit_code_of_a_power_report_follows_its_outcome_and_power_state(
+    outcome: PowerOutcome, power: Power, exit_code: ExitCode
+) -> None:
     report = PowerReport("lab", "pve02", "pve02", "redfish x", outcome, (PowerReading(1.0, power, ""),))
     assert report.exit_code is exit_code

@@ -1,4 +1,4 @@
-"""Cutting a node's power: proven by two readings of off some seconds apart, whatever became of the order's answer."""
+"""Tests that a power-off is confirmed by two readings some seconds apart, even if the BMC's response is lost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pvefleet.evidence.power_off import POWER_TIMEOUT, is_confirmed_off, power_o
 
 @dataclass
 class Clock:
-    """A clock that only pauses move."""
+    """A clock that advances only when ``pause`` is called."""
 
     now: float = 100.0
     paused: list[float] = field(default_factory=list)
@@ -30,17 +30,17 @@ class Clock:
 
 @dataclass
 class ScriptedBmc:
-    """A BMC that reads as it is told, the last word for ever; None is no answer."""
+    """A BMC that returns scripted power states and then repeats the last one. None means that it does not respond."""
 
     clock: Clock
-    says: list[Power | None]
-    order: Exception | None = None
-    orders: int = 0
+    states: list[Power | None]
+    off_error: Exception | None = None
+    off_calls: int = 0
     node: str = "pve02"
     where: str = "scripted"
 
     def status(self) -> PowerReading:
-        power = self.says.pop(0) if len(self.says) > 1 else self.says[0]
+        power = self.states.pop(0) if len(self.states) > 1 else self.states[0]
         if power is None:
             raise BmcError("pve02", "no answer")
         return PowerReading(self.clock(), power, power.value)
@@ -49,13 +49,13 @@ class ScriptedBmc:
         return None
 
     def off(self) -> None:
-        self.orders += 1
-        if self.order is not None:
-            raise self.order
+        self.off_calls += 1
+        if self.off_error is not None:
+            raise self.off_error
 
 
 @pytest.mark.parametrize(
-    ("says", "outcome"),
+    ("states", "outcome"),
     [
         ([Power.OFF], PowerOutcome.OFF),
         ([Power.ON, Power.ON, Power.OFF], PowerOutcome.OFF),
@@ -67,25 +67,27 @@ class ScriptedBmc:
         ([Power.UNKNOWN], PowerOutcome.NOT_PROVEN),
     ],
 )
-def test_the_state_decides(says: list[Power | None], outcome: PowerOutcome) -> None:
+def test_the_outcome_of_a_power_off_follows_the_power_states_that_the_bmc_reports(
+    states: list[Power | None], outcome: PowerOutcome
+) -> None:
     clock = Clock()
-    bmc = ScriptedBmc(clock, says)
-    cut = power_off(bmc, clock=clock, pause=clock.pause)
-    assert (cut.outcome, bmc.orders, cut.note) == (outcome, 1, "")
+    bmc = ScriptedBmc(clock, states)
+    result = power_off(bmc, clock=clock, pause=clock.pause)
+    assert (result.outcome, bmc.off_calls, result.note) == (outcome, 1, "")
     if outcome is PowerOutcome.OFF:
-        assert [one.power for one in cut.readings[-3:]] == [Power.OFF] * 3
+        assert [reading.power for reading in result.readings[-3:]] == [Power.OFF] * 3
     else:
         assert clock.now == pytest.approx(100.0 + POWER_TIMEOUT, abs=1.0)
 
 
-def test_an_order_whose_answer_was_lost_is_watched_like_any_other() -> None:
+def test_a_power_off_is_still_verified_when_the_bmc_response_is_lost() -> None:
     clock = Clock()
     bmc = ScriptedBmc(clock, [Power.ON, Power.OFF], OutcomeUnknown("pve02", "the answer was lost"))
-    cut = power_off(bmc, clock=clock, pause=clock.pause)
-    assert (cut.outcome, cut.note) == (PowerOutcome.OFF, "the answer was lost")
+    result = power_off(bmc, clock=clock, pause=clock.pause)
+    assert (result.outcome, result.note) == (PowerOutcome.OFF, "the answer was lost")
 
 
-def test_an_order_that_was_not_given_changes_nothing() -> None:
+def test_a_power_off_that_the_bmc_refuses_raises_without_waiting() -> None:
     clock = Clock()
     with pytest.raises(BmcError):
         power_off(ScriptedBmc(clock, [Power.ON], BmcError("pve02", "refused")), clock=clock, pause=clock.pause)
@@ -93,7 +95,7 @@ def test_an_order_that_was_not_given_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize(
-    ("readings", "proven"),
+    ("readings", "confirmed"),
     [
         ([], False),
         ([(0, Power.OFF)], False),
@@ -103,12 +105,16 @@ def test_an_order_that_was_not_given_changes_nothing() -> None:
         ([(0, Power.OFF), (3, Power.OFF), (4, Power.ON)], False),
     ],
 )
-def test_off_twice_in_a_row(readings: list[tuple[float, Power]], proven: bool) -> None:
-    assert is_confirmed_off([PowerReading(at, power, "") for at, power in readings]) is proven
+def test_power_off_is_confirmed_only_by_consecutive_off_readings_two_seconds_apart(
+    readings: list[tuple[float, Power]], confirmed: bool
+) -> None:
+    assert is_confirmed_off([PowerReading(at, power, "") for at, power in readings]) is confirmed
 
 
 @pytest.mark.parametrize(("now", "paused"), [(100.0, [2.5]), (101.5, [1.0]), (110.0, []), (90.0, [2.5])])
-def test_a_second_reading_waits_until_it_counts(now: float, paused: list[float]) -> None:
+def test_the_second_power_reading_waits_only_for_the_rest_of_the_minimum_interval(
+    now: float, paused: list[float]
+) -> None:
     clock = Clock(now)
     wait_between_readings(PowerReading(100.0, Power.OFF, ""), clock=clock, pause=clock.pause)
     assert clock.paused == paused
@@ -126,7 +132,7 @@ def test_a_slow_bmc_gets_time_to_confirm_the_power_off() -> None:
     assert power_off(bmc, clock=clock, pause=clock.pause).outcome is PowerOutcome.OFF  # type: ignore[arg-type]
 
 
-def test_an_unknown_reading_includes_the_setting_that_helps() -> None:
+def test_an_unknown_power_reading_includes_the_hint_of_the_bmc_error() -> None:
     bmc = Mock(status=Mock(side_effect=BmcError("pve02", "timed out", hint="raise timeout_seconds")))
 
     assert read_power(bmc, Clock()).why == "timed out; raise timeout_seconds"

@@ -1,4 +1,4 @@
-"""Looking for silent nodes: what each answer of a socket or a ping means, and what the script really does."""
+"""Tests how TCP and ping probes of unresponsive nodes are classified, with scripted answers and with real sockets."""
 
 from __future__ import annotations
 
@@ -20,24 +20,24 @@ from pvefleet.evidence.probe_types import ProbeAddress, Suspect
 from pvefleet.fleet.local import LocalNode
 from tests.support.vantage import Scripted
 
-OUTSIDE, LINK = Endpoint("127.0.0.9", 2222), Endpoint("10.77.0.2", 22)
-PVE02 = Suspect("alias02", "pve02", (ProbeAddress(OUTSIDE),), (ProbeAddress(LINK),))
+FORWARDED, LINK = Endpoint("127.0.0.9", 2222), Endpoint("10.77.0.2", 22)
+PVE02 = Suspect("alias02", "pve02", (ProbeAddress(FORWARDED),), (ProbeAddress(LINK),))
 NOW = 1_795_000_000.0
 
 
-def seen(
-    way: ProbeMethod, status: str, text: str = "", said: str = "", *, at: Endpoint = LINK
+def classify(
+    method: ProbeMethod, status: str, text: str = "", stderr: str = "", *, at: Endpoint = LINK
 ) -> tuple[ProbeSign, str]:
-    """What one answer is taken for."""
-    node = Scripted({f"{way.value}-0-0": (status, text, said)})
+    """Return the sign and the reason that one scripted probe answer produces."""
+    node = Scripted({f"{method.value}-0-0": (status, text, stderr)})
     suspect = Suspect("alias02", "pve02", (), (ProbeAddress(at),))
     probed = run_probes(node, build_probe_script([suspect]), vantage="pve01", nonce="feedface")["alias02"]
-    (look,) = (one for one in probed.results if one.way is way)
-    return look.sign, look.why
+    (result,) = (probe for probe in probed.results if probe.way is method)
+    return result.sign, result.why
 
 
 @pytest.mark.parametrize(
-    ("status", "text", "said", "sign"),
+    ("status", "text", "stderr", "sign"),
     [
         ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", ProbeSign.ALIVE),
         ("0", "connected\nsilent\n", "", ProbeSign.ALIVE),
@@ -54,12 +54,14 @@ def seen(
         ("0", "", "", ProbeSign.UNKNOWN),
     ],
 )
-def test_a_connection_from_a_peer(status: str, text: str, said: str, sign: ProbeSign) -> None:
-    assert seen(ProbeMethod.TCP, status, text, said)[0] is sign
+def test_a_tcp_probe_from_a_peer_is_classified_by_exit_status_and_output(
+    status: str, text: str, stderr: str, sign: ProbeSign
+) -> None:
+    assert classify(ProbeMethod.TCP, status, text, stderr)[0] is sign
 
 
 @pytest.mark.parametrize(
-    ("status", "text", "said", "sign"),
+    ("status", "text", "stderr", "sign"),
     [
         ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", ProbeSign.ALIVE),
         ("0", "connected\nsilent\n", "", ProbeSign.SILENT),
@@ -69,12 +71,14 @@ def test_a_connection_from_a_peer(status: str, text: str, said: str, sign: Probe
         ("1", "", "tcp: connect: Connection refused", ProbeSign.UNKNOWN),
     ],
 )
-def test_behind_a_forwarder_only_the_greeting_counts(status: str, text: str, said: str, sign: ProbeSign) -> None:
-    assert seen(ProbeMethod.TCP, status, text, said, at=OUTSIDE)[0] is sign
+def test_only_an_ssh_banner_is_a_sign_of_life_behind_a_port_forwarder(
+    status: str, text: str, stderr: str, sign: ProbeSign
+) -> None:
+    assert classify(ProbeMethod.TCP, status, text, stderr, at=FORWARDED)[0] is sign
 
 
 @pytest.mark.parametrize(
-    ("status", "said", "sign"),
+    ("status", "stderr", "sign"),
     [
         ("0", "", ProbeSign.ALIVE),
         ("1", "", ProbeSign.SILENT),
@@ -83,41 +87,43 @@ def test_behind_a_forwarder_only_the_greeting_counts(status: str, text: str, sai
         ("127", "ping: not found", ProbeSign.UNKNOWN),
     ],
 )
-def test_a_ping(status: str, said: str, sign: ProbeSign) -> None:
-    assert seen(ProbeMethod.PING, status, "", said)[0] is sign
+def test_a_ping_from_a_peer_is_classified_by_its_exit_status(status: str, stderr: str, sign: ProbeSign) -> None:
+    assert classify(ProbeMethod.PING, status, "", stderr)[0] is sign
 
 
-def test_a_forwarder_is_not_pinged() -> None:
-    assert [way for way, _ in ProbeAddress(OUTSIDE).paths] == [ProbeMethod.TCP]
+def test_a_port_forwarder_is_probed_by_tcp_only_and_not_pinged() -> None:
+    assert [method for method, _ in ProbeAddress(FORWARDED).paths] == [ProbeMethod.TCP]
 
 
 class TestPeer:
-    def test_it_reads_the_agent_again(self) -> None:
-        agent = json.dumps({"state": "active", "mode": "active", "timestamp": 17, "results": {}})
-        node = Scripted({"agent-0": ("0", agent, "")})
+    def test_the_probe_script_also_reads_the_lrm_status_of_the_probed_node(self) -> None:
+        lrm_status = json.dumps({"state": "active", "mode": "active", "timestamp": 17, "results": {}})
+        node = Scripted({"agent-0": ("0", lrm_status, "")})
         probed = run_probes(node, build_probe_script([PVE02]), vantage="pve01", nonce="feedface")["alias02"]
         assert probed.lrm_status is not None
         assert probed.lrm_status.value is not None
         assert probed.lrm_status.value.timestamp == 17
 
-    def test_several_nodes_cost_one_round_trip(self) -> None:
+    def test_one_probe_script_returns_the_results_for_several_nodes(self) -> None:
         other = Suspect("pve03", "pve03", (), (ProbeAddress(Endpoint("10.77.0.3", 22)),))
         node = Scripted({"ping-1-0": ("0", "", "")})
         probed = run_probes(node, build_probe_script([PVE02, other]), vantage="pve01", nonce="feedface")
-        signs = {name: [(one.place, one.sign) for one in found.results] for name, found in probed.items()}
+        signs = {
+            name: [(probe.place, probe.sign) for probe in probe_round.results] for name, probe_round in probed.items()
+        }
         assert signs == {
             "alias02": [("10.77.0.2:22", ProbeSign.SILENT), ("10.77.0.2", ProbeSign.SILENT)],
             "pve03": [("10.77.0.3:22", ProbeSign.SILENT), ("10.77.0.3", ProbeSign.ALIVE)],
         }
 
-    def test_an_answer_that_breaks_off_is_none(self) -> None:
+    def test_truncated_output_of_the_probe_script_raises_outcome_unknown(self) -> None:
         with pytest.raises(OutcomeUnknown):
             run_probes(Scripted(broken=True), build_probe_script([PVE02]), vantage="pve01", nonce="feedface")
 
 
 @contextmanager
 def listening(greeting: bytes, *, hang_up: str = "") -> Iterator[Endpoint]:
-    """Something that takes connections: it greets, is silent, or hangs up politely or with a reset."""
+    """Run a loopback server that sends *greeting*, and then keeps the connection open, closes it or resets it."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         held: list[socket.socket] = []
 
@@ -170,11 +176,13 @@ class TestRealSockets:
             (b"", "reset", ProbeSign.UNKNOWN, "the port forwarder closed the connection"),
         ],
     )
-    def test_forwarded_port(self, probe: Probe, greeting: bytes, hang_up: str, sign: ProbeSign, why: str) -> None:
+    def test_a_probe_of_a_forwarded_port_distinguishes_banner_no_response_and_hang_up(
+        self, probe: Probe, greeting: bytes, hang_up: str, sign: ProbeSign, why: str
+    ) -> None:
         with listening(greeting, hang_up=hang_up) as endpoint:
             assert [(result.sign, result.why) for result in probe(endpoint)] == [(sign, why)]
 
-    def test_where_nobody_listens(self, probe: Probe) -> None:
+    def test_a_probe_of_a_closed_forwarded_port_is_inconclusive(self, probe: Probe) -> None:
         with socket.create_server(("127.0.0.1", 0)) as closed:
             endpoint = Endpoint(*closed.getsockname())
         (result,) = probe(endpoint)

@@ -1,4 +1,4 @@
-"""What speaks against switching a node on: one thing at a time goes wrong in a cluster that would take it back."""
+"""Tests the findings that block powering on a node. Each case adds one problem to a cluster where it is safe."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ from tests.support.world import NOW
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
 RELEASED = Path(__file__).parents[1] / "fixtures/released/3c29f6f/runs"
 BEFORE, SINCE = "2026-11-18T03:00:00Z", "2026-11-18T12:00:00Z"
-"""Before the last word of pve02, and after it: the world's time is half past eleven."""
+"""Times before and after the last LRM status update of pve02. The time in the cluster model is 11:30."""
 
 
-def well() -> Cluster:
-    """pve02 was shut down an hour ago; its guest 100 went to pve03 before, and is replicated back."""
+def safe_cluster() -> Cluster:
+    """Return a cluster in which pve02 was shut down an hour ago.
+
+    Its guest 100 was moved to pve03 before that, and has a replication job back to pve02.
+    """
     world = Cluster(3)
     world.kill("pve02")
     world.ha.agent_ages["pve02"] = HOUR
@@ -35,43 +38,43 @@ def well() -> Cluster:
     return world
 
 
-def run(
-    procedure: str, now: RunState | None = RunState.DONE, *, at: str = SINCE, number: int = 1, **changed: str
+def recorded_run(
+    procedure: str, state: RunState | None = RunState.DONE, *, at: str = SINCE, number: int = 1, **replacements: str
 ) -> KnownRun:
-    """A genuine run, which ended as *now* says; in its options, premise and journal words are *changed*."""
+    """Return a recorded run that ended in *state*, with *replacements* applied to its options, premise and journal."""
     left = Left.read(RELEASED / f"{procedure}.json")
     journal = next(text for files in left.nodes.values() for name, text in files.items() if name.endswith("/journal"))
     header = read_header(left.header)
     options, premise = header.options, header.premise
-    for before, after in changed.items():
+    for before, after in replacements.items():
         options, premise, journal = (text.replace(before, after) for text in (options, premise, journal))
     name = f"20261118-12000{number}-0001"
     header = replace(header, id=name, started=at, options=options, premise=premise)
-    end = (Entry(1, 99, at, "", str(now)),) if now else ()
+    end = (Entry(1, 99, at, "", str(state)),) if state else ()
     return KnownRun(header, (*read_entries(journal), *end))
 
 
-def said(world: Cluster, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
+def finding_keys(world: Cluster, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
     known = KnownRuns(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
-    found = list(power_on_findings(world.facts(*READS), ENTRY, known))
-    assert [objection(one) for one in found] == [""] * len(found)
-    return [f"{one.code}:{one.subject}" for one in found]
+    findings = list(power_on_findings(world.facts(*READS), ENTRY, known))
+    assert [objection(finding) for finding in findings] == [""] * len(findings)
+    return [f"{finding.code}:{finding.subject}" for finding in findings]
 
 
 FORCED = {'"forced": false': '"forced": true'}
 REMOVED = {"pve04": "pve02"}
 
 
-def unlisted(world: Cluster) -> None:
+def remove_from_node_list(world: Cluster) -> None:
     world.alone.add("pve02")
 
 
 @dataclass(frozen=True)
 class Danger:
-    """One thing that is wrong, and what is said of it."""
+    """One problem, and the finding that it causes."""
 
     finding: str
-    spoil: Callable[[Cluster], object] = lambda _world: None
+    apply: Callable[[Cluster], object] = lambda _world: None
     runs: tuple[KnownRun, ...] = ()
     unread: tuple[str, ...] = ("pve02",)
 
@@ -95,12 +98,12 @@ def local_mode(world: Cluster) -> None:
 
 
 def recovered(world: Cluster) -> None:
-    """HA has started it on pve03, and the scheduler there has turned its job round."""
+    """Add a guest that HA has recovered on pve03, where the scheduler has reversed its replication job."""
     world.job("104-0", "pve02", on="pve03", synced=None, tried=60, fails=1, error="no route to host")
 
 
 def moved_by_hand(world: Cluster) -> None:
-    """The job still leads to the copy that the guest runs from now."""
+    """Add a manually moved guest whose replication job still targets the node on which the guest now runs."""
     world.job("104-0", "pve03", on="pve03", source="pve02", synced=None)
 
 
@@ -109,29 +112,35 @@ def owner_unread(world: Cluster) -> None:
 
 
 DANGERS = {
-    "its run removed it": Danger("REM-W-0006:pve02", unlisted, (run("cluster.remove", **REMOVED),)),
-    "removed by hand": Danger("REM-W-0006:pve02", lambda world: (unlisted(world), world.left.append("pve02"))),
-    "removed, and one that missed it still lists it": Danger(
-        "REM-W-0006:pve02", two_left_without_quorum, (run("cluster.remove", **REMOVED),)
+    "its run removed it": Danger(
+        "REM-W-0006:pve02", remove_from_node_list, (recorded_run("cluster.remove", **REMOVED),)
     ),
-    "not known": Danger("CFG-W-0006:pve02", unlisted),
+    "removed by hand": Danger(
+        "REM-W-0006:pve02", lambda world: (remove_from_node_list(world), world.left.append("pve02"))
+    ),
+    "removed, and one that missed it still lists it": Danger(
+        "REM-W-0006:pve02", two_left_without_quorum, (recorded_run("cluster.remove", **REMOVED),)
+    ),
+    "not known": Danger("CFG-W-0006:pve02", remove_from_node_list),
     "fewer votes expected now": Danger("QUO-W-0003:pve02", lambda world: setattr(world, "expected", 2)),
     "pmxcfs in local mode": Danger("QUO-W-0003:pve02", local_mode),
-    "votes expected since": Danger("QUO-W-0003:pve02", runs=(run("cluster.expected"),)),
-    "votes expected, and given up": Danger("QUO-W-0003:pve02", runs=(run("cluster.expected", RunState.CLEANED),)),
-    "failed over by forced quorum": Danger("QUO-W-0003:pve02", runs=(run("guest.failover", **FORCED),)),
+    "votes expected since": Danger("QUO-W-0003:pve02", runs=(recorded_run("cluster.expected"),)),
+    "votes expected, and given up": Danger(
+        "QUO-W-0003:pve02", runs=(recorded_run("cluster.expected", RunState.CLEANED),)
+    ),
+    "failed over by forced quorum": Danger("QUO-W-0003:pve02", runs=(recorded_run("guest.failover", **FORCED),)),
     "another one removed by forced quorum": Danger(
-        "QUO-W-0003:pve02", runs=(run("cluster.remove", **{'"votes": 0': '"votes": 2'}),)
+        "QUO-W-0003:pve02", runs=(recorded_run("cluster.remove", **{'"votes": 0': '"votes": 2'}),)
     ),
     "nobody answers": Danger("QUO-W-0003:pve02", all_off),
     "nobody says how many votes are expected": Danger("QUO-W-0003:pve02", frozen),
     "nobody's journals were read": Danger("QUO-W-0003:pve02", unread=("pve01", "pve02", "pve03")),
-    "being failed over": Danger("RUN-W-0001:20261118-120001-0001", runs=(run("guest.failover", None),)),
+    "being failed over": Danger("RUN-W-0001:20261118-120001-0001", runs=(recorded_run("guest.failover", None),)),
     "being removed": Danger(
-        "RUN-W-0001:20261118-120001-0001", runs=(run("cluster.remove", None, at=BEFORE, **REMOVED),)
+        "RUN-W-0001:20261118-120001-0001", runs=(recorded_run("cluster.remove", None, at=BEFORE, **REMOVED),)
     ),
     "votes being lowered": Danger(
-        "RUN-W-0001:20261118-120001-0001", runs=(run("cluster.expected", RunState.STOPPED, at=BEFORE),)
+        "RUN-W-0001:20261118-120001-0001", runs=(recorded_run("cluster.expected", RunState.STOPPED, at=BEFORE),)
     ),
     "recovered by HA": Danger("FOV-W-0020:104", recovered),
     "moved by hand": Danger("FOV-W-0020:104", moved_by_hand),
@@ -140,68 +149,73 @@ DANGERS = {
 
 
 @pytest.mark.parametrize("danger", DANGERS.values(), ids=DANGERS)
-def test_each_danger_is_told_and_nothing_else(danger: Danger) -> None:
-    world = well()
-    assert said(world) == []
+def test_each_power_on_danger_produces_exactly_its_own_finding(danger: Danger) -> None:
+    world = safe_cluster()
+    assert finding_keys(world) == []
 
-    danger.spoil(world)
+    danger.apply(world)
 
-    assert said(world, *danger.runs, unread=danger.unread) == [danger.finding]
+    assert finding_keys(world, *danger.runs, unread=danger.unread) == [danger.finding]
 
 
 HARMLESS = {
-    "quorum was forced before it was last heard": (run("cluster.expected", at=BEFORE),),
-    "everybody was back since": (run("cluster.expected-restore", number=2), run("cluster.expected")),
-    "that was taken back": (run("cluster.expected", RunState.UNDONE),),
-    "its guests were moved by a majority": (run("guest.failover"),),
+    "quorum was forced before it was last heard": (recorded_run("cluster.expected", at=BEFORE),),
+    "everybody was back since": (recorded_run("cluster.expected-restore", number=2), recorded_run("cluster.expected")),
+    "that was taken back": (recorded_run("cluster.expected", RunState.UNDONE),),
+    "its guests were moved by a majority": (recorded_run("guest.failover"),),
     "it was removed, and has joined again": (
-        run("cluster.join", number=2, pve03="pve02"),
-        run("cluster.remove", **REMOVED),
+        recorded_run("cluster.join", number=2, pve03="pve02"),
+        recorded_run("cluster.remove", **REMOVED),
     ),
-    "another one was removed": (run("cluster.remove"),),
-    "another one is being failed over": (run("guest.failover", None, pve02="pve03"),),
+    "another one was removed": (recorded_run("cluster.remove"),),
+    "another one is being failed over": (recorded_run("guest.failover", None, pve02="pve03"),),
 }
 
 
 @pytest.mark.parametrize("runs", HARMLESS.values(), ids=HARMLESS)
-def test_what_is_no_danger_keeps_no_node_off(runs: tuple[KnownRun, ...]) -> None:
-    assert said(well(), *runs) == []
+def test_harmless_runs_in_the_journals_do_not_block_a_power_on(runs: tuple[KnownRun, ...]) -> None:
+    assert finding_keys(safe_cluster(), *runs) == []
 
 
-def test_a_node_that_has_nothing_of_the_cluster_any_more_may_come_back() -> None:
-    world = well()
-    unlisted(world)
-    assert said(world, run("cluster.reset", number=2, pve03="pve02"), run("cluster.remove", **REMOVED)) == []
+def test_a_removed_node_may_be_powered_on_after_its_cluster_state_was_reset() -> None:
+    world = safe_cluster()
+    remove_from_node_list(world)
+    assert (
+        finding_keys(
+            world, recorded_run("cluster.reset", number=2, pve03="pve02"), recorded_run("cluster.remove", **REMOVED)
+        )
+        == []
+    )
 
 
-def test_a_member_brings_nothing_that_the_others_do_not_know() -> None:
-    """Before a cycle: it is not away yet."""
+def test_lowered_expected_votes_do_not_block_the_power_cycle_of_a_current_member() -> None:
+    """This is the situation before a power cycle, when the node is still online."""
     world = Cluster(3)
     world.kill("pve03")
     world.expected = 2
-    assert said(world, run("cluster.expected")) == []
+    assert finding_keys(world, recorded_run("cluster.expected")) == []
 
 
-def test_a_job_that_is_off_overwrites_nothing() -> None:
-    world = well()
+def test_a_disabled_replication_job_does_not_block_powering_on_its_target() -> None:
+    world = safe_cluster()
     world.job("104-0", "pve02", on="pve03", synced=None, disable=True)
-    assert said(world) == []
+    assert finding_keys(world) == []
 
 
-def test_where_the_whole_site_is_off_the_first_node_can_be_answered_for() -> None:
-    world = well()
+def test_power_on_suggests_an_accept_for_the_first_node_when_all_nodes_are_off() -> None:
+    world = safe_cluster()
     all_off(world)
-    (found,) = power_on_findings(world.facts(*READS), ENTRY, KnownRuns((), (), (), ()))
-    assert found.fix.endswith("--accept QUO-W-0003:pve02='the whole site was off'")
+    (finding,) = power_on_findings(world.facts(*READS), ENTRY, KnownRuns((), (), (), ()))
+    assert finding.fix.endswith("--accept QUO-W-0003:pve02='the whole site was off'")
 
 
-def test_the_guests_that_would_start_twice_are_named() -> None:
-    known = KnownRuns((run("guest.failover", **FORCED),), (), (), ())
-    (found,) = power_on_findings(well().facts(*READS), ENTRY, known)
-    assert "100, 101" in found.evidence[-1]
+def test_power_on_after_a_forced_failover_names_the_guests_that_could_start_twice() -> None:
+    known = KnownRuns((recorded_run("guest.failover", **FORCED),), (), (), ())
+    (finding,) = power_on_findings(safe_cluster().facts(*READS), ENTRY, known)
+    assert "100, 101" in finding.evidence[-1]
 
 
-def test_the_last_word_of_a_node_is_its_agents() -> None:
-    facts = well().facts(*READS)
+def test_last_lrm_update_returns_the_status_timestamp_or_none_for_an_unknown_node() -> None:
+    facts = safe_cluster().facts(*READS)
     assert last_lrm_update(facts, "pve02") == int(NOW - HOUR)
     assert last_lrm_update(facts, "pve09") is None

@@ -1,4 +1,4 @@
-"""How the ladder of evidence and a node's power look, and that their documents fit the schemas."""
+"""Tests the text output of the evidence and power reports, and that their JSON documents match the schemas."""
 
 from __future__ import annotations
 
@@ -34,32 +34,32 @@ ON = PowerReading(1.0, Power.ON, 'PowerState "On" by redfish b:443', BmcMachine(
 
 
 def evidence_report(
-    sign: ProbeSign, *, power: tuple[PowerReading, ...] = (), word: OperatorStatement | None = None
+    sign: ProbeSign, *, power: tuple[PowerReading, ...] = (), statement: OperatorStatement | None = None
 ) -> EvidenceReport:
     vantages = tuple(Vantage(name, PATH) for name in (WORKSTATION, "pve01"))
-    last = {ProbeSign.SILENT: "no reply", ProbeSign.ALIVE: "replies", ProbeSign.UNKNOWN: "there is no ping"}[sign]
-    looks = (
+    reason = {ProbeSign.SILENT: "no reply", ProbeSign.ALIVE: "replies", ProbeSign.UNKNOWN: "there is no ping"}[sign]
+    probes = (
         ProbeResult(WORKSTATION, ProbeMethod.PING, "10.77.0.2", ProbeSign.SILENT, "no reply"),
-        ProbeResult("pve01", ProbeMethod.PING, "10.77.0.2", sign, last),
+        ProbeResult("pve01", ProbeMethod.PING, "10.77.0.2", sign, reason),
     )
-    found = Evidence("pve02", vantages, looks, (), power, word)
-    proof = evaluate_evidence(found, Level.E4)
-    return EvidenceReport("lab", "2026-11-21T03:21:04Z", proof, vantages, looks, power, proof.findings)
+    evidence = Evidence("pve02", vantages, probes, (), power, statement)
+    proof = evaluate_evidence(evidence, Level.E4)
+    return EvidenceReport("lab", "2026-11-21T03:21:04Z", proof, vantages, probes, power, proof.findings)
 
 
-def power_report(outcome: PowerOutcome, **more: Any) -> PowerReport:
-    return PowerReport("lab", "pve02", "pve02", "redfish b:443", outcome, (ON,), **more)
+def power_report(outcome: PowerOutcome, **fields: Any) -> PowerReport:
+    return PowerReport("lab", "pve02", "pve02", "redfish b:443", outcome, (ON,), **fields)
 
 
-def shown(report: object) -> str:
+def render(report: object) -> str:
     out = io.StringIO()
     present(report, as_json=False, out=out, width=90)
     return out.getvalue()
 
 
-def test_a_proven_death() -> None:
+def test_the_evidence_report_of_a_node_confirmed_down_lists_all_levels_and_probes() -> None:
     assert (
-        shown(evidence_report(ProbeSign.SILENT, power=OFF))
+        render(evidence_report(ProbeSign.SILENT, power=OFF))
         == """\
 OK  lab: pve02 is confirmed down
 
@@ -83,27 +83,27 @@ next: fab guest.failover pve02 --plan
     )
 
 
-def test_a_sign_of_life() -> None:
-    text = shown(evidence_report(ProbeSign.ALIVE, power=OFF))
+def test_the_evidence_report_names_the_probe_that_found_a_sign_of_life() -> None:
+    text = render(evidence_report(ProbeSign.ALIVE, power=OFF))
     assert "Evidence  not down: the node shows signs of life\n" in text
     assert "E4   no   the node shows a sign of life" in text
     assert "pve01: ping 10.77.0.2: replies\n" in text
 
 
-def test_what_is_missing_stands_under_its_rung() -> None:
-    text = shown(evidence_report(ProbeSign.UNKNOWN, word=OperatorStatement("pve02 is off", "went there")))
+def test_the_evidence_report_lists_an_inconclusive_probe_under_level_e1() -> None:
+    text = render(evidence_report(ProbeSign.UNKNOWN, statement=OperatorStatement("pve02 is off", "went there")))
     assert "E1   no   all probes must fail from two hosts; only workstation has confirmed this" in text
     assert "          pve01: ping 10.77.0.2: there is no ping\n" in text
 
 
-def test_a_plan_to_cut_the_power() -> None:
+def test_the_power_off_plan_shows_hardware_membership_and_confirmation_text() -> None:
     entry = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
     viewers = ("pve01", "pve02")
-    against = tuple(power_off_findings(entry, ON, viewers))
+    findings = tuple(power_off_findings(entry, ON, viewers))
     report = power_report(
-        PowerOutcome.WOULD, member=viewers, guests=("100 (qemu)",), confirmation="kill pve02", findings=against
+        PowerOutcome.WOULD, member=viewers, guests=("100 (qemu)",), confirmation="kill pve02", findings=findings
     )
-    assert shown(report).startswith(
+    assert render(report).startswith(
         """\
 Cluster  lab
 Node     pve02
@@ -127,7 +127,7 @@ Confirm  type 'kill pve02'
         ("node.power", power_report(PowerOutcome.WOULD, confirmation="pve02", note="a note")),
     ],
 )
-def test_documents_fit_their_schema(command: str, report: object) -> None:
+def test_evidence_and_power_reports_match_their_json_schemas(command: str, report: object) -> None:
     out = io.StringIO()
     present(report, as_json=True, out=out)
     schema = json.loads((SCHEMAS / f"{command}.json").read_text())

@@ -1,4 +1,4 @@
-"""A question that is asked all the time: its last answer serves while it is new, and one that is stuck never does."""
+"""Tests BackgroundQuery, which repeats a query and returns only fresh results, and none while the query hangs."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pvefleet.evidence.watch import QUERY_TIMEOUT, UNASKED, BackgroundQuery
 
 pytestmark = pytest.mark.clocked
 
-SOON = 5.0
+TIMEOUT = 5.0
 
 
 class Clock:
-    """Real time, which a test can put forward."""
+    """A real-time clock that a test can advance."""
 
     ahead = 0.0
 
@@ -30,114 +30,114 @@ def clock() -> Clock:
     return Clock()
 
 
-def test_only_the_first_answer_is_waited_for(clock: Clock) -> None:
+def test_a_background_query_repeats_once_woken_and_serves_its_latest_result_at_once(clock: Clock) -> None:
     numbers = itertools.count(1)
-    watch = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01)
-    assert watch.latest(since=0.0, until=clock()) == (), "nobody has asked yet"
+    query = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01)
+    assert query.latest(since=0.0, until=clock()) == (), "the query has not been woken yet"
 
-    watch.wake()
+    query.wake()
 
-    (first,) = watch.latest(since=clock(), until=clock() + SOON)
-    (later,) = watch.latest(since=clock(), until=clock() + SOON)
+    (first,) = query.latest(since=clock(), until=clock() + TIMEOUT)
+    (later,) = query.latest(since=clock(), until=clock() + TIMEOUT)
     assert first < later
-    assert watch.latest(since=0.0, until=clock()) != ()
-    watch.stop()
+    assert query.latest(since=0.0, until=clock()) != ()
+    query.stop()
 
 
-def test_where_it_is_stuck_there_is_no_answer_and_no_queue(clock: Clock) -> None:
-    begun, free = threading.Semaphore(0), threading.Event()
+def test_a_hung_background_query_gives_no_result_and_respects_max_parallel(clock: Clock) -> None:
+    started, release = threading.Semaphore(0), threading.Event()
 
-    def ask() -> None:
-        begun.release()
-        free.wait(SOON)
+    def run_query() -> None:
+        started.release()
+        release.wait(TIMEOUT)
 
-    watch = BackgroundQuery(ask, clock=clock, every=0.001, max_parallel=2)
-    watch.wake()
-    assert begun.acquire(timeout=SOON)
-    assert begun.acquire(timeout=SOON)
+    query = BackgroundQuery(run_query, clock=clock, every=0.001, max_parallel=2)
+    query.wake()
+    assert started.acquire(timeout=TIMEOUT)
+    assert started.acquire(timeout=TIMEOUT)
 
-    assert watch.latest(since=0.0, until=clock() + 0.1) == ()
+    assert query.latest(since=0.0, until=clock() + 0.1) == ()
 
-    assert not begun.acquire(blocking=False)
-    free.set()
-    watch.stop()
+    assert not started.acquire(blocking=False)
+    release.set()
+    query.stop()
 
 
-def test_an_answer_for_which_this_machine_has_slept_says_nothing(clock: Clock) -> None:
+def test_a_background_query_discards_a_result_delayed_by_a_suspended_workstation(clock: Clock) -> None:
     numbers = itertools.count(1)
 
-    def ask() -> int:
+    def run_query() -> int:
         number = next(numbers)
         if number == 1:
             clock.ahead += QUERY_TIMEOUT
         return number
 
-    watch = BackgroundQuery(ask, clock=clock, every=0.01)
-    watch.wake()
+    query = BackgroundQuery(run_query, clock=clock, every=0.01)
+    query.wake()
 
-    assert watch.latest(since=0.0, until=clock() + SOON) != (1,)
-    watch.stop()
+    assert query.latest(since=0.0, until=clock() + TIMEOUT) != (1,)
+    query.stop()
 
 
-def test_once_nobody_wants_to_know_it_is_asked_no_more_and_what_was_said_is_forgotten(clock: Clock) -> None:
-    asked = threading.Semaphore(0)
-    watch = BackgroundQuery(asked.release, clock=clock, every=0.01)
-    watch.wake()
-    assert watch.latest(since=0.0, until=clock() + SOON)
+def test_a_background_query_stops_when_unused_and_restarts_when_woken(clock: Clock) -> None:
+    calls = threading.Semaphore(0)
+    query = BackgroundQuery(calls.release, clock=clock, every=0.01)
+    query.wake()
+    assert query.latest(since=0.0, until=clock() + TIMEOUT)
 
     clock.ahead += UNASKED + 1
-    left = sum(1 for _ in iter(partial(asked.acquire, timeout=0.1), False))
-    assert left < 100, "it was asked every 10 ms"
+    remaining = sum(1 for _ in iter(partial(calls.acquire, timeout=0.1), False))
+    assert remaining < 100, "the query kept running every 10 ms"
 
-    watch.wake()
-    assert asked.acquire(timeout=SOON)
-    watch.stop()
+    query.wake()
+    assert calls.acquire(timeout=TIMEOUT)
+    query.stop()
 
 
-def test_one_that_was_woken_for_good_asks_on_until_it_is_stopped(clock: Clock) -> None:
-    asked = threading.Semaphore(0)
-    watch = BackgroundQuery(asked.release, clock=clock, every=0.01)
-    watch.wake(until_stopped=True)
-    watch.wake()
+def test_a_background_query_woken_with_until_stopped_repeats_until_it_is_stopped(clock: Clock) -> None:
+    calls = threading.Semaphore(0)
+    query = BackgroundQuery(calls.release, clock=clock, every=0.01)
+    query.wake(until_stopped=True)
+    query.wake()
     clock.ahead += UNASKED + 1
 
-    assert all(asked.acquire(timeout=SOON) for _ in range(10))
+    assert all(calls.acquire(timeout=TIMEOUT) for _ in range(10))
 
-    watch.stop()
-    assert sum(1 for _ in iter(partial(asked.acquire, timeout=0.1), False)) < 100
+    query.stop()
+    assert sum(1 for _ in iter(partial(calls.acquire, timeout=0.1), False)) < 100
 
 
-def test_where_it_takes_two_answers_one_is_none(clock: Clock) -> None:
+def test_a_background_query_that_keeps_two_results_waits_for_both(clock: Clock) -> None:
     numbers = itertools.count(1)
-    watch = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01, kept=2)
-    watch.wake()
-    first, second = watch.latest(since=0.0, until=clock() + SOON)
+    query = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01, kept=2)
+    query.wake()
+    first, second = query.latest(since=0.0, until=clock() + TIMEOUT)
     assert second == first + 1
-    watch.stop()
+    query.stop()
 
 
-def test_how_long_the_first_answer_takes_is_told_before_it_is_there(clock: Clock) -> None:
-    free = threading.Event()
-    watch = BackgroundQuery(lambda: free.wait(SOON), clock=clock, every=0.01)
-    watch.wake()
-    assert 2.0 < watch.seconds_until_result(3.0) <= 3.0
+def test_a_background_query_estimates_the_time_until_its_first_result(clock: Clock) -> None:
+    release = threading.Event()
+    query = BackgroundQuery(lambda: release.wait(TIMEOUT), clock=clock, every=0.01)
+    query.wake()
+    assert 2.0 < query.seconds_until_result(3.0) <= 3.0
 
     clock.ahead += 4.0
-    assert watch.seconds_until_result(3.0) == 0.0
+    assert query.seconds_until_result(3.0) == 0.0
 
     clock.ahead = 0.0
-    free.set()
-    assert watch.latest(since=0.0, until=clock() + SOON)
-    assert watch.seconds_until_result(3.0) == 0.0
-    watch.stop()
+    release.set()
+    assert query.latest(since=0.0, until=clock() + TIMEOUT)
+    assert query.seconds_until_result(3.0) == 0.0
+    query.stop()
 
 
-def test_it_is_told_however_long_it_goes_on(clock: Clock) -> None:
-    free = threading.Event()
-    watch = BackgroundQuery(lambda: free.wait(SOON), clock=clock, every=0.01)
-    watch.wake(until_stopped=True)
+def test_a_background_query_also_estimates_its_first_result_when_running_until_stopped(clock: Clock) -> None:
+    release = threading.Event()
+    query = BackgroundQuery(lambda: release.wait(TIMEOUT), clock=clock, every=0.01)
+    query.wake(until_stopped=True)
 
-    assert 2.0 < watch.seconds_until_result(3.0) <= 3.0
+    assert 2.0 < query.seconds_until_result(3.0) <= 3.0
 
-    free.set()
-    watch.stop()
+    release.set()
+    query.stop()
