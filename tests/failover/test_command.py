@@ -1,4 +1,4 @@
-"""What is typed for a failover: when the node went off, and risks that are taken for one guest at a time."""
+"""Tests the failover options: the time of the node's failure, and risks that must be accepted for each guest."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pvefleet.core.errors import UsageError
 from pvefleet.failover.command import parse_failure_time
 
 
-def at(text: str) -> float:
+def timestamp(text: str) -> float:
     return time.mktime(time.strptime(text, "%Y-%m-%d %H:%M"))
 
 
-NOW = at("2026-11-21 03:25")
+NOW = timestamp("2026-11-21 03:25")
 
 
 @pytest.mark.parametrize(
-    ("typed", "meant"),
+    ("argument", "expected"),
     [
         ("03:10", "2026-11-21 03:11"),
         ("23:50", "2026-11-20 23:51"),
@@ -27,18 +27,20 @@ NOW = at("2026-11-21 03:25")
         ("03:25", "2026-11-21 03:26"),
     ],
 )
-def test_a_time_is_the_last_one_that_there_was_to_the_end_of_its_minute(typed: str, meant: str) -> None:
-    assert parse_failure_time(typed, now=NOW) == at(meant)
+def test_the_failure_time_is_the_latest_matching_time_rounded_up_to_the_next_minute(
+    argument: str, expected: str
+) -> None:
+    assert parse_failure_time(argument, now=NOW) == timestamp(expected)
 
 
-@pytest.mark.parametrize("typed", ["3 o'clock", "25:00", "2026-11-21 03:26", "2027-01-01 00:00"])
-def test_what_has_not_been_is_a_mistake(typed: str) -> None:
+@pytest.mark.parametrize("argument", ["3 o'clock", "25:00", "2026-11-21 03:26", "2027-01-01 00:00"])
+def test_a_malformed_or_future_failure_time_is_a_usage_error(argument: str) -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
-        parse_failure_time(typed, now=NOW)
+        parse_failure_time(argument, now=NOW)
 
 
 @pytest.mark.parametrize("code", ["FOV-W-0020", "JOB-E-0005"])
-def test_writes_are_given_up_by_name(code: str) -> None:
+def test_accepting_the_loss_of_unreplicated_data_requires_a_subject(code: str) -> None:
     with pytest.raises(UsageError, match="requires a subject"):
         parse_accepts([f"{code}=nobody needs them"])
 

@@ -49,7 +49,7 @@ def test_the_confirmation_does_not_depend_on_the_age_of_the_replica(tmp_path: Pa
     assert report.confirmation == "pve02 is off, accept data loss"
 
 
-def test_the_impact_shows_the_upper_bound_of_the_loss(stage: FailoverStage) -> None:
+def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: FailoverStage) -> None:
     report = planned(stage.process("one")).report
 
     assert max(row.lost_at_most or 0 for row in report.guests) == 720
@@ -60,7 +60,7 @@ def test_the_impact_shows_the_upper_bound_of_the_loss(stage: FailoverStage) -> N
     )
 
 
-def test_the_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
+def test_the_failover_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
     failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=StartPolicy.NONE))
 
     assert planned(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
@@ -78,19 +78,19 @@ def test_the_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None
         ("pve02, accept data loss", False),
     ],
 )
-def test_the_text_of_release_0_2_confirms_only_the_planned_loss(
+def test_the_confirmation_text_of_release_0_2_is_accepted_only_for_the_planned_data_loss(
     stage: FailoverStage, text: str, accepted: bool
 ) -> None:
     assert is_confirmed_by(planned(stage.process("one")), text) is accepted
 
 
-def test_the_text_of_release_0_2_has_the_exact_loss_if_the_time_of_the_power_off_is_known(stage: FailoverStage) -> None:
+def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_is_known(stage: FailoverStage) -> None:
     plan = planned(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
 
     assert is_confirmed_by(plan, "pve02 is off, lose 120 s")
 
 
-def test_an_unknown_loss_needs_its_own_confirmation(stage: FailoverStage) -> None:
+def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage: FailoverStage) -> None:
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.agents.pop("pve02")
 

@@ -1,4 +1,4 @@
-"""guest.failover in memory: killed, resumed, undone, with the dead node coming back at any moment."""
+"""Tests guest.failover in memory, including kills, resumes, undos and the return of the dead node at any point."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def stage(tmp_path: Path) -> FailoverStage:
 
 
 @pytest.mark.parametrize("accepted", [False, True])
-def test_a_member_that_does_not_answer_may_know_better(tmp_path: Path, accepted: bool) -> None:
-    """pve04 is in the cluster, and its sshd is not: it may run guest 100, or have a newer copy of it."""
+def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(tmp_path: Path, accepted: bool) -> None:
+    """pve04 is a member but unreachable over SSH. It may run guest 100 or have a newer replica of it."""
     world = FailoverWorld(4)
     world.guest(100, {"pve03": 120, "pve04": 10})
     world["pve04"].unreachable = UnreachableReason.TIMEOUT
@@ -55,11 +55,11 @@ def test_a_member_that_does_not_answer_may_know_better(tmp_path: Path, accepted:
         assert runs.start(plan, process.site(), RUN).state is RunState.DONE
 
 
-def test_guests_run_on_from_their_copies_and_nothing_of_the_dead_node_is_overwritten(stage: FailoverStage) -> None:
+def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_dead_node(stage: FailoverStage) -> None:
     process = stage.process("one")
     plan = planned(process)
     assert plan.report.confirmation == "pve02 is off, accept data loss"
-    assert {one.guest: (one.target, one.lost, one.lost_at_most) for one in plan.report.guests} == {
+    assert {row.guest: (row.target, row.lost, row.lost_at_most) for row in plan.report.guests} == {
         100: ("pve03", 120, 720),
         101: ("pve03", 60, 660),
         102: ("", None, None),
@@ -70,21 +70,21 @@ def test_guests_run_on_from_their_copies_and_nothing_of_the_dead_node_is_overwri
     assert report.state is RunState.DONE
     assert stage.runs == {100: "pve03", 101: "pve03"}
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
-    assert jobs_off(stage) == {"100-0", "101-0"}, "the one to pve01 goes on"
+    assert jobs_off(stage) == {"100-0", "101-0"}, "the job to pve01 stays enabled"
     starts = [line for _, line in stage.asked if " start " in line]
     assert starts == ["qm start 101", "qm start 100"]
     assert any("102" in line for line in report.next)
 
 
 def test_the_time_of_the_power_off_limits_the_worst_case_loss(stage: FailoverStage) -> None:
-    at_once = replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600))
-    report = planned(stage.process("one"), at_once).report
+    with_known_time = replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600))
+    report = planned(stage.process("one"), with_known_time).report
 
     assert report.impact[-1] == "worst-case data loss: 120 s of writes (VM 100)"
-    assert "FOV-I-0023" not in [one.code for one in report.findings]
+    assert "FOV-I-0023" not in [finding.code for finding in report.findings]
 
 
-def test_a_loss_that_nobody_knows_is_agreed_to_as_such(stage: FailoverStage) -> None:
+def test_the_failover_confirmation_says_so_when_the_data_loss_is_unknown(stage: FailoverStage) -> None:
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.agents.pop("pve02")
 
@@ -95,13 +95,13 @@ def test_a_loss_that_nobody_knows_is_agreed_to_as_such(stage: FailoverStage) -> 
     assert report.confirmation == "pve02 is off, accept unknown data loss"
 
 
-def test_quorum_that_was_forced_is_told_of_when_it_is_done(stage: FailoverStage) -> None:
+def test_a_failover_with_forced_quorum_advises_cluster_compare_afterwards(stage: FailoverStage) -> None:
     stage.world.expected = 2
 
     assert any("fab cluster.compare" in line for line in start(stage.process("one")).next)
 
 
-def test_whoever_looks_at_the_run_later_reads_the_same(stage: FailoverStage) -> None:
+def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: FailoverStage) -> None:
     report = start(stage.process("one"))
 
     (known,) = journal_copies.read_runs(stage.process("two").site()).runs
@@ -109,12 +109,12 @@ def test_whoever_looks_at_the_run_later_reads_the_same(stage: FailoverStage) -> 
     later = build_run_report(known.header, known.entries, runs.lanes_of(known.header, procedure), procedure)
 
     assert later.guests == report.guests != ()
-    assert all(one.or_more for one in later.guests), "nobody said when the node went off"
+    assert all(row.or_more for row in later.guests), "the power-off time was not given"
     assert later.next == report.next != ()
 
 
 @pytest.mark.slow
-def test_one_guest_that_does_not_start_keeps_nobody_and_is_named(stage: FailoverStage) -> None:
+def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stage: FailoverStage) -> None:
     stage.fails(101)
 
     report = start(stage.process("one"))
@@ -130,7 +130,7 @@ def test_one_guest_that_does_not_start_keeps_nobody_and_is_named(stage: Failover
     assert resumed.state is RunState.DONE
 
 
-def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage: FailoverStage) -> None:
+def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: FailoverStage) -> None:
     stage.world["pve03"].overrides["machine-states"] = machine_states_answer({100: "running", 101: "io-error"})
 
     report = start(stage.process("one"))
@@ -140,12 +140,12 @@ def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage
     assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
-def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> None:
+def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     accept = Accept(HA_NOT_RECOVERING, "100", "the manager is gone")
     refused = planned(stage.process("one")).report
     assert refused.refusals == ()
-    assert [one.guest for one in refused.guests if one.target] == [101]
+    assert [row.guest for row in refused.guests if row.target] == [101]
 
     report = start(stage.process("two"), FAILOVER, accept)
 
@@ -155,7 +155,7 @@ def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> N
 
 
 @pytest.mark.slow
-def test_undone_ha_looks_after_it_again(stage: FailoverStage) -> None:
+def test_undoing_a_failover_returns_an_ignored_guest_to_ha_management(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     stage.fails(100, 101)
     start(stage.process("one"), FAILOVER, Accept(HA_NOT_RECOVERING, "100", "the manager is gone"))
@@ -169,8 +169,8 @@ def test_undone_ha_looks_after_it_again(stage: FailoverStage) -> None:
 
 
 @pytest.mark.slow
-def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_wrote(stage: FailoverStage) -> None:
-    """What ZFS calls written is counted from the newest snapshot: any that is taken later makes it nothing."""
+def test_undo_does_not_move_back_a_guest_whose_writes_a_later_snapshot_hides(stage: FailoverStage) -> None:
+    """The ZFS property ``written`` counts from the newest snapshot, so any later snapshot resets it to zero."""
     stage.fails(101)
     start(stage.process("one"))
     stage.world["pve03"].vms[100] = "stopped"
@@ -185,7 +185,7 @@ def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_w
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "state"), [(120.0, RunState.DONE), (100_000.0, RunState.STUCK)])
-def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
+def test_failover_waits_for_a_stale_replication_lock_but_not_indefinitely(
     stage: FailoverStage, seconds: float, state: RunState
 ) -> None:
     stage.leave_stale_lock("file-replication_cfg", program="pvesr", expires_after=seconds)
@@ -197,7 +197,7 @@ def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
     assert bool(stage.runs) == (state is RunState.DONE)
 
 
-ONE_FAILS = {
+FAILURE_BY_COMMAND = {
     "zfs rollback .*vm-100-": "guest 100 was not moved from pve02: it is busy (exit status 1)",
     "mv -n .*/100.conf": (
         "guest 100 was not moved from pve02: could not move the configuration file: it is busy (exit status 1)"
@@ -207,8 +207,8 @@ ONE_FAILS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ONE_FAILS)
-def test_one_guest_for_which_a_command_fails_stays_and_is_named_and_the_others_run(
+@pytest.mark.parametrize("command", FAILURE_BY_COMMAND)
+def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
     stage: FailoverStage, command: str
 ) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 100)] += "lock: backup\n"
@@ -219,7 +219,7 @@ def test_one_guest_for_which_a_command_fails_stays_and_is_named_and_the_others_r
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert said(report).endswith(ONE_FAILS[command])
+    assert said(report).endswith(FAILURE_BY_COMMAND[command])
     assert stage.runs == {101: "pve03"}
     assert stage.places[100] == ("pve03" if "unlock" in command else "pve02")
 
@@ -234,7 +234,7 @@ def test_one_guest_for_which_a_command_fails_stays_and_is_named_and_the_others_r
         assert stage.runs == {100: "pve03", 101: "pve03"}
 
 
-def test_the_locks_of_tasks_that_died_with_the_node_come_off_before_the_start(stage: FailoverStage) -> None:
+def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] += "lock: backup\n"
 
     assert start(stage.process("one")).state is RunState.DONE
@@ -243,7 +243,7 @@ def test_the_locks_of_tasks_that_died_with_the_node_come_off_before_the_start(st
     assert lines == ["qm unlock 101", "qm start 101"]
 
 
-def test_a_medium_that_may_be_missing_is_named_in_the_plan_with_its_drive(stage: FailoverStage) -> None:
+def test_the_failover_plan_shows_that_a_missing_iso_is_ejected_before_the_start(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] += "ide2: local:iso/debian.iso,media=cdrom\n"
 
     plan = planned(stage.process("one")).report
@@ -252,26 +252,26 @@ def test_a_medium_that_may_be_missing_is_named_in_the_plan_with_its_drive(stage:
     assert command == ("pve03: if local:iso/debian.iso is missing: qm set 101 --ide2 none,media=cdrom; qm start 101")
 
 
-def test_where_none_is_to_start_they_only_move(stage: FailoverStage) -> None:
+def test_failover_with_start_policy_none_moves_guests_without_starting_them(stage: FailoverStage) -> None:
     report = start(stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off))
 
     assert (report.state, stage.runs) == (RunState.DONE, {})
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
-def test_who_is_started_later_waits_for_as_long_as_the_one_before_says(
+def test_failover_honors_the_startup_delay_of_the_previously_started_guest(
     stage: FailoverStage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] = (
         "name: db\nscsi0: local-zfs:vm-101-disk-0,size=4G\nonboot: 1\nstartup: order=1,up=60\n"
     )
-    began: dict[int, float] = {}
-    monkeypatch.setattr(stage, "run_guest", lambda node, vmid: (run(node, vmid), began.update({vmid: stage.now})))
+    start_times: dict[int, float] = {}
+    monkeypatch.setattr(stage, "run_guest", lambda node, vmid: (run(node, vmid), start_times.update({vmid: stage.now})))
     run = FailoverStage.run_guest.__get__(stage)
 
     assert start(stage.process("one")).state is RunState.DONE
 
-    assert 60 <= began[100] - began[101] < 90
+    assert 60 <= start_times[100] - start_times[101] < 90
 
 
 REFUSALS: dict[str, tuple[Callable[[FailoverStage], object], str]] = {
@@ -286,18 +286,20 @@ REFUSALS: dict[str, tuple[Callable[[FailoverStage], object], str]] = {
 }
 
 
-@pytest.mark.parametrize("what", REFUSALS)
-def test_it_is_refused(stage: FailoverStage, what: str) -> None:
-    spoil, code = REFUSALS[what]
-    spoil(stage)
+@pytest.mark.parametrize("case", REFUSALS)
+def test_failover_refuses_with_an_unacceptable_finding_when_a_precondition_fails(
+    stage: FailoverStage, case: str
+) -> None:
+    cause_problem, code = REFUSALS[case]
+    cause_problem(stage)
 
     report = planned(stage.process("one")).report
 
     assert report.refusals[0] == code
-    assert not any(one.acceptable for one in report.findings if one.code == code.partition(":")[0])
+    assert not any(finding.acceptable for finding in report.findings if finding.code == code.partition(":")[0])
 
 
-def test_where_no_guest_can_go_there_is_nothing_to_agree_to(tmp_path: Path) -> None:
+def test_failover_is_refused_when_no_guest_can_be_moved(tmp_path: Path) -> None:
     world = FailoverWorld()
     world.guest(102, {})
     process = FailoverStage(tmp_path / "stage", world, does).process("one")
@@ -305,52 +307,54 @@ def test_where_no_guest_can_go_there_is_nothing_to_agree_to(tmp_path: Path) -> N
     assert planned(process).report.refusals == ("no guest of pve02 can be failed over",)
 
 
-def length(folder: Path) -> int:
-    calm = staged(folder / "calm").process("one")
-    start(calm)
-    return calm.moments
+def count_kill_points(directory: Path) -> int:
+    undisturbed = staged(directory / "calm").process("one")
+    start(undisturbed)
+    return undisturbed.moments
 
 
-def undone(stage: FailoverStage, moment: int) -> None:
+def check_undo(stage: FailoverStage, kill_point: int) -> None:
     started = bool(stage.runs)
     report = take_up(stage.process("two"), runs.undo, sweep="undone")
     if started:
-        assert report is None or report.state is not RunState.UNDONE, moment
-        assert stage.places == {**HOME, 100: "pve03", 101: "pve03"}, "a guest that has run is not given back"
+        assert report is None or report.state is not RunState.UNDONE, kill_point
+        assert stage.places == {**HOME, 100: "pve03", 101: "pve03"}, "a guest that has run is not moved back"
         return
-    assert stage.places == HOME, moment
-    assert jobs_off(stage) == set(), moment
+    assert stage.places == HOME, kill_point
+    assert jobs_off(stage) == set(), kill_point
 
 
-def returned(stage: FailoverStage, moment: int) -> None:
-    """The node is back before anybody goes on: it has what was not taken yet, and nobody has it twice."""
+def check_resume_after_node_returns(stage: FailoverStage, kill_point: int) -> None:
+    """Resume after the dead node has returned. It keeps the guests that were not moved, and no guest runs twice."""
     stage.come_back()
     stage.pass_time(10)
     take_up(stage.process("two"), sweep="resumed with the dead node back")
     stage.pass_time(10)
-    assert stage.runs.keys() <= stage.places.keys(), moment
-    assert all(stage.places[vmid] == node for vmid, node in stage.runs.items()), moment
-    assert 102 in stage.runs, moment
+    assert stage.runs.keys() <= stage.places.keys(), kill_point
+    assert all(stage.places[vmid] == node for vmid, node in stage.runs.items()), kill_point
+    assert 102 in stage.runs, kill_point
 
 
-CHECKS = {"resumed": resumed, "undone": undone, "returned": returned}
+CHECKS = {"resumed": resumed, "undone": check_undo, "returned": check_resume_after_node_returns}
 
 
 @pytest.mark.sweep
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("check", CHECKS)
-def test_killed_at_any_moment(tmp_path: Path, check: str) -> None:
-    def go_on(stage: FailoverStage, moment: int) -> None:
-        CHECKS[check](stage, moment)
-        assert stage.twice == [], moment
+def test_a_failover_killed_at_any_point_is_resumed_or_undone_without_a_guest_running_twice(
+    tmp_path: Path, check: str
+) -> None:
+    def check_after_kill(stage: FailoverStage, kill_point: int) -> None:
+        CHECKS[check](stage, kill_point)
+        assert stage.twice == [], kill_point
 
-    branches.sweep(tmp_path, staged, start, go_on)
+    branches.sweep(tmp_path, staged, start, check_after_kill)
 
 
 @pytest.mark.slow
-def test_killed_when_some_are_moved_and_others_not_it_goes_on_with_those(tmp_path: Path) -> None:
-    """The node that has taken disks back moves that guest, another one the others."""
-    for moment in range(20, length(tmp_path)):
+def test_a_failover_killed_after_moving_some_guests_moves_the_rest_on_resume(tmp_path: Path) -> None:
+    """The node that rolled back a guest's disks moves that guest, and another node moves the other guests."""
+    for moment in range(20, count_kill_points(tmp_path)):
         stage = staged(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))
@@ -363,8 +367,8 @@ def test_killed_when_some_are_moved_and_others_not_it_goes_on_with_those(tmp_pat
 
 
 @pytest.mark.slow
-def test_fifty_guests_take_no_more_round_trips_than_two(tmp_path: Path) -> None:
-    moments_of = set()
+def test_a_failover_of_fifty_guests_takes_as_many_round_trips_as_one_of_two(tmp_path: Path) -> None:
+    kill_point_counts = set()
     for count in (2, 50):
         world = FailoverWorld()
         for vmid in range(100, 100 + count):
@@ -373,6 +377,6 @@ def test_fifty_guests_take_no_more_round_trips_than_two(tmp_path: Path) -> None:
         process = stage.process("one")
         assert start(process).state is RunState.DONE
         assert len(stage.runs) == count
-        moments_of.add(process.moments)
+        kill_point_counts.add(process.moments)
 
-    assert len(moments_of) == 1, moments_of
+    assert len(kill_point_counts) == 1, kill_point_counts

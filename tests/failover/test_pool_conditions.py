@@ -118,7 +118,7 @@ def test_an_unavailable_pool_blocks_the_removal_of_a_replication_target_only(
     assert last_copy.data_survives_node_removal(stage.cluster.failover(), nodes=(node,)).met is is_safe
 
 
-def test_leaving_an_unavailable_pool_needs_a_stopped_guest_and_consent(stage: FailoverStage) -> None:
+def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(stage: FailoverStage) -> None:
     stage.cluster.pools.unavailable["pve03", "rpool"] = "SUSPENDED"
     switchover = Switchover("pve02", "101")
     assert "still running on pve03" in plan(stage, switchover).guests[0].why
@@ -142,7 +142,7 @@ def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world:
 
 
 @pytest.mark.parametrize("files", ["unchanged", ""])
-def test_failover_uses_a_replica_that_may_only_have_been_listed(world: FailoverWorld, files: str) -> None:
+def test_failover_uses_a_replica_whose_files_may_only_have_been_read(world: FailoverWorld, files: str) -> None:
     replica = world.pools.volume("pve03", DISK, written=442368)
     replica.size, replica.files = None, files
 
@@ -207,7 +207,9 @@ def test_salvage_leaves_the_only_disk_of_a_guest_without_replication(stage: Fail
 
 
 @pytest.mark.parametrize("procedure", [RunJob("101-0"), Switchover("pve02", "101")], ids=repr)
-def test_a_pruned_snapshot_is_only_a_note(stage: FailoverStage, procedure: Any) -> None:
+def test_a_pruned_snapshot_left_on_the_replica_is_reported_but_does_not_block(
+    stage: FailoverStage, procedure: Any
+) -> None:
     stage.cluster.cfg = (stage.cluster.cfg or "").replace("\tdisable\n", "")
     stage.cluster.pools.volume("pve02", "vm-101-disk-0").snapshots.insert(0, ("auto-daily", 1, 900))
 
@@ -216,7 +218,7 @@ def test_a_pruned_snapshot_is_only_a_note(stage: FailoverStage, procedure: Any) 
     assert (report.refusals, [finding.code for finding in report.findings]) == ((), ["JOB-I-0014"])
 
 
-def test_a_thick_volume_grows_into_its_own_reservation(world: FailoverWorld) -> None:
+def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(world: FailoverWorld) -> None:
     world.pools.free["pve03"] = 0
     assert not decide(world).going
 
@@ -243,7 +245,7 @@ def test_a_replica_that_does_not_fit_is_refused_with_a_remedy(stage: FailoverSta
     assert plan(stage, Failback("pve02", "100")).guests[0].why.endswith(f"refreservation=none {DATA}/salvage-1-{DISK}")
 
 
-def test_failover_does_not_start_a_guest_without_its_key(world: FailoverWorld) -> None:
+def test_failover_does_not_start_a_guest_whose_encryption_key_is_not_loaded(world: FailoverWorld) -> None:
     world.guest(101, {"pve03": 120})
     world.pools.volume("pve03", DISK).locked = True
 
@@ -253,7 +255,7 @@ def test_failover_does_not_start_a_guest_without_its_key(world: FailoverWorld) -
     assert [guest.start for guest in decide(world, "FOV-W-0029:100").going] == [False, True]
 
 
-def test_failback_needs_the_key_on_its_target(stage: FailoverStage) -> None:
+def test_failback_needs_the_zfs_encryption_key_loaded_on_its_target(stage: FailoverStage) -> None:
     stage.cluster.pools.volume("pve02", "vm-101-disk-0").locked = True
 
     assert "zfs load-key" in plan(stage, Failback("pve02", "101")).guests[0].why
@@ -276,7 +278,9 @@ def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(s
 
 
 @pytest.mark.parametrize(("selector", "suggested"), [("100", "100"), ("100,101", "101"), ("@all", "@all,-100")])
-def test_the_hint_for_an_unread_owner_selects_some_guest(stage: FailoverStage, selector: str, suggested: str) -> None:
+def test_the_salvage_hint_for_an_unreadable_owner_never_suggests_an_empty_selection(
+    stage: FailoverStage, selector: str, suggested: str
+) -> None:
     stage.cluster["pve03"].overrides["zfs-datasets"] = (124, "", "")
 
     with pytest.raises(Refused) as refusal:

@@ -156,7 +156,7 @@ class OlderFailover(Failover):
 def interrupt_older_run(stage: FailoverStage, *, after: str) -> None:
     process = stage.process("one")
 
-    def die_after_step(_moment: int) -> None:
+    def die_after_step(_kill_point: int) -> None:
         if any((event.step, event.phase) == (after, "done") for event in process.events):
             process.die()
 

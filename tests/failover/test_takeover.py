@@ -1,4 +1,4 @@
-"""What is known of guests on their way from a dead node to others: begun, failed, not begun any more, through."""
+"""Tests the checks that track guests during a failover: started, failed, refused and completed tasks."""
 
 from __future__ import annotations
 
@@ -21,31 +21,31 @@ KEY = "7"
 
 @pytest.fixture
 def world() -> FailoverWorld:
-    """100 and 101 go to pve03, and are there already."""
+    """Return a cluster in which guests 100 and 101 of the dead node have replicas on pve03."""
     world = FailoverWorld()
     for vmid in (100, 101):
         world.guest(vmid, {"pve03": 60})
     return world
 
 
-def going(world: FailoverWorld) -> Sequence[Relocated]:
+def move_guests(world: FailoverWorld) -> Sequence[Relocated]:
     guests = decide_failover(world.failover(), FailoverOptions("pve02")).going
     for vmid in (100, 101):
         world.shared.confs[("pve03", "qemu", vmid)] = world.shared.confs.pop(("pve02", "qemu", vmid))
     return guests
 
 
-def look(world: FailoverWorld, **tasks: str) -> ClusterFacts:
-    """Read the cluster, where these tasks have ended on pve03: their names, with how they did."""
-    lines = [f"task {name.replace('_', '-')}-{KEY}\nunit inactive\n{how}\n" for name, how in tasks.items()]
+def facts_with_tasks(world: FailoverWorld, **tasks: str) -> ClusterFacts:
+    """Return the facts after *tasks* have ended on pve03. Each keyword gives a task's name and its result lines."""
+    lines = [f"task {name.replace('_', '-')}-{KEY}\nunit inactive\n{result}\n" for name, result in tasks.items()]
     world["pve03"].overrides["detached-tasks"] = (0, "".join(lines), "")
     return world.facts(GUESTS, TASKS)
 
 
-def test_who_was_not_started_any_more_still_has_to_be_and_that_is_no_use_to_wait_for(world: FailoverWorld) -> None:
-    guests = going(world)
+def test_a_refused_guest_start_fails_the_start_check_permanently(world: FailoverWorld) -> None:
+    guests = move_guests(world)
     world["pve03"].vms[100] = "running"
-    facts = look(world, start_101=f"exit {REFUSED}\nsaid pve02 has rejoined the cluster")
+    facts = facts_with_tasks(world, start_101=f"exit {REFUSED}\nsaid pve02 has rejoined the cluster")
 
     verdict = starts_have_ended(facts, guests=guests, key=KEY)
 
@@ -53,26 +53,30 @@ def test_who_was_not_started_any_more_still_has_to_be_and_that_is_no_use_to_wait
     assert verdict.why == "did not start guest 101: pve02 has rejoined the cluster"
 
 
-def test_whose_start_has_failed_has_been_tried(world: FailoverWorld) -> None:
-    guests = going(world)
+def test_a_failed_guest_start_counts_as_ended_but_a_missing_start_task_does_not(world: FailoverWorld) -> None:
+    guests = move_guests(world)
     world["pve03"].vms[100] = "running"
 
-    assert starts_have_ended(look(world, start_101="exit 255\nsaid no such bridge"), guests=guests, key=KEY).met
-    assert starts_have_ended(look(world), guests=guests, key=KEY).final, (
-        "its node knows of no start: nobody waits for one"
+    assert starts_have_ended(
+        facts_with_tasks(world, start_101="exit 255\nsaid no such bridge"), guests=guests, key=KEY
+    ).met
+    assert starts_have_ended(facts_with_tasks(world), guests=guests, key=KEY).final, (
+        "a start without a task record is not awaited"
     )
     world["pve03"].overrides["detached-tasks"] = (124, "", "")
-    assert not starts_have_ended(world.facts(GUESTS, TASKS), guests=guests, key=KEY).final, "it was not asked"
+    assert not starts_have_ended(world.facts(GUESTS, TASKS), guests=guests, key=KEY).final, (
+        "the task list could not be read"
+    )
 
 
-def test_all_are_waited_for_until_it_is_known_why_the_others_cannot(world: FailoverWorld) -> None:
-    guests = going(world)
+def test_the_failover_check_waits_until_every_guest_runs_or_has_a_known_failure(world: FailoverWorld) -> None:
+    guests = move_guests(world)
     world.shared.confs[("pve02", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
     busy = "exit 1\nsaid dataset is busy"
 
     def verdict(**tasks: str) -> tuple[bool, str]:
-        found = all_failed_over(look(world, **tasks), guests=guests, lost="pve02", key=KEY)
-        return found.final, found.why
+        result = all_failed_over(facts_with_tasks(world, **tasks), guests=guests, lost="pve02", key=KEY)
+        return result.final, result.why
 
     assert verdict(back_100=busy) == (False, "not running yet: guest 101")
     assert verdict(back_100=busy, start_101="exit 0") == (
@@ -86,10 +90,10 @@ def test_all_are_waited_for_until_it_is_known_why_the_others_cannot(world: Failo
     assert verdict(take_100=busy) == (True, "guest 100 was not moved from pve02: dataset is busy (exit status 1)")
 
 
-def test_what_stays_may_run_where_it_belongs(world: FailoverWorld) -> None:
-    guests = going(world)
+def test_a_guest_that_was_not_moved_may_keep_running_on_its_previous_owner(world: FailoverWorld) -> None:
+    guests = move_guests(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
     world["pve01"].vms[100] = "running"
 
-    assert runs_nowhere_else(look(world), guests=guests, previous_owner="pve01").met
-    assert not runs_nowhere_else(look(world), guests=guests).met
+    assert runs_nowhere_else(facts_with_tasks(world), guests=guests, previous_owner="pve01").met
+    assert not runs_nowhere_else(facts_with_tasks(world), guests=guests).met

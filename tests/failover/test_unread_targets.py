@@ -1,4 +1,4 @@
-"""A slow source on a surviving node does not block a failover, and is never taken for an answer."""
+"""Tests that a fact source that times out on a surviving node is an acceptable risk, and never an empty answer."""
 
 from __future__ import annotations
 
