@@ -57,7 +57,9 @@ def test_a_migration_is_retried_after_a_lock_timeout(stage: FailoverStage, error
 
 
 @pytest.mark.parametrize(("error", "expected"), [(GUEST_LOCK, 5), ("qmp command 'migrate' failed - got timeout", 1)])
-def test_retries_are_limited_and_only_for_locks(stage: FailoverStage, error: str, expected: int) -> None:
+def test_a_migration_is_retried_only_for_lock_timeouts_and_at_most_five_times(
+    stage: FailoverStage, error: str, expected: int
+) -> None:
     fail_migrations(stage, error, times=99)
 
     assert fail_back(stage.process("one").site()).exit_code is ExitCode.NEEDS_HANDS

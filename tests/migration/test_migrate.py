@@ -1,4 +1,4 @@
-"""Guests that go to another node that works, and home to one that was down, in memory: nothing is lost unsaid."""
+"""Tests migration, switchover, failback and salvage in memory, none of which may silently lose data."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def start(stage: FailoverStage, procedure: Any, *accepts: Accept, kill_at: int |
     return runs.start(plan, process.site(), RUN)
 
 
-def kill_points(folder: Path, procedure: Any) -> KillPoints:
-    points = KillPoints(returned(folder / "calm"))
+def kill_points(directory: Path, procedure: Any) -> KillPoints:
+    points = KillPoints(returned(directory / "calm"))
     site = points.process.site()
     runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
     return points
@@ -51,62 +51,62 @@ def refusals(stage: FailoverStage, procedure: Any) -> tuple[str, ...]:
     return planned(stage, procedure).refusals
 
 
-def staying(stage: FailoverStage, procedure: Any) -> list[str]:
-    """Why each guest stays that does."""
+def reasons_to_stay(stage: FailoverStage, procedure: Any) -> list[str]:
+    """Return the reason for each guest that the plan does not move."""
     plan = planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ())
-    return [one.why for one in plan.report.guests if not one.target]
+    return [row.why for row in plan.report.guests if not row.target]
 
 
-def test_who_has_last_writes_at_home_stays_and_the_others_come_home(stage: FailoverStage) -> None:
+def test_failback_skips_a_guest_with_unreplicated_data_on_the_target_and_moves_the_rest(stage: FailoverStage) -> None:
     report = start(stage, Failback("pve02", "@all"))
 
     assert report.state is RunState.DONE
     assert stage.places == stage.runs == {100: "pve03", 101: "pve02"}
-    assert [one.guest for one in report.guests] == [101]
+    assert [row.guest for row in report.guests] == [101]
     assert "pvesr enable 101-0" in [line for _, line in stage.asked]
-    assert "\tdisable" in (stage.cluster.cfg or ""), "the job that would overwrite them is still off"
+    assert "\tdisable" in (stage.cluster.cfg or ""), "the job of guest 100 stays disabled"
 
 
 @pytest.mark.slow
-def test_a_guest_that_is_only_copied_there_does_not_come_home(stage: FailoverStage) -> None:
-    """Its replication works: it was never moved away from that node. Whoever names it takes it along."""
+def test_failback_moves_a_guest_that_was_never_failed_over_only_if_it_is_named(stage: FailoverStage) -> None:
+    """The guest's replication job works, which shows that the guest was never failed over from that node."""
     stage.cluster.vm(102, "pve03", "scsi0: local-zfs:vm-102-disk-0,size=4G\n", status="running")
     stage.cluster.job("102-0", "pve02", on="pve03", exists=False)
     copied(stage.cluster, 102, "pve02", "pve03")
 
-    assert [one.guest for one in start(stage, Failback("pve02", "@all")).guests] == [101]
+    assert [row.guest for row in start(stage, Failback("pve02", "@all")).guests] == [101]
 
     stage.root.joinpath("machine-one").rename(stage.root / "machine-before")
-    assert [one.guest for one in start(stage, Failback("pve02", "102")).guests] == [102]
+    assert [row.guest for row in start(stage, Failback("pve02", "102")).guests] == [102]
 
 
-def test_no_guest_goes_to_a_node_that_its_own_cluster_takes_for_another(stage: FailoverStage) -> None:
+def test_migrate_refuses_a_target_whose_ssh_host_key_differs_from_the_known_key(stage: FailoverStage) -> None:
     stage.world["pve01"].overrides["host-key"] = (0, "own ssh-rsa AAAAnew\nknown ssh-rsa AAAAold\n", "")
 
-    assert any("NOD-W-0014" in one for one in refusals(stage, Migrate("pve01", "101")))
+    assert any("NOD-W-0014" in refusal for refusal in refusals(stage, Migrate("pve01", "101")))
 
 
-def test_last_writes_that_are_set_aside_are_in_nobody_s_way(stage: FailoverStage) -> None:
-    kept = start(stage, Salvage("pve02"))
-    assert kept.state is RunState.DONE
-    (aside,) = [name for name in stage.cluster.pools.volumes["pve02"] if "salvage-" in name]
-    assert stage.cluster.pools.volumes["pve02"][aside].written == 5 * MIB
+def test_failback_succeeds_after_a_salvage_and_keeps_the_salvaged_volume(stage: FailoverStage) -> None:
+    report = start(stage, Salvage("pve02"))
+    assert report.state is RunState.DONE
+    (salvaged,) = [name for name in stage.cluster.pools.volumes["pve02"] if "salvage-" in name]
+    assert stage.cluster.pools.volumes["pve02"][salvaged].written == 5 * MIB
 
     stage.root.joinpath("machine-one").rename(stage.root / "machine-before")
     assert start(stage, Failback("pve02", "@all")).state is RunState.DONE
 
     assert stage.places == {100: "pve02", 101: "pve02"}
-    assert aside in stage.cluster.pools.volumes["pve02"]
+    assert salvaged in stage.cluster.pools.volumes["pve02"]
 
 
-def test_last_writes_are_given_up_by_name(stage: FailoverStage) -> None:
+def test_failback_proceeds_once_the_loss_of_unreplicated_data_is_accepted_for_the_guest(stage: FailoverStage) -> None:
     report = start(stage, Failback("pve02", "100"), Accept(UNREPLICATED_DATA, "100", "the shop was closed"))
 
     assert report.state is RunState.DONE
     assert stage.places[100] == "pve02"
 
 
-def test_what_still_runs_there_keeps_its_disks_though_its_last_writes_are_given_up(stage: FailoverStage) -> None:
+def test_failback_refuses_a_guest_still_running_on_the_target_despite_accepted_data_loss(stage: FailoverStage) -> None:
     stage.world["pve02"].ghosts.add(100)
     accept = Accept(UNREPLICATED_DATA, "100", "the shop was closed")
     process = stage.process("plan")
@@ -116,13 +116,15 @@ def test_what_still_runs_there_keeps_its_disks_though_its_last_writes_are_given_
     assert plan.report.refusals == ("enable/100-0: guest 100 is running on pve02",)
 
 
-@pytest.mark.parametrize("how", [Migrate, Switchover])
-def test_no_other_way_there_overwrites_them_either(stage: FailoverStage, how: Callable[[str, str], Any]) -> None:
-    """A migration runs the job that leads to its target, even a disabled one."""
-    assert refusals(stage, how("pve02", "100")) == ("none of the selected guests can be migrated to pve02",)
+@pytest.mark.parametrize("procedure_type", [Migrate, Switchover])
+def test_migrate_and_switchover_refuse_to_overwrite_unreplicated_data_on_the_target(
+    stage: FailoverStage, procedure_type: Callable[[str, str], Any]
+) -> None:
+    """A migration runs the replication job to its target, even if the job is disabled."""
+    assert refusals(stage, procedure_type("pve02", "100")) == ("none of the selected guests can be migrated to pve02",)
 
 
-def test_a_switchover_brings_the_copy_up_to_date_first(stage: FailoverStage) -> None:
+def test_a_switchover_runs_the_replication_job_before_it_migrates(stage: FailoverStage) -> None:
     start(stage, Switchover("pve02", "101"))
 
     verbs = [line.split()[1] for _, line in stage.asked if line.split()[0] in ("pvesr", "qm")]
@@ -141,21 +143,21 @@ def test_a_switchover_waits_for_a_replication_that_holds_the_guest_lock(stage: F
     assert [step.id for step in report.steps] == ["wait/101-0", "run/101-0", "move/101"]
 
 
-def test_without_a_copy_a_guest_only_migrates(stage: FailoverStage) -> None:
+def test_a_guest_without_a_replica_on_the_target_can_migrate_but_not_switch_over(stage: FailoverStage) -> None:
     assert refusals(stage, Switchover("pve01", "101")) == ("none of the selected guests can be migrated to pve01",)
 
     assert start(stage, Migrate("pve01", "101")).state is RunState.DONE
     assert stage.runs[101] == "pve01"
 
 
-def test_a_machine_that_is_replicated_elsewhere_goes_live_only_if_forced(stage: FailoverStage) -> None:
+def test_live_migration_uses_force_for_a_vm_that_is_replicated_to_another_node(stage: FailoverStage) -> None:
     start(stage, Migrate("pve01", "101"))
     assert [line for _, line in stage.asked if " migrate " in line] == [
         "qm migrate 101 pve01 --online 1 --with-local-disks 1 --force 1 --with-conntrack-state 1"
     ]
 
 
-def test_disks_on_files_go_along_and_a_target_they_could_fill_is_named(stage: FailoverStage) -> None:
+def test_migrate_copies_file_based_disks_and_warns_if_they_could_fill_the_target(stage: FailoverStage) -> None:
     stage.cluster.vm(110, "pve01", "scsi0: files:110/vm-110-disk-0.qcow2,size=32G\nide2: nas:iso/x.iso,media=cdrom\n")
     rows = "local-zfs zfspool active 9 1 8 1%\nnas nfs active 9 1 8 1%\n"
     listed = f"Name Type Status Total Used Available %\nfiles dir active 9 1 {20 * 2**20} 1%\n{rows}"
@@ -168,47 +170,49 @@ def test_disks_on_files_go_along_and_a_target_they_could_fill_is_named(stage: Fa
     assert move.why == "storage files on pve03 would be 12.0 GiB too small if the guest's disks filled up"
 
 
-def test_an_encrypted_disk_goes_live_where_no_stream_can_take_it(stage: FailoverStage) -> None:
-    """QEMU itself carries it over. A chip's state and what a replication job brings are sent as streams."""
+def test_an_encrypted_disk_that_zfs_cannot_send_migrates_only_by_live_mirroring(stage: FailoverStage) -> None:
+    """QEMU mirrors the disk itself. TPM state and replicated disks are sent as ZFS streams."""
     stage.cluster.pools.encrypted = {"pve03"}
     stage.world["pve03"].overrides["storage-version"] = (0, "9.1.1", "")
     old = "is encrypted, and pve03 cannot send it: libpve-storage-perl 9.1.3 is required, but 9.1.1 is installed"
 
-    assert staying(stage, Migrate("pve01", "101")) == []
-    assert staying(stage, Migrate("pve02", "101")) == [f"ZFS volume rpool/data/vm-101-disk-0 {old}"]
+    assert reasons_to_stay(stage, Migrate("pve01", "101")) == []
+    assert reasons_to_stay(stage, Migrate("pve02", "101")) == [f"ZFS volume rpool/data/vm-101-disk-0 {old}"]
     stage.cluster.shared.confs[("pve03", "qemu", 101)] += "tpmstate0: local-zfs:vm-101-disk-1,size=4M\n"
     stage.cluster.pools.volume("pve03", "vm-101-disk-1")
-    assert staying(stage, Migrate("pve01", "101")) == [f"ZFS volume rpool/data/vm-101-disk-1 {old}"]
+    assert reasons_to_stay(stage, Migrate("pve01", "101")) == [f"ZFS volume rpool/data/vm-101-disk-1 {old}"]
 
 
-def test_nor_does_it_go_with_snapshots_that_would_stay_behind(stage: FailoverStage) -> None:
+def test_local_snapshots_block_live_migration_to_a_node_without_a_replica(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve03", "qemu", 101)] += (
         "\n[before]\nscsi0: local-zfs:vm-101-disk-0,size=4G\nsnaptime: 1\n"
     )
 
-    (one,) = staying(stage, Migrate("pve01", "101"))
-    assert "fab replication.create 101 pve01" in one
-    assert staying(stage, Migrate("pve02", "101")) == [], "its copy there has them"
+    (reason,) = reasons_to_stay(stage, Migrate("pve01", "101"))
+    assert "fab replication.create 101 pve01" in reason
+    assert reasons_to_stay(stage, Migrate("pve02", "101")) == [], "the replica on pve02 has the snapshots"
 
     stage.world["pve03"].vms[101] = "stopped"
-    assert staying(stage, Migrate("pve01", "101")) == []
+    assert reasons_to_stay(stage, Migrate("pve01", "101")) == []
 
 
-def test_a_copy_that_comes_whole_needs_its_room(stage: FailoverStage) -> None:
-    """The old disk was set aside, and still takes its own."""
+def test_failback_after_a_salvage_needs_pool_space_for_a_full_replica(stage: FailoverStage) -> None:
+    """The salvaged volume still occupies its space in the pool."""
     assert start(stage, Salvage("pve02")).state is RunState.DONE
     stage.cluster.pools.free["pve02"] = 3 * 1024 * MIB
 
-    assert staying(stage, Failback("pve02", "@all")) == [
+    assert reasons_to_stay(stage, Failback("pve02", "@all")) == [
         "not enough capacity on pve02: the guest needs 4.2 GiB in ZFS pool rpool, but only 2.8 GiB is available"
     ]
-    assert staying(stage, Migrate("pve01", "101")) == []
+    assert reasons_to_stay(stage, Migrate("pve01", "101")) == []
 
 
 @pytest.mark.parametrize(
     "cfg", ["", "local: 100-0\n\tdisable\n\ttarget pve03\n\n"], ids=["the job is gone", "it names no source"]
 )
-def test_old_disks_are_kept_whatever_has_become_of_the_job(stage: FailoverStage, cfg: str) -> None:
+def test_salvage_keeps_the_old_disks_even_if_the_job_is_deleted_or_has_no_source(
+    stage: FailoverStage, cfg: str
+) -> None:
     stage.cluster.cfg = cfg
 
     assert start(stage, Salvage("pve02", "100")).state is RunState.DONE
@@ -216,8 +220,8 @@ def test_old_disks_are_kept_whatever_has_become_of_the_job(stage: FailoverStage,
     assert any("salvage-" in name for name in stage.cluster.pools.volumes["pve02"])
 
 
-def test_an_old_cloud_init_image_does_not_stand_in_the_way_home(stage: FailoverStage) -> None:
-    """It is never replicated, and a migration would trip over it."""
+def test_failback_destroys_a_stale_cloud_init_volume_on_the_target(stage: FailoverStage) -> None:
+    """A cloud-init volume is never replicated, and the stale volume would make the migration fail."""
     confs = stage.cluster.shared.confs
     confs[("pve03", "qemu", 101)] += "ide2: local-zfs:vm-101-cloudinit,media=cdrom\n"
     stage.cluster.pools.volume("pve02", "vm-101-cloudinit")
@@ -228,7 +232,7 @@ def test_an_old_cloud_init_image_does_not_stand_in_the_way_home(stage: FailoverS
     assert stage.places[101] == "pve02"
 
 
-def test_what_has_no_last_writes_has_nothing_to_set_aside(stage: FailoverStage) -> None:
+def test_salvage_has_nothing_to_do_for_a_guest_without_unreplicated_data(stage: FailoverStage) -> None:
     report = planned(stage, Salvage("pve02", "101"))
 
     assert (report.steps, report.exit_code) == ((), 0)
@@ -255,37 +259,37 @@ def test_salvage_suggests_a_failback_only_if_a_non_ha_guest_can_fail_back(
     assert bool(planned(stage, Failback("pve02", "@all")).refusals) is ("failback" not in command)
 
 
-def test_where_a_nodes_disks_were_not_read_nobody_says_that_there_is_nothing(stage: FailoverStage) -> None:
+def test_salvage_is_refused_when_the_disks_on_the_current_owner_cannot_be_read(stage: FailoverStage) -> None:
     stage.world.kill("pve03")
 
     assert refusals(stage, Salvage("pve02", "101"))
 
 
-def test_a_guest_that_still_runs_there_keeps_its_disks(stage: FailoverStage) -> None:
+def test_salvage_refuses_a_guest_that_is_still_running_on_the_old_node(stage: FailoverStage) -> None:
     stage.world["pve02"].ghosts.add(100)
 
     assert refusals(stage, Salvage("pve02", "100")) == ("aside/100: guest 100 is running on pve02",)
 
 
 @pytest.mark.sweep
-def test_killed_and_resumed_every_guest_is_in_one_place(tmp_path: Path) -> None:
-    for moment in kill_points(tmp_path, Failback("pve02", "101")).each():
-        stage = returned(tmp_path / f"killed-{moment}")
+def test_a_killed_and_resumed_failback_leaves_every_guest_running_on_one_node(tmp_path: Path) -> None:
+    for kill_point in kill_points(tmp_path, Failback("pve02", "101")).each():
+        stage = returned(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
-            start(stage, Failback("pve02", "101"), kill_at=moment)
+            start(stage, Failback("pve02", "101"), kill_at=kill_point)
         report = takeover.take_up(stage.process("two"), Failback)
-        assert report is None or (report.state, stage.places[101]) == (RunState.DONE, "pve02"), moment
-        assert stage.runs.keys() == {100, 101}, moment
-        assert stage.runs == stage.places, moment
+        assert report is None or (report.state, stage.places[101]) == (RunState.DONE, "pve02"), kill_point
+        assert stage.runs.keys() == {100, 101}, kill_point
+        assert stage.runs == stage.places, kill_point
 
 
 @pytest.mark.sweep
-def test_what_was_set_aside_gets_its_name_back_when_the_run_is_undone(tmp_path: Path) -> None:
-    for moment in kill_points(tmp_path, Salvage("pve02")).each(6):
-        stage = returned(tmp_path / f"killed-{moment}")
+def test_undoing_a_killed_salvage_restores_the_original_volume_name(tmp_path: Path) -> None:
+    for kill_point in kill_points(tmp_path, Salvage("pve02")).each(6):
+        stage = returned(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
-            start(stage, Salvage("pve02"), kill_at=moment)
+            start(stage, Salvage("pve02"), kill_at=kill_point)
         report = takeover.take_up(stage.process("two"), Salvage, runs.undo, sweep="undone")
         if report is not None:
-            assert report.state is RunState.UNDONE, moment
-            assert stage.cluster.pools.volumes["pve02"]["rpool/data/vm-100-disk-0"].written == 5 * MIB, moment
+            assert report.state is RunState.UNDONE, kill_point
+            assert stage.cluster.pools.volumes["pve02"]["rpool/data/vm-100-disk-0"].written == 5 * MIB, kill_point

@@ -1,4 +1,4 @@
-"""What keeps a guest from being migrated: one line of its configuration at a time, judged as Proxmox VE does."""
+"""Tests which lines of a guest configuration block a migration, according to the rules of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -11,22 +11,26 @@ from pvefleet.guests.node_fit import can_migrate
 from tests.support.drain_stage import DrainWorld
 from tests.support.replication_world import STORAGES
 
-MORE = "dir: gone\n\tpath /g\n\ndir: chains\n\tpath /c\n\tsnapshot-as-volume-chain 1\n\nlvm: thick\n\tvgname thick\n"
-STORAGE = {one.id: one for one in storage_cfg.read(f"{STORAGES}{MORE}")}
-WORKING = frozenset(STORAGE) - {"gone"}
+EXTRA_STORAGES = (
+    "dir: gone\n\tpath /g\n\ndir: chains\n\tpath /c\n\tsnapshot-as-volume-chain 1\n\nlvm: thick\n\tvgname thick\n"
+)
+STORAGE = {storage.id: storage for storage in storage_cfg.read(f"{STORAGES}{EXTRA_STORAGES}")}
+ACTIVE_STORAGES = frozenset(STORAGE) - {"gone"}
 MAPPINGS = (
     "pci gpu\npci \tmap node=pve03\npci vgpu\npci \tlive-migration-capable 1\npci \tmap node=pve03\n"
     "usb key\nusb \tmap node=pve03\ndirectory share\ndirectory \tmap node=pve03\n"
 )
 DISK = "scsi0: files:100/vm-100-disk-0.qcow2,size=1G\n"
-EARLIER = f"{DISK}[early]\n{DISK}snaptime: 1\n"
+DISK_WITH_SNAPSHOT = f"{DISK}[early]\n{DISK}snaptime: 1\n"
 
 
-def why(text: str, *, running: bool = False, kind: str = "qemu", job: str = "", clones: tuple[int, ...] = ()) -> str:
+def migration_blockers(
+    text: str, *, running: bool = False, kind: str = "qemu", job: str = "", clones: tuple[int, ...] = ()
+) -> str:
     world = DrainWorld()
-    rows = "".join(f"{name} dir active 9 1 8 1%\n" for name in sorted(WORKING))
+    rows = "".join(f"{name} dir active 9 1 8 1%\n" for name in sorted(ACTIVE_STORAGES))
     for node in world.nodes.values():
-        node.overrides["replication-storages"] = (0, f"{STORAGES}{MORE}", "")
+        node.overrides["replication-storages"] = (0, f"{STORAGES}{EXTRA_STORAGES}", "")
         node.overrides["room-storages"] = (0, f"Name Type Status Total Used Available %\n{rows}", "")
         node.overrides["room-mappings"] = (0, MAPPINGS, "")
     (world.vm if kind == "qemu" else world.ct)(100, "pve02", text, status="running" if running else "stopped")
@@ -57,12 +61,12 @@ def why(text: str, *, running: bool = False, kind: str = "qemu", job: str = "", 
         "hostpci0: mapping=vgpu,pcie=1",
     ],
 )
-def test_what_goes_along(line: str, running: bool) -> None:
-    assert why(line, running=running) == ""
+def test_portable_disks_and_devices_do_not_block_online_or_offline_migration(line: str, running: bool) -> None:
+    assert migration_blockers(line, running=running) == ""
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         (
             "ide2: cdrom,media=cdrom",
@@ -85,33 +89,36 @@ def test_what_goes_along(line: str, running: bool) -> None:
         ("virtiofs0: dirid=photos", "virtiofs0 uses the resource mapping photos, which has no device on pve03"),
     ],
 )
-def test_what_keeps_it_in_any_case(line: str, said: str) -> None:
-    assert why(line).startswith(said)
+def test_node_bound_disks_and_devices_block_even_an_offline_migration(line: str, expected: str) -> None:
+    assert migration_blockers(line).startswith(expected)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ("hostpci0: mapping=gpu", "mapped device hostpci0 does not support live migration"),
         ("usb0: mapping=key,usb3=1", "mapped device usb0 does not support live migration"),
         ("virtiofs0: share", "mapped device virtiofs0 does not support live migration"),
         ("amd-sev: type=std", "memory encryption (amd-sev) blocks live migration"),
-        (EARLIER, "local disk scsi0 has snapshots, which blocks live migration; shut down the VM first"),
-        (EARLIER.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0"), "local disk scsi0 has snapshots"),
+        (DISK_WITH_SNAPSHOT, "local disk scsi0 has snapshots, which blocks live migration; shut down the VM first"),
+        (
+            DISK_WITH_SNAPSHOT.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0"),
+            "local disk scsi0 has snapshots",
+        ),
     ],
 )
-def test_what_keeps_it_only_while_it_runs(text: str, said: str) -> None:
-    assert why(text, running=True).startswith(said)
-    assert why(text) == ""
+def test_mapped_devices_sev_and_local_snapshots_block_only_live_migration(text: str, expected: str) -> None:
+    assert migration_blockers(text, running=True).startswith(expected)
+    assert migration_blockers(text) == ""
 
 
-def test_snapshots_go_where_a_replication_job_leads() -> None:
-    text = EARLIER.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0")
-    assert why(text, running=True, job="100-0") == ""
+def test_local_snapshots_do_not_block_live_migration_to_a_replication_target() -> None:
+    text = DISK_WITH_SNAPSHOT.replace("files:100/vm-100-disk-0.qcow2", "local-zfs:vm-100-disk-0")
+    assert migration_blockers(text, running=True, job="100-0") == ""
 
 
 @pytest.mark.parametrize(
-    ("volume", "kind", "goes"),
+    ("volume", "kind", "migratable"),
     [
         ("files:100/vm-100-disk-0.qcow2", "qemu", True),
         ("tree:100/vm-100-disk-0.raw", "qemu", True),
@@ -121,45 +128,49 @@ def test_snapshots_go_where_a_replication_job_leads() -> None:
         ("local-lvm:vm-100-disk-0", "lxc", False),
     ],
 )
-def test_snapshots_go_from_some_storages(volume: str, kind: str, goes: bool) -> None:
+def test_disks_with_snapshots_migrate_only_from_storage_types_that_can_export_them(
+    volume: str, kind: str, migratable: bool
+) -> None:
     key = "scsi0" if kind == "qemu" else "rootfs"
     text = f"{key}: {volume},size=1G\n[old]\n{key}: {volume},size=1G\n"
-    said = why(text, kind=kind)
-    assert said == (
-        "" if goes else f"disk {key} has snapshots, which cannot be migrated from storage {volume.partition(':')[0]}"
+    reason = migration_blockers(text, kind=kind)
+    assert reason == (
+        ""
+        if migratable
+        else f"disk {key} has snapshots, which cannot be migrated from storage {volume.partition(':')[0]}"
     )
 
 
-def test_qcow2_on_lvm_goes_only_with_the_machine() -> None:
-    assert why("scsi0: thick:vm-100-disk-0.qcow2", running=True) == ""
+def test_a_qcow2_disk_on_lvm_migrates_only_while_the_vm_is_running() -> None:
+    assert migration_blockers("scsi0: thick:vm-100-disk-0.qcow2", running=True) == ""
     assert (
-        why("scsi0: thick:vm-100-disk-0.qcow2")
+        migration_blockers("scsi0: thick:vm-100-disk-0.qcow2")
         == "disk scsi0 is qcow2 on LVM, which can only be migrated while attached to a running VM"
     )
 
 
 @pytest.mark.parametrize(("line", "kind"), [(DISK, "qemu"), ("mp0: /srv,mp=/srv,shared=1", "lxc")])
-def test_the_job_that_leads_there_has_to_work(line: str, kind: str) -> None:
-    """The migration begins with a run of it."""
-    assert "so replication job 100-0 fails" in why(line, kind=kind, job="100-0")
-    assert why(line.rstrip() + ",replicate=0", kind=kind, job="100-0") == ""
+def test_a_volume_that_breaks_the_replication_job_to_the_target_blocks_migration(line: str, kind: str) -> None:
+    """A migration starts by running the replication job."""
+    assert "so replication job 100-0 fails" in migration_blockers(line, kind=kind, job="100-0")
+    assert migration_blockers(line.rstrip() + ",replicate=0", kind=kind, job="100-0") == ""
 
 
-def test_a_container_s_directories_bind_it_and_its_devices_do_not() -> None:
-    assert why("mp0: /srv/shop,mp=/srv", kind="lxc") == "mp0 uses the host path /srv/shop"
-    assert why("dev0: /dev/ttyUSB0", kind="lxc") == ""
+def test_a_bind_mount_blocks_container_migration_but_a_device_entry_does_not() -> None:
+    assert migration_blockers("mp0: /srv/shop,mp=/srv", kind="lxc") == "mp0 uses the host path /srv/shop"
+    assert migration_blockers("dev0: /dev/ttyUSB0", kind="lxc") == ""
 
 
-def test_a_template_stays_with_its_linked_clones() -> None:
+def test_a_template_with_linked_clones_on_local_storage_cannot_migrate() -> None:
     clone = guest_conf.read("scsi0: files:100/base-100-disk-0.raw/101/vm-101-disk-0.qcow2\n")
     assert cloned_from(clone) == {100}
     assert (
-        why("template: 1\nscsi0: files:100/base-100-disk-0.raw", clones=(101,))
+        migration_blockers("template: 1\nscsi0: files:100/base-100-disk-0.raw", clones=(101,))
         == "the template has linked clones on local storage: 101"
     )
 
 
-def test_disks_on_files_and_lvm_take_room_on_the_target() -> None:
+def test_file_and_lvm_disks_count_as_fully_copied_to_the_migration_target() -> None:
     text = (
         f"{DISK}scsi1: local-lvm:vm-100-disk-1,size=2G\nscsi2: local-zfs:vm-100-disk-2,size=4G\nide2: none,media=cdrom"
     )

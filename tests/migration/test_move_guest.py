@@ -1,4 +1,4 @@
-"""HA is told to move a guest, in memory: what it loses is sent again, and what it refuses is told."""
+"""Tests ha.migrate and ha.relocate in memory: lost CRM commands are sent again, and refusals are reported."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def run(stage: Stage, procedure: Any) -> RunReport:
 @pytest.mark.slow
 @pytest.mark.parametrize("guest", ["100", "vm:100", "vm100"])
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
-def test_it_goes_where_it_is_told(tmp_path: Path, kind: Any, guest: str) -> None:
+def test_ha_migrate_and_relocate_move_the_guest_with_one_crm_command(tmp_path: Path, kind: Any, guest: str) -> None:
     stage = staged(tmp_path)
 
     report = run(stage, kind(guest, "pve03"))
@@ -49,23 +49,23 @@ def test_it_goes_where_it_is_told(tmp_path: Path, kind: Any, guest: str) -> None
     assert stage.asked == [("pve01", f"ha-manager crm-command {kind.verb} vm:100 pve03")]
 
 
-def test_an_order_that_ha_loses_is_sent_again(tmp_path: Path) -> None:
+def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
     stage = staged(tmp_path, loses=2)
 
     assert run(stage, MigrateGuest("100", "pve03")).state is RunState.DONE
     assert len(stage.asked) == 3
 
 
-def test_a_refusal_is_told_in_the_managers_own_words(tmp_path: Path) -> None:
-    said = "crm command error - node not online: migrate vm:100 pve03"
+def test_ha_migrate_quotes_the_error_of_a_crm_that_rejects_the_command(tmp_path: Path) -> None:
+    error = "crm command error - node not online: migrate vm:100 pve03"
 
-    report = run(staged(tmp_path, refuses=f"{said}\n"), MigrateGuest("100", "pve03"))
+    report = run(staged(tmp_path, refuses=f"{error}\n"), MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.REFUSED
-    assert report.steps[0].why == f"pve01 reported: {said}"
+    assert report.steps[0].why == f"pve01 reported: {error}"
 
 
-def test_a_guest_that_ha_puts_back_has_failed_to_go(tmp_path: Path) -> None:
+def test_ha_migrate_fails_without_a_retry_when_ha_leaves_the_guest_on_its_source(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     (stage.root / "fails").touch()
 
@@ -77,7 +77,9 @@ def test_a_guest_that_ha_puts_back_has_failed_to_go(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("waiting", "age"), [("migrate vm:100 pve03\n", 20), ("\n", 2)])
-def test_an_order_that_the_manager_is_just_taking_up_has_not_failed(tmp_path: Path, waiting: str, age: int) -> None:
+def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
+    tmp_path: Path, waiting: str, age: int
+) -> None:
     world = staged(tmp_path).world
     assert isinstance(world, HaWorld)
 
@@ -89,38 +91,38 @@ def test_an_order_that_the_manager_is_just_taking_up_has_not_failed(tmp_path: Pa
     assert (verdict().met, verdict().final) == (False, False)
 
 
-def test_no_order_is_sent_while_it_would_be_lost(tmp_path: Path) -> None:
+def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaWorld)
     service = stage.world.ha.manager["service_status"]["vm:100"]
     service["state"] = "request_start"
     stage.later(30.0, lambda: service.update(state="started"))
-    moments = []
+    states = []
 
-    def watch(_moment: int) -> None:
+    def record_state(_kill_point: int) -> None:
         if stage.asked:
-            moments.append(service["state"])
+            states.append(service["state"])
 
-    process = stage.process("one", at_moment=watch)
+    process = stage.process("one", at_moment=record_state)
     procedure = MigrateGuest("100", "pve03")
     planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
     assert runs.start(planned, process.site(), RUN).state is RunState.DONE
-    assert "request_start" not in moments
+    assert "request_start" not in states
 
 
-def test_who_goes_along_is_said_before(tmp_path: Path) -> None:
+def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
-    (found,) = plan(stage, MigrateGuest("100", "pve03")).findings
-    assert (found.code, found.message) == (
+    (finding,) = plan(stage, MigrateGuest("100", "pve03")).findings
+    assert (finding.code, finding.message) == (
         "DRN-I-0006",
         "HA also moves vm:101, which a resource affinity rule keeps together with vm:100",
     )
 
 
-def test_who_is_in_the_way_is_said_before(tmp_path: Path) -> None:
+def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.add("vm:110", "pve03")
@@ -131,7 +133,7 @@ def test_who_is_in_the_way_is_said_before(tmp_path: Path) -> None:
     assert refused.findings[0].message == "HA rule apart keeps vm:100 apart from vm:110, which is on pve03"
 
 
-def test_a_guest_that_ha_would_move_back_goes_only_if_that_is_accepted(tmp_path: Path) -> None:
+def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.node_affinity("home", "vm:100", "pve02:2,pve03:1")
@@ -140,7 +142,7 @@ def test_a_guest_that_ha_would_move_back_goes_only_if_that_is_accepted(tmp_path:
     assert plan(stage, MigrateGuest("100", "pve03"), Accept("DRN-W-0008", "vm:100", "for a minute")).refusals == ()
 
 
-def test_what_keeps_a_machine_from_going_live_is_said_before_with_the_way_that_works(tmp_path: Path) -> None:
+def test_ha_migrate_suggests_ha_relocate_for_a_vm_that_cannot_migrate_live(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.world.vm(100, "pve02", f"cpu: host\n{CONF.format(100)}", status="running")
     stage.world.models["pve03"] = "EPYC 2"
@@ -154,7 +156,9 @@ def test_what_keeps_a_machine_from_going_live_is_said_before_with_the_way_that_w
 
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 @pytest.mark.parametrize("conf", ["hostpci0: 0000:01:00.0\n", "memory: 9999999\n"])
-def test_one_that_has_to_go_along_and_cannot_keeps_both(tmp_path: Path, kind: Any, conf: str) -> None:
+def test_an_ha_move_is_refused_if_a_guest_with_a_positive_affinity_cannot_follow(
+    tmp_path: Path, kind: Any, conf: str
+) -> None:
     stage = staged(tmp_path)
     stage.world.vm(101, "pve02", conf, status="running")
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
@@ -162,17 +166,17 @@ def test_one_that_has_to_go_along_and_cannot_keeps_both(tmp_path: Path, kind: An
     assert plan(stage, kind("100", "pve03")).refusals == ("DRN-W-0009:vm:101",)
 
 
-def test_where_it_is_already_nothing_is_done(tmp_path: Path) -> None:
+def test_ha_migrate_plans_no_steps_for_a_guest_that_is_already_on_the_target(tmp_path: Path) -> None:
     assert plan(staged(tmp_path), MigrateGuest("100", "pve02")).steps == ()
 
 
 @pytest.mark.parametrize(("guest", "why"), [("102", "102 is not an HA resource"), ("109", "109 is not an HA resource")])
-def test_only_has_own_guests_are_moved_so(tmp_path: Path, guest: str, why: str) -> None:
+def test_ha_migrate_rejects_a_guest_that_is_not_an_ha_resource(tmp_path: Path, guest: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         plan(staged(tmp_path), MigrateGuest(guest, "pve03"))
 
 
-def test_a_node_in_maintenance_takes_none(tmp_path: Path) -> None:
+def test_ha_migrate_refuses_a_target_node_in_maintenance_mode(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.maintenance("pve03")
@@ -184,19 +188,21 @@ def test_a_node_in_maintenance_takes_none(tmp_path: Path) -> None:
 
 @pytest.mark.sweep
 @pytest.mark.parametrize(
-    ("how", "state", "node"), [(runs.resume, RunState.DONE, "pve03"), (runs.undo, RunState.UNDONE, "pve02")]
+    ("action", "state", "node"), [(runs.resume, RunState.DONE, "pve03"), (runs.undo, RunState.UNDONE, "pve02")]
 )
-def test_killed_at_any_moment_it_gets_there_or_home(tmp_path: Path, how: Any, state: RunState, node: str) -> None:
+def test_a_killed_ha_migrate_ends_on_the_target_after_resume_and_the_source_after_undo(
+    tmp_path: Path, action: Any, state: RunState, node: str
+) -> None:
     def begin(process: Process) -> None:
         procedure = MigrateGuest("100", "pve03")
         planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
         runs.start(planned, process.site(), RUN)
 
-    def check(stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"), MigrateGuest, how)
+    def check(stage: Stage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), MigrateGuest, action)
         if report is not None:
-            assert report.state is state, (moment, report.steps)
-            assert place(stage) == node, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state is state, (kill_point, report.steps)
+            assert place(stage) == node, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
     branches.sweep(tmp_path, staged, begin, check)
