@@ -1,4 +1,4 @@
-"""What a copy is worth: the last moment that all of its disks have in common."""
+"""Tests for the state of a replica, which is the newest replication snapshot that all of its disks have in common."""
 
 from __future__ import annotations
 
@@ -16,54 +16,55 @@ OLD, NEW = "__replicate_100-0_1000__", "__replicate_100-0_1900__"
 OTHER = "__replicate_100-1_1500__"
 
 
-def pool(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
-    names = {f"rpool/data/{name}": found for name, found in snapshots.items()}
+def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
+    names = {f"rpool/data/{name}": snapshot_names for name, snapshot_names in snapshots.items()}
     return Pool(
         {name: Dataset(name, True, 1, 1, 1, written, 4) for name in ("rpool/data", *names)},
         {
-            name: tuple(VolumeSnapshot(name, one, 1, 1, at) for at, one in enumerate(found))
-            for name, found in names.items()
+            name: tuple(VolumeSnapshot(name, snapshot, 1, 1, index) for index, snapshot in enumerate(snapshot_names))
+            for name, snapshot_names in names.items()
         },
     )
 
 
 @pytest.mark.parametrize(
-    ("there", "copy"),
+    ("pool", "expected"),
     [
-        (pool(a=(NEW,), b=(NEW,)), Replica("", 1900, NEW)),
-        (pool(a=("before-upgrade", NEW), b=(NEW,)), Replica("", 1900, NEW)),
-        (pool(a=(OLD, NEW), b=(OLD,)), Replica("", 1000, OLD, newer_datasets=("rpool/data/a",))),
-        (pool(a=(OLD, "by-hand"), b=(OLD,)),
+        (pool_of(a=(NEW,), b=(NEW,)), Replica("", 1900, NEW)),
+        (pool_of(a=("before-upgrade", NEW), b=(NEW,)), Replica("", 1900, NEW)),
+        (pool_of(a=(OLD, NEW), b=(OLD,)), Replica("", 1000, OLD, newer_datasets=("rpool/data/a",))),
+        (pool_of(a=(OLD, "by-hand"), b=(OLD,)),
          Replica("", 1000, OLD, newer_datasets=("rpool/data/a",), newer_snapshots=("by-hand",))),
-        (pool(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Replica("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
-        (pool(a=(OLD,), b=(NEW,)), Replica("the replica's disks have no replication snapshot in common")),
-        (pool(a=("by-hand",), b=("by-hand",)), Replica("the replica's disks have no replication snapshot in common")),
-        (pool(a=(NEW,)), Replica("the replica is missing disk scsi1")),
-        (pool(c=(NEW,)), Replica("no replica of the guest's disks")),
-        (pool(512, a=(NEW,), b=(NEW,)), Replica("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
+        (pool_of(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Replica("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
+        (pool_of(a=(OLD,), b=(NEW,)), Replica("the replica's disks have no replication snapshot in common")),
+        (pool_of(a=("by-hand",), b=("by-hand",)),
+         Replica("the replica's disks have no replication snapshot in common")),
+        (pool_of(a=(NEW,)), Replica("the replica is missing disk scsi1")),
+        (pool_of(c=(NEW,)), Replica("no replica of the guest's disks")),
+        (pool_of(512, a=(NEW,), b=(NEW,)), Replica("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
     ],
     ids=[
         "whole", "a snapshot of the guest's own", "a run was cut", "somebody's snapshot is newer", "another job",
         "nothing in common", "never replicated", "one disk is missing", "all are", "somebody wrote to it",
     ],
 )  # fmt: skip
-def test_a_copy_is_its_last_common_moment(there: Pool, copy: Replica) -> None:
-    assert replica_of(DISKS, there) == copy
+def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Replica) -> None:
+    assert replica_of(DISKS, pool) == expected
 
 
-def test_a_guest_without_local_disks_needs_no_copy() -> None:
-    assert replica_of((), pool()) == Replica()
+def test_a_guest_without_local_disks_needs_no_replica() -> None:
+    assert replica_of((), pool_of()) == Replica()
 
 
 @pytest.mark.parametrize("disabled", [False, True])
 def test_writes_of_unknown_cause_count_if_the_container_may_have_run_on_the_node(disabled: bool) -> None:
-    """As on a node that was away: it has what the guest wrote there last, and the guest must not go on from that."""
-    there = pool(4096, a=(NEW,), b=(NEW,))
-    there = replace(there, datasets={name: replace(one, volume=False) for name, one in there.datasets.items()})
+    """A node that was offline may hold the container's unreplicated data, so its replica counts as modified."""
+    pool = pool_of(4096, a=(NEW,), b=(NEW,))
+    pool = replace(pool, datasets={name: replace(dataset, volume=False) for name, dataset in pool.datasets.items()})
 
-    assert bool(replica_of(DISKS, there, replication_disabled=disabled).modified_datasets) is disabled
+    assert bool(replica_of(DISKS, pool, replication_disabled=disabled).modified_datasets) is disabled
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])
-def test_only_replication_s_own_names_are_moments(name: str) -> None:
+def test_a_snapshot_name_that_is_not_in_replication_format_has_no_replication_time(name: str) -> None:
     assert replication_time_of(name) is None

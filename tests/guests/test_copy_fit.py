@@ -1,4 +1,4 @@
-"""What would make the runs of a new job fail, or take something away: each thing on its own."""
+"""Tests for the pre-checks of a new replication job: each condition that would make it fail or destroy data."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from tests.support.replication_stage import copied
 from tests.support.replication_world import STORAGES, ReplicationWorld
 
 DISK = "vm-100-disk-0"
-COPY = PlannedReplica("100-0", "pve01", "pve02")
+REPLICA = PlannedReplica("100-0", "pve01", "pve02")
 
 
-def build(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld:
-    """Guest 100 on pve01, with a volume there and nowhere else."""
+def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld:
+    """Return a cluster model in which guest 100 and its only volume are on pve01."""
     world = ReplicationWorld(3)
     world.vm(100, "pve01", disks)
     copied(world, 100, "pve01")
     return world
 
 
-def codes(world: ReplicationWorld, *copies: PlannedReplica) -> list[tuple[str, str]]:
-    found = replica_fit_findings(world.replication(ZFS), copies or (COPY,))
-    return [(one.code, one.subject) for one in found]
+def codes(world: ReplicationWorld, *replicas: PlannedReplica) -> list[tuple[str, str]]:
+    findings = replica_fit_findings(world.replication(ZFS), replicas or (REPLICA,))
+    return [(finding.code, finding.subject) for finding in findings]
 
 
-def storages(old: str, new: str) -> Callable[[ReplicationWorld], object]:
-    """Every node holds another storage.cfg."""
+def edit_storage_cfg(old: str, new: str) -> Callable[[ReplicationWorld], object]:
+    """Return a fault that replaces *old* with *new* in the storage.cfg of every node."""
 
     def spoil(world: ReplicationWorld) -> None:
         for node in world.nodes.values():
@@ -49,16 +49,16 @@ def a_former_source(world: ReplicationWorld) -> None:
     world.pools.volume("pve02", DISK, written=4096)
 
 
-def test_a_plain_guest_and_two_plain_nodes() -> None:
-    assert codes(build()) == []
+def test_a_replication_job_between_two_healthy_nodes_has_no_findings() -> None:
+    assert codes(make_world()) == []
 
 
 @pytest.mark.parametrize(
-    ("spoil", "code"),
+    ("inject_fault", "code"),
     [
-        (storages("pool rpool/data\n", "pool rpool/data\n\tnodes pve01,pve03\n"), ("JOB-E-0002", "pve02")),
-        (storages("pool rpool/data\n", "pool rpool/data\n\tdisable\n"), ("JOB-E-0002", "pve02")),
-        (storages("pool rpool/data\n", "pool tank\n"), ("JOB-E-0002", "pve02")),
+        (edit_storage_cfg("pool rpool/data\n", "pool rpool/data\n\tnodes pve01,pve03\n"), ("JOB-E-0002", "pve02")),
+        (edit_storage_cfg("pool rpool/data\n", "pool rpool/data\n\tdisable\n"), ("JOB-E-0002", "pve02")),
+        (edit_storage_cfg("pool rpool/data\n", "pool tank\n"), ("JOB-E-0002", "pve02")),
         (lambda world: world.pools.without.add("pve02"), ("JOB-E-0002", "pve02")),
         (lambda world: world.pools.free.update(pve02=3 * GIB), ("JOB-E-0003", "pve02")),
         (another_volume, ("JOB-E-0004", "100-0")),
@@ -67,9 +67,11 @@ def test_a_plain_guest_and_two_plain_nodes() -> None:
         (lambda world: world.kill("pve01"), ("JOB-W-0006", "100-0")),
     ],
 )
-def test_what_stands_in_the_way_of_a_copy(spoil: Callable[[Any], object], code: tuple[str, str]) -> None:
-    world = build()
-    spoil(world)
+def test_each_blocker_of_a_new_replication_job_produces_one_finding(
+    inject_fault: Callable[[Any], object], code: tuple[str, str]
+) -> None:
+    world = make_world()
+    inject_fault(world)
     assert codes(world) == [code]
 
 
@@ -91,18 +93,18 @@ def test_what_stands_in_the_way_of_a_copy(spoil: Callable[[Any], object], code: 
         ("pve02", ("8.3.7", "8.3.7"), ""),
     ],
 )
-def test_encrypted_disks_go_between_nodes_that_are_new_enough(
+def test_replicating_an_encrypted_volume_needs_a_recent_storage_library_on_both_nodes(
     encrypted: str, versions: tuple[str, str], why: str
 ) -> None:
-    world = build()
+    world = make_world()
     world.pools.encrypted = {encrypted}
     for name, version in zip(("pve01", "pve02"), versions, strict=True):
         world[name].overrides["storage-version"] = (0, version, "")
 
-    found = list(replica_fit_findings(world.replication(ZFS), (COPY,)))
+    findings = list(replica_fit_findings(world.replication(ZFS), (REPLICA,)))
 
     prefix = f"ZFS volume rpool/data/{DISK} is encrypted, and "
-    assert [(one.code, one.message) for one in found] == ([("JOB-E-0013", prefix + why)] if why else [])
+    assert [(finding.code, finding.message) for finding in findings] == ([("JOB-E-0013", prefix + why)] if why else [])
 
 
 @pytest.mark.parametrize(
@@ -113,39 +115,41 @@ def test_encrypted_disks_go_between_nodes_that_are_new_enough(
         (f"scsi0: local-zfs:{DISK}\nscsi1: local-lvm:vm-100-disk-1\n", [("REP-E-0024", "100")]),
     ],
 )
-def test_what_of_a_guest_cannot_be_copied(disks: str, expected: list[tuple[str, str]]) -> None:
-    assert codes(build(disks)) == expected
+def test_a_guest_with_missing_excluded_or_non_zfs_disks_gets_a_replication_finding(
+    disks: str, expected: list[tuple[str, str]]
+) -> None:
+    assert codes(make_world(disks)) == expected
 
 
-def test_copies_that_fit_one_by_one_may_not_fit_together() -> None:
-    world = build()
+def test_replicas_that_fit_separately_can_exceed_the_free_space_of_the_target_together() -> None:
+    world = make_world()
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0\n")
     copied(world, 101, "pve01")
     world.pools.free["pve02"] = 6 * GIB
     other = PlannedReplica("101-0", "pve01", "pve02")
 
-    assert codes(world, COPY) == codes(world, other) == []
-    assert codes(world, COPY, other) == [("JOB-E-0003", "pve02")]
+    assert codes(world, REPLICA) == codes(world, other) == []
+    assert codes(world, REPLICA, other) == [("JOB-E-0003", "pve02")]
 
 
-def test_a_copy_that_is_there_needs_no_room() -> None:
-    world = build()
+def test_an_existing_replica_needs_no_free_space_on_the_target() -> None:
+    world = make_world()
     copied(world, 100, "pve02")
     world.pools.free["pve02"] = 0
 
     assert codes(world) == []
 
 
-def test_whether_anything_is_lost_has_to_be_known() -> None:
-    world = build()
-    assert run_loses_no_data(world.replication(ZFS), copy=COPY).met
+def test_data_loss_check_fails_for_an_unaccepted_overwrite_or_an_unreachable_target() -> None:
+    world = make_world()
+    assert run_loses_no_data(world.replication(ZFS), copy=REPLICA).met
 
     a_former_source(world)
-    assert run_loses_no_data(world.replication(ZFS), copy=COPY).why.startswith(
+    assert run_loses_no_data(world.replication(ZFS), copy=REPLICA).why.startswith(
         "the next run of replication job 100-0 would overwrite"
     )
-    assert not run_loses_no_data(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
-    assert run_loses_no_data(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
+    assert not run_loses_no_data(world.replication(ZFS), copy=REPLICA, accepted=["JOB-E-0005:101-0"]).met
+    assert run_loses_no_data(world.replication(ZFS), copy=REPLICA, accepted=["JOB-E-0005:100-0"]).met
 
     world.kill("pve02")
-    assert not run_loses_no_data(world.replication(ZFS), copy=COPY).met
+    assert not run_loses_no_data(world.replication(ZFS), copy=REPLICA).met

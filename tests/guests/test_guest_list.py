@@ -1,4 +1,4 @@
-"""guest.list: every guest once with its values, chosen by selectors, and quickly."""
+"""Tests for guest.list: the values of each guest, selectors, and how the cost grows with the number of guests."""
 
 from __future__ import annotations
 
@@ -62,35 +62,35 @@ def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
         ("lxc", "cores: 3\n", 512, 3),
     ],
 )
-def test_what_the_configuration_does_not_say_is_what_proxmox_takes(
+def test_guest_list_uses_proxmox_defaults_for_unset_memory_and_cores_and_none_for_invalid(
     kind: str, text: str, memory: int | None, cores: int | None
 ) -> None:
     world = GuestWorld(1)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", text)
 
-    found = row(listed(world), 100)
+    guest = row(listed(world), 100)
 
-    assert (found.memory_mib, found.cores) == (memory, cores)
+    assert (guest.memory_mib, guest.cores) == (memory, cores)
 
 
 @pytest.mark.parametrize("tags", ["b;a", "b,a", "b a", "b; a"])
-def test_tags_are_divided_as_proxmox_divides_them(tags: str) -> None:
+def test_guest_list_splits_tags_at_semicolons_commas_and_spaces(tags: str) -> None:
     world = GuestWorld(1)
     world.vm(100, "pve01", f"tags: {tags}\n")
 
     assert row(listed(world), 100).tags == ("b", "a")
 
 
-def test_options_of_a_snapshot_are_not_the_guests() -> None:
+def test_guest_list_ignores_the_options_in_snapshot_sections() -> None:
     world = GuestWorld(1)
     world.vm(100, "pve01", "\n[s1]\nlock: backup\nmemory: 9\ntags: old\ntemplate: 1\n")
 
-    found = row(listed(world), 100)
+    guest = row(listed(world), 100)
 
-    assert (found.lock, found.memory_mib, found.tags, found.template) == ("", 512, (), False)
+    assert (guest.lock, guest.memory_mib, guest.tags, guest.template) == ("", 512, (), False)
 
 
-def test_a_guest_without_a_name_has_none() -> None:
+def test_guest_list_reports_an_empty_name_for_an_unnamed_guest() -> None:
     world = GuestWorld(1)
     world.vm(100, "pve01", "cores: 1\n", name="")
     world["pve01"].overrides["guest-names"] = (0, "./qemu-server/100.conf\n", "")
@@ -98,7 +98,7 @@ def test_a_guest_without_a_name_has_none() -> None:
     assert row(listed(world), 100).name == ""
 
 
-def sample() -> GuestWorld:
+def sample_world() -> GuestWorld:
     world = GuestWorld(3)
     world.vm(100, "pve01", "tags: prod\n", status="running")
     world.vm(101, "pve02", "tags: prod;db\n")
@@ -118,42 +118,42 @@ def sample() -> GuestWorld:
         ("@node-pve02,ct102", [101, 102]),
     ],
 )
-def test_selectors_go_by_what_was_read(selector: str, vmids: list[int]) -> None:
-    report = listed(sample(), selector)
+def test_guest_list_selects_guests_by_name_state_tag_pool_and_node(selector: str, vmids: list[int]) -> None:
+    report = listed(sample_world(), selector)
 
     assert [guest.vmid for guest in report.guests] == vmids
     assert (report.selector, report.guests_total) == (selector, 3)
 
 
-def test_a_selector_that_matches_nothing_is_refused() -> None:
+def test_guest_list_rejects_a_selector_that_matches_no_guest() -> None:
     with pytest.raises(SelectorError, match="guest 105 does not exist"):
-        listed(sample(), "105")
+        listed(sample_world(), "105")
 
 
-def test_a_dead_nodes_guests_are_left_out_by_state_and_said_to_be() -> None:
-    world = sample()
+def test_a_state_selector_omits_the_guests_of_a_dead_node_and_reports_the_omission() -> None:
+    world = sample_world()
     world.kill("pve03")
 
     report = listed(world, "@all,-@stopped")
 
     assert [guest.vmid for guest in report.guests] == [100]
     assert ("GST-I-0011", "lab") in codes(report)
-    evidence = next(one.evidence for one in report.findings if one.code == "GST-I-0011")
+    evidence = next(finding.evidence for finding in report.findings if finding.code == "GST-I-0011")
     assert evidence == ("-@stopped: unknown for 102",)
 
 
-def test_the_nodes_of_the_command_line_narrow_the_list() -> None:
-    assert [guest.vmid for guest in listed(sample(), on=("pve01", "pve03")).guests] == [100, 102]
+def test_guest_list_is_limited_to_the_nodes_given_on_the_command_line() -> None:
+    assert [guest.vmid for guest in listed(sample_world(), on=("pve01", "pve03")).guests] == [100, 102]
     with pytest.raises(UsageError, match="none of the guests selected by 'vm101' is on pve01"):
-        listed(sample(), "vm101", on=("pve01",))
-    empty = sample()
+        listed(sample_world(), "vm101", on=("pve01",))
+    empty = sample_world()
     del empty.shared.confs[("pve03", "lxc", 102)]
     empty["pve03"].containers.clear()
     assert listed(empty, on=("pve03",)).guests == ()
 
 
-def test_another_name_in_the_cluster_is_the_same_node() -> None:
-    world = sample()
+def test_a_node_selector_accepts_both_the_cluster_name_and_the_inventory_name_of_a_node() -> None:
+    world = sample_world()
     facts = world.listing()
     renamed = replace(facts, nodes=tuple(replace(node, name=f"my-{node.name}") for node in facts.nodes))
 
@@ -162,7 +162,7 @@ def test_another_name_in_the_cluster_is_the_same_node() -> None:
 
 
 @pytest.mark.slow
-def test_reading_and_listing_grow_linearly_with_the_guests() -> None:
+def test_the_cost_of_guest_list_grows_linearly_with_the_number_of_guests() -> None:
     options = "".join(
         f"{key}: some value of {key}\n" for key in ("boot", "cores", "net0", "scsi0", "smbios1", "vmgenid")
     )
@@ -173,11 +173,11 @@ def test_reading_and_listing_grow_linearly_with_the_guests() -> None:
         world = GuestWorld(16)
         for number in range(guests):
             world.vm(100 + number, f"pve{number % 16 + 1:02d}", config)
-        look = world.look(GUEST_CONFIGS, GUESTS)
+        poll = world.look(GUEST_CONFIGS, GUESTS)
         guest_configs._parsed.cache_clear()
 
         def read() -> None:
-            listed = guest_list(cluster.assemble(look), parse("@all,-vm1?0")).guests
+            listed = guest_list(cluster.assemble(poll), parse("@all,-vm1?0")).guests
             assert (len(listed), sum(guest.snapshots or 0 for guest in listed)) == (guests - 10, 2 * (guests - 10))
 
         return count_operations(read)

@@ -1,4 +1,4 @@
-"""guest.list: where copies of a configuration or of a guest disagree, the one that counts is shown and it is said."""
+"""Tests for guest.list when nodes disagree about a guest: it shows the authoritative view and reports the conflict."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from tests.support.guest_listing import codes, listed, row
 from tests.support.guest_world import Copy, GuestWorld
 
 
-def split(world: GuestWorld) -> Copy:
-    """Cut pve03 off with a copy of its own, which is returned."""
+def isolate_pve03(world: GuestWorld) -> Copy:
+    """Isolate pve03 with its own copy of /etc/pve, and return that copy."""
     world["pve03"].part = 1
     own = Copy(dict(world.shared.confs))
     world.own["pve03"] = own
     return own
 
 
-def test_in_a_split_the_quorate_side_says_who_owns_a_guest_and_the_dispute_is_critical() -> None:
+def test_in_a_partition_the_quorate_side_decides_the_owner_and_the_conflict_is_critical() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", "memory: 1024\n", status="running")
-    split(world)
+    isolate_pve03(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100)) + "cores: 4\n"
     world["pve01"].vms[100] = "stopped"
 
     report = listed(world)
 
-    found = row(report, 100)
-    assert (found.node, found.state, found.cores, found.config_from) == ("pve01", GuestState.STOPPED, 4, "pve01")
+    guest = row(report, 100)
+    assert (guest.node, guest.state, guest.cores, guest.config_from) == ("pve01", GuestState.STOPPED, 4, "pve01")
     assert codes(report) == [("GST-E-0001", "100")]
     assert report.findings[0].evidence == (
         "pve01: qemu guest owned by pve01",
@@ -38,20 +38,20 @@ def test_in_a_split_the_quorate_side_says_who_owns_a_guest_and_the_dispute_is_cr
 def test_a_guest_that_runs_on_two_nodes_is_critical() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", status="running")
-    split(world)
+    isolate_pve03(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
     world["pve01"].vms[100] = "running"
 
     assert codes(listed(world)) == [("GST-E-0002", "100"), ("GST-E-0001", "100")]
 
 
-def test_a_guest_that_runs_where_its_configuration_is_not_is_critical() -> None:
-    """It was moved away and started from the other side, or not started yet, while its node was cut off."""
+def test_a_guest_running_on_a_node_that_does_not_own_its_configuration_is_critical() -> None:
+    """The configuration was moved while pve02 was isolated. The new owner may or may not have started the guest."""
     world = GuestWorld(3)
     world.vm(100, "pve03")
     world["pve02"].ghosts.add(100)
 
-    assert [(one.code, one.message) for one in listed(world).findings] == [
+    assert [(finding.code, finding.message) for finding in listed(world).findings] == [
         ("GST-E-0012", "guest 100 is running on pve02, but its configuration is on pve03")
     ]
 
@@ -59,16 +59,16 @@ def test_a_guest_that_runs_where_its_configuration_is_not_is_critical() -> None:
     assert codes(listed(world)) == [("GST-E-0002", "100")]
 
 
-def test_a_guest_that_nobody_has_runs_all_the_same() -> None:
+def test_guest_list_reports_a_running_guest_that_has_no_configuration_on_any_node() -> None:
     world = GuestWorld(3)
     world["pve02"].ghosts.add(122)
 
-    assert [one.message for one in listed(world).findings] == [
+    assert [finding.message for finding in listed(world).findings] == [
         "guest 122 is running on pve02, but its configuration does not exist on any node"
     ]
 
 
-def test_a_guest_that_moves_runs_on_both_ends() -> None:
+def test_a_migrating_guest_that_runs_on_source_and_target_produces_no_finding() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", status="running")
     world["pve02"].ghosts.add(100)
@@ -77,7 +77,7 @@ def test_a_guest_that_moves_runs_on_both_ends() -> None:
     assert codes(listed(world)) == []
 
 
-def test_what_runs_is_known_while_the_cluster_file_system_hangs() -> None:
+def test_guest_list_reports_a_guest_as_running_while_pmxcfs_hangs_on_its_node() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", status="running")
     world["pve03"].pmxcfs = "hung"
@@ -85,24 +85,24 @@ def test_what_runs_is_known_while_the_cluster_file_system_hangs() -> None:
     assert row(listed(world), 100).state is GuestState.RUNNING
 
 
-def test_the_owner_cut_off_has_an_older_copy_and_the_quorate_sides_is_shown() -> None:
+def test_guest_list_shows_the_quorate_configuration_when_the_isolated_owner_has_a_stale_one() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", "memory: 1024\n")
-    split(world)
+    isolate_pve03(world)
     world.shared.confs[("pve03", "qemu", 100)] = "name: vm100\nmemory: 2048\n"
 
     report = listed(world)
 
     assert row(report, 100).memory_mib == 2048
-    assert row(report, 100).state is GuestState.STOPPED, "the state is the owner's to tell all the same"
+    assert row(report, 100).state is GuestState.STOPPED, "the state still comes from the owner"
     assert codes(report) == [("GST-W-0008", "lab")]
     assert report.findings[0].evidence == ("guest 100: the configuration on pve03 differs from that on pve01, pve02",)
 
 
-def test_a_guest_that_only_the_side_cut_off_knows_is_listed_and_disputed() -> None:
+def test_a_guest_known_only_to_an_isolated_node_is_listed_with_an_ownership_conflict() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", status="running")
-    split(world)
+    isolate_pve03(world)
     del world.shared.confs[("pve03", "qemu", 100)]
 
     report = listed(world)
@@ -112,7 +112,7 @@ def test_a_guest_that_only_the_side_cut_off_knows_is_listed_and_disputed() -> No
     assert "pve01: no such guest" in report.findings[0].evidence
 
 
-def test_a_guest_that_moved_while_it_was_read_is_a_note() -> None:
+def test_a_guest_that_moves_during_the_poll_is_listed_once_with_an_info_finding() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     moved = Copy(dict(world.shared.confs))
@@ -127,7 +127,7 @@ def test_a_guest_that_moved_while_it_was_read_is_a_note() -> None:
     assert row(report, 100).name == "vm100"
 
 
-def test_a_copy_that_is_not_understood_gives_way_to_one_that_is() -> None:
+def test_guest_list_uses_another_nodes_copy_of_a_truncated_guest_configuration() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "memory: 2048\n")
     torn = Copy({("pve01", "qemu", 100): "name: vm100\nmemo\n"})

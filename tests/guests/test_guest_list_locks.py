@@ -1,4 +1,4 @@
-"""guest.list: configurations that are not understood, and locks that nobody holds any more."""
+"""Tests for guest.list with unparsable guest configurations and stale locks."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from tests.support.guest_listing import codes, listed, row
 from tests.support.guest_world import GuestWorld
 
 
-def test_an_odd_line_is_named_and_costs_nothing_else_of_a_configuration() -> None:
+def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_options() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "this is no option\nmemory: 1024\n", status="running")
     world.vm(101, "pve01")
 
     report = listed(world)
 
-    found = row(report, 100)
-    assert (found.name, found.state, found.memory_mib, found.config_from) == (
+    guest = row(report, 100)
+    assert (guest.name, guest.state, guest.memory_mib, guest.config_from) == (
         "vm100",
         GuestState.RUNNING,
         1024,
@@ -31,7 +31,7 @@ def test_an_odd_line_is_named_and_costs_nothing_else_of_a_configuration() -> Non
     assert listed(world, "101").exit_code is ExitCode.OK
 
 
-def test_options_of_lxc_itself_need_no_value_and_no_colon() -> None:
+def test_raw_lxc_options_are_valid_without_a_value_or_a_colon() -> None:
     world = GuestWorld(3)
     world.ct(110, "pve01", "memory: 2048\nlxc.cap.drop:\nlxc.apparmor.profile = unconfined\n")
 
@@ -40,15 +40,15 @@ def test_options_of_lxc_itself_need_no_value_and_no_colon() -> None:
     assert (row(report, 110).memory_mib, report.findings) == (2048, ())
 
 
-def test_a_file_without_one_line_of_a_configuration_is_named_and_the_list_goes_on() -> None:
+def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_other_guests() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "this is no option\n", status="running", name="")
     world.vm(101, "pve01")
 
     report = listed(world)
 
-    found = row(report, 100)
-    assert (found.state, found.memory_mib, found.config_from) == (GuestState.RUNNING, None, "")
+    guest = row(report, 100)
+    assert (guest.state, guest.memory_mib, guest.config_from) == (GuestState.RUNNING, None, "")
     assert row(report, 101).memory_mib == 512
     assert codes(report) == [("GST-W-0003", "100")]
     assert report.findings[0].evidence == (
@@ -57,7 +57,7 @@ def test_a_file_without_one_line_of_a_configuration_is_named_and_the_list_goes_o
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 
 
-def test_a_guest_that_the_list_names_and_no_file_describes_is_found() -> None:
+def test_guest_list_reports_a_guest_that_is_in_the_vmlist_without_a_configuration_file() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     for node in world.nodes.values():
@@ -71,12 +71,12 @@ def test_a_guest_that_the_list_names_and_no_file_describes_is_found() -> None:
     report = listed(world)
 
     assert codes(report) == [("GST-W-0006", "105")]
-    found = row(report, 105)
-    assert (found.type, found.node, found.name, found.memory_mib) == ("lxc", "pve02", None, None)
+    guest = row(report, 105)
+    assert (guest.type, guest.node, guest.name, guest.memory_mib) == ("lxc", "pve02", None, None)
 
 
 @pytest.mark.parametrize(
-    ("lock", "task", "found"),
+    ("lock", "task", "expected"),
     [
         ("backup", None, [("GST-W-0004", "100")]),
         ("backup", ("vzdump", 100), []),
@@ -90,8 +90,8 @@ def test_a_guest_that_the_list_names_and_no_file_describes_is_found() -> None:
         ("suspended", None, []),
     ],
 )
-def test_a_lock_is_left_behind_where_no_task_works_on_the_guest(
-    lock: str, task: tuple[str, int | str] | None, found: list[tuple[str, str]]
+def test_a_guest_lock_is_reported_as_stale_unless_a_matching_task_is_running(
+    lock: str, task: tuple[str, int | str] | None, expected: list[tuple[str, str]]
 ) -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", f"lock: {lock}\n")
@@ -100,11 +100,11 @@ def test_a_lock_is_left_behind_where_no_task_works_on_the_guest(
 
     report = listed(world)
 
-    assert codes(report) == found
+    assert codes(report) == expected
     assert row(report, 100).lock == lock
 
 
-def test_a_dead_nodes_lock_is_left_behind() -> None:
+def test_the_lock_of_a_guest_on_a_dead_node_is_reported_as_stale() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "lock: migrate\n")
     world.kill("pve02")
@@ -125,7 +125,7 @@ def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool) -
     assert listed(world).findings[-1].fix.endswith("guest.unlock 100")
 
 
-def test_a_lock_on_a_node_that_lives_and_was_not_read_is_not_judged() -> None:
+def test_a_guest_lock_on_a_live_but_unreachable_node_is_not_reported_as_stale() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "lock: backup\n")
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
@@ -133,7 +133,7 @@ def test_a_lock_on_a_node_that_lives_and_was_not_read_is_not_judged() -> None:
     assert codes(listed(world)) == [("NOD-W-0002", "pve02"), ("GST-I-0005", "100")]
 
 
-def test_a_half_made_snapshot_and_its_lock_are_one_finding() -> None:
+def test_an_incomplete_snapshot_and_its_lock_produce_a_single_finding() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "lock: snapshot\n\n[live1]\nsnapstate: prepare\nsnaptime: 5\n")
 
@@ -143,7 +143,7 @@ def test_a_half_made_snapshot_and_its_lock_are_one_finding() -> None:
     assert report.findings[0].evidence == ("snapstate: prepare", "lock: snapshot")
 
 
-def test_guests_of_a_removed_node_are_found() -> None:
+def test_guest_list_includes_and_reports_the_guests_of_a_removed_node() -> None:
     world = GuestWorld(3)
     world.shared.confs[("pve09", "qemu", 100)] = "name: old\n"
 

@@ -1,4 +1,4 @@
-"""guest.list: nodes and sources that are not there cost no guest, and nothing is made up for them."""
+"""Tests for guest.list with unavailable nodes or fact sources: no guest is omitted, and unread values are unknown."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from tests.support.guest_listing import codes, listed, row
 from tests.support.guest_world import GuestWorld
 
 
-def test_a_dead_nodes_guests_are_there_with_their_configuration_and_without_a_state() -> None:
+def test_guests_of_a_dead_node_are_listed_with_their_configuration_and_an_unknown_state() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "memory: 2048\n", status="running")
     world.kill("pve02")
 
     report = listed(world)
 
-    found = row(report, 100)
-    assert (found.state, found.detail, found.node) == (GuestState.UNKNOWN, "", "pve02")
-    assert (found.name, found.memory_mib, found.config_from) == ("vm100", 2048, "pve01")
+    guest = row(report, 100)
+    assert (guest.state, guest.detail, guest.node) == (GuestState.UNKNOWN, "", "pve02")
+    assert (guest.name, guest.memory_mib, guest.config_from) == ("vm100", 2048, "pve01")
     assert codes(report) == [("NOD-E-0001", "pve02")]
     assert report.exit_code is ExitCode.CRITICAL
     assert world.asked_again == []
 
 
 @pytest.mark.parametrize("alive", ["pve01", "pve02", "pve03", "pve04", "pve05"])
-def test_one_node_that_is_left_has_every_guest_whichever_it_is(alive: str) -> None:
+def test_guest_list_reads_every_guest_from_any_single_surviving_node(alive: str) -> None:
     world = GuestWorld(5)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
@@ -43,8 +43,11 @@ def test_one_node_that_is_left_has_every_guest_whichever_it_is(alive: str) -> No
     ]
 
 
-def test_nodes_that_live_but_cannot_be_asked_cost_one_more_look_and_no_guest() -> None:
-    """Both speakers cannot be reached from here: the third thinks them well, and read its own guests only."""
+def test_guest_list_polls_once_more_to_read_the_guests_of_live_but_unreachable_nodes() -> None:
+    """Both nodes that read all configurations are unreachable over SSH.
+
+    The other nodes see them as online, and therefore read only their own guests in the first poll.
+    """
     world = GuestWorld(4)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
@@ -62,7 +65,7 @@ def test_nodes_that_live_but_cannot_be_asked_cost_one_more_look_and_no_guest() -
     assert {code for code, _ in codes(report)} == {"NOD-W-0002"}
 
 
-def test_configurations_that_really_nobody_could_read_are_said_to_be_unread() -> None:
+def test_guest_list_reports_configurations_that_no_node_could_read() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "memory: 64\n")
     world.vm(101, "pve01")
@@ -72,15 +75,15 @@ def test_configurations_that_really_nobody_could_read_are_said_to_be_unread() ->
 
     report = listed(world)
 
-    found = row(report, 100)
-    assert (found.name, found.memory_mib, found.tags, found.lock, found.snapshots, found.template) == (None,) * 6
-    assert (found.node, found.type, found.config_from) == ("pve01", "qemu", "")
+    guest = row(report, 100)
+    assert (guest.name, guest.memory_mib, guest.tags, guest.lock, guest.snapshots, guest.template) == (None,) * 6
+    assert (guest.node, guest.type, guest.config_from) == ("pve01", "qemu", "")
     assert ("GST-W-0007", "pve01") in codes(report)
-    evidence = next(one.evidence for one in report.findings if one.code == "GST-W-0007")
+    evidence = next(finding.evidence for finding in report.findings if finding.code == "GST-W-0007")
     assert evidence == ("100, 101",)
 
 
-def test_without_any_second_look_in_a_cluster_that_is_well() -> None:
+def test_guest_list_needs_no_second_poll_in_a_healthy_cluster() -> None:
     world = GuestWorld(16)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
@@ -91,7 +94,7 @@ def test_without_any_second_look_in_a_cluster_that_is_well() -> None:
     assert world.asked_again == []
 
 
-def test_one_nodes_own_view_has_every_guest_and_its_own_states_alone() -> None:
+def test_a_single_node_view_lists_every_guest_but_knows_only_local_states() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", status="running")
     world.vm(101, "pve03", "lock: backup\n", status="running")
@@ -106,7 +109,7 @@ def test_one_nodes_own_view_has_every_guest_and_its_own_states_alone() -> None:
     assert row(report, 100).config_from == "pve03"
 
 
-def test_no_node_at_all_ends_with_11_and_is_not_taken_for_a_wrong_selector() -> None:
+def test_guest_list_exits_with_11_and_no_selector_error_when_no_node_is_reachable() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     for name in world.nodes:
@@ -119,7 +122,7 @@ def test_no_node_at_all_ends_with_11_and_is_not_taken_for_a_wrong_selector() -> 
 
 
 @pytest.mark.parametrize("pmxcfs", ["hung", "stopped"])
-def test_a_node_without_its_cluster_file_system_is_one_finding_and_its_guests_come_from_others(pmxcfs: str) -> None:
+def test_a_node_without_pmxcfs_gives_one_finding_and_its_guests_are_read_from_another_node(pmxcfs: str) -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     world["pve01"].pmxcfs = pmxcfs
@@ -128,10 +131,10 @@ def test_a_node_without_its_cluster_file_system_is_one_finding_and_its_guests_co
 
     assert [code[:3] for code, _ in codes(report)] == ["PMX"]
     assert row(report, 100).config_from == "pve02"
-    assert row(report, 100).state is GuestState.STOPPED, "no process of it runs on its node"
+    assert row(report, 100).state is GuestState.STOPPED, "the guest has no process on its node"
 
 
-def test_pools_that_could_not_be_read_are_unknown_and_not_empty() -> None:
+def test_pool_and_ha_membership_are_unknown_when_their_files_cannot_be_read() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     for node in world.nodes.values():
@@ -145,7 +148,7 @@ def test_pools_that_could_not_be_read_are_unknown_and_not_empty() -> None:
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 
 
-def test_an_archive_that_is_no_archive_is_not_understood_and_the_other_speaker_has_the_guests() -> None:
+def test_a_corrupt_configuration_archive_is_reported_and_guests_are_read_from_another_node() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01")
     world["pve01"].overrides["guest-configs"] = (0, "everything\nrubbish", "")

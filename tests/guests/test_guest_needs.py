@@ -1,4 +1,4 @@
-"""What a guest needs of a node, by its configuration: one line of it at a time."""
+"""Tests for the requirements that each line of a guest's configuration places on a node."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.startup import Startup
 from tests.support.replication_world import STORAGES
 
-STORAGE = {one.id: one for one in storage_cfg.read(STORAGES)}
+STORAGE = {storage.id: storage for storage in storage_cfg.read(STORAGES)}
 
 
-def of(text: str, kind: str = "qemu") -> Needs:
+def needs_of(text: str, kind: str = "qemu") -> Needs:
     return needs_from_config(100, kind, guest_conf.read(text), STORAGE)
 
 
 @pytest.mark.parametrize(
-    ("line", "what", "found"),
+    ("line", "attribute", "expected"),
     [
         ("memory: 4096", "memory", 4 * 2**30),
         ("memory: current=2048,max=8192", "memory", 2 * 2**30),
@@ -40,12 +40,14 @@ def of(text: str, kind: str = "qemu") -> Needs:
         ("lock: backup", "lock", "backup"),
     ],
 )
-def test_numbers_and_names(line: str, what: str, found: Any) -> None:
-    assert getattr(of(line), what) == found
+def test_guest_needs_include_memory_cpus_bridges_startup_and_flags_from_the_configuration(
+    line: str, attribute: str, expected: Any
+) -> None:
+    assert getattr(needs_of(line), attribute) == expected
 
 
 @pytest.mark.parametrize(
-    ("model", "needs_them", "does_without"),
+    ("model", "required", "not_required"),
     [
         ("Haswell", {"avx2", "rtm"}, {"avx512f", "sse4a"}),
         ("Haswell-noTSX-IBRS", {"avx2"}, {"rtm"}),
@@ -56,18 +58,18 @@ def test_numbers_and_names(line: str, what: str, found: Any) -> None:
         ("cputype=EPYC-Milan,flags=+pcid", {"pcid"}, set()),
     ],
 )
-def test_a_model_of_one_maker_does_not_start_on_every_processor(
-    model: str, needs_them: set[str], does_without: set[str]
+def test_a_vendor_cpu_model_requires_the_cpu_flags_of_its_generation(
+    model: str, required: set[str], not_required: set[str]
 ) -> None:
-    flags = of(f"cpu: {model}").cpu_flags
+    flags = needs_of(f"cpu: {model}").cpu_flags
 
-    assert needs_them <= flags
-    assert not flags & does_without
+    assert required <= flags
+    assert not flags & not_required
 
 
 @pytest.mark.parametrize("model", ["host", "kvm64", "qemu64", "custom-ours", "x86-64-v9"])
-def test_of_a_model_that_nobody_knows_nothing_is_asked(model: str) -> None:
-    assert of(f"cpu: {model}").cpu_flags == frozenset()
+def test_a_host_generic_or_unknown_cpu_model_requires_no_cpu_flags(model: str) -> None:
+    assert needs_of(f"cpu: {model}").cpu_flags == frozenset()
 
 
 @pytest.mark.parametrize(
@@ -84,9 +86,11 @@ def test_of_a_model_that_nobody_knows_nothing_is_asked(model: str) -> None:
         ("name: x\n[old]\nscsi7: local-zfs:vm-100-disk-7\nsnaptime: 1", None),
     ],
 )
-def test_disks_of_which_a_copy_is_needed(line: str, disks: tuple[str, str] | None) -> None:
-    found = [(disk.key, disk.dataset) for disk in of(line).disks]
-    assert (found, of(line).node_bound) == ([(disks[0], f"rpool/data/{disks[1]}")] if disks else [], ())
+def test_a_guest_needs_replicas_only_of_the_local_zfs_disks_of_its_next_start(
+    line: str, disks: tuple[str, str] | None
+) -> None:
+    found = [(disk.key, disk.dataset) for disk in needs_of(line).disks]
+    assert (found, needs_of(line).node_bound) == ([(disks[0], f"rpool/data/{disks[1]}")] if disks else [], ())
 
 
 @pytest.mark.parametrize(
@@ -98,8 +102,10 @@ def test_disks_of_which_a_copy_is_needed(line: str, disks: tuple[str, str] | Non
         ("ide2: none,media=cdrom", set()),
     ],
 )
-def test_storages_that_have_to_work(line: str, storages: set[str]) -> None:
-    assert of(line).storages == storages
+def test_a_guest_needs_the_storages_of_shared_and_cloud_init_disks_but_not_of_iso_images(
+    line: str, storages: set[str]
+) -> None:
+    assert needs_of(line).storages == storages
 
 
 @pytest.mark.parametrize(
@@ -111,8 +117,10 @@ def test_storages_that_have_to_work(line: str, storages: set[str]) -> None:
         ("ide2: nas:iso/debian.iso,media=cdrom\n[PENDING]\nide2: none,media=cdrom", ()),
     ],
 )
-def test_media_without_which_it_starts(line: str, media: tuple[tuple[str, str], ...]) -> None:
-    assert of(line).media == media
+def test_only_an_iso_image_that_stays_inserted_counts_as_removable_media(
+    line: str, media: tuple[tuple[str, str], ...]
+) -> None:
+    assert needs_of(line).media == media
 
 
 @pytest.mark.parametrize(
@@ -125,12 +133,12 @@ def test_media_without_which_it_starts(line: str, media: tuple[tuple[str, str], 
         ("mp0: /srv/shop,mp=/srv,shared=1", ""),
     ],
 )
-def test_what_exists_on_its_own_node_alone(line: str, why: str) -> None:
-    assert of(line, "lxc" if line.startswith("mp") else "qemu").node_bound == ((why,) if why else ())
+def test_unreplicable_disks_and_unshared_host_paths_bind_a_guest_to_its_node(line: str, why: str) -> None:
+    assert needs_of(line, "lxc" if line.startswith("mp") else "qemu").node_bound == ((why,) if why else ())
 
 
 @pytest.mark.parametrize(
-    ("line", "found"),
+    ("line", "expected"),
     [
         ("hostpci0: 0000:01:00.0,pcie=1", True),
         ("usb0: host=1234:5678", True),
@@ -142,8 +150,8 @@ def test_what_exists_on_its_own_node_alone(line: str, why: str) -> None:
         ("vmstate: local-zfs:vm-100-state-suspend", True),
     ],
 )
-def test_what_keeps_it_from_starting_elsewhere(line: str, found: bool) -> None:
-    assert bool(of(line).devices) is found
+def test_host_devices_and_a_saved_vm_state_prevent_a_start_on_another_node(line: str, expected: bool) -> None:
+    assert bool(needs_of(line).devices) is expected
 
 
 @pytest.mark.parametrize(
@@ -155,6 +163,10 @@ def test_what_keeps_it_from_starting_elsewhere(line: str, found: bool) -> None:
         ("virtiofs0: dirid=share", "directory", "share"),
     ],
 )
-def test_mapped_devices_are_those_of_whatever_node_it_is_on(line: str, kind: str, name: str) -> None:
-    assert of(line).devices == ()
-    assert [(one.key, one.kind, one.name) for one in of(line).mapped] == [(line.partition(":")[0], kind, name)]
+def test_mapped_devices_are_recorded_as_resource_mappings_and_not_as_host_devices(
+    line: str, kind: str, name: str
+) -> None:
+    assert needs_of(line).devices == ()
+    assert [(mapping.key, mapping.kind, mapping.name) for mapping in needs_of(line).mapped] == [
+        (line.partition(":")[0], kind, name)
+    ]

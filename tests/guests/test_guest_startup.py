@@ -1,4 +1,4 @@
-"""The shutdown timeout of a guest."""
+"""Tests for the shutdown timeout of a guest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shared verification of guests: what passes, what fails at once, what is waited for, and what is unknown."""
+"""Tests for the shared verification of guest states: when it passes, fails immediately, waits or reports unknown."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ STOPPED = GuestPromise(100, "qemu", running=False)
 TIMED_OUT = (124, "", "")
 
 
-def judge(world: HaWorld, *promises: GuestPromise) -> Verdict:
+def verify(world: HaWorld, *promises: GuestPromise) -> Verdict:
     return guests_as_promised(world.facts(*guest_state.READS), promises=promises)
 
 
@@ -58,25 +58,25 @@ def with_ha_vm(**options: object) -> HaWorld:
         (with_ha_vm(state="stopped", wanted="disabled", running=False), STOPPED),
     ],
 )
-def test_a_guest_in_its_promised_state_passes(world: HaWorld, promise: GuestPromise) -> None:
-    assert judge(world, promise).met
+def test_verification_passes_for_a_guest_in_its_promised_state(world: HaWorld, promise: GuestPromise) -> None:
+    assert verify(world, promise).met
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_an_ha_guest_that_no_crm_has_picked_up_is_judged_by_its_process_while_no_crm_is_active(running: bool) -> None:
+def test_an_ha_guest_is_verified_by_its_process_while_no_crm_is_active_to_pick_it_up(running: bool) -> None:
     world = with_ha_vm(state=None, running=running)
     world.ha.manager_age = 3600
 
-    verdict = judge(world, RUNNING)
+    verdict = verify(world, RUNNING)
 
     assert (verdict.met, verdict.final) == (running, False)
 
 
-def test_an_unresponsive_node_that_does_not_own_the_guest_does_not_matter() -> None:
+def test_guest_verification_ignores_an_unresponsive_node_that_does_not_own_the_guest() -> None:
     world = with_vm()
     world.kill("pve03")
 
-    assert judge(world, ON_PVE02).met
+    assert verify(world, ON_PVE02).met
 
 
 @pytest.mark.parametrize(
@@ -87,17 +87,17 @@ def test_an_unresponsive_node_that_does_not_own_the_guest_does_not_matter() -> N
         ("running", GuestPromise(100, "qemu", True, "pve01"), "VM 100 is running on pve02, expected running on pve01"),
     ],
 )
-def test_a_non_ha_guest_in_another_state_fails_after_a_second_poll(
+def test_a_non_ha_guest_in_the_wrong_state_fails_verification_after_a_second_poll(
     status: str, promise: GuestPromise, reason: str
 ) -> None:
-    assert judge(with_vm(status), promise) == Verdict(False, reason, final=True, needs_second_poll=True)
+    assert verify(with_vm(status), promise) == Verdict(False, reason, final=True, needs_second_poll=True)
 
 
-def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
+def test_ha_error_state_fails_verification_immediately_even_while_another_guest_migrates() -> None:
     world = with_ha_vm(state="error", running=False)
     world.add("ct:101", "pve02", state="migrate", service={"target": "pve01"})
 
-    verdict = judge(world, GuestPromise(101, "lxc", running=True), RUNNING)
+    verdict = verify(world, GuestPromise(101, "lxc", running=True), RUNNING)
 
     assert (verdict.met, verdict.final, verdict.needs_second_poll) == (False, True, False)
     assert verdict.why.startswith(
@@ -118,8 +118,10 @@ def test_ha_error_fails_at_once_even_while_another_guest_migrates() -> None:
         (with_ha_vm(state="error", wanted="disabled", running=False), STOPPED, "HA state: error"),
     ],
 )
-def test_a_guest_that_ha_is_about_to_change_is_waited_for(world: HaWorld, promise: GuestPromise, reason: str) -> None:
-    verdict = judge(world, promise)
+def test_verification_waits_for_a_guest_whose_state_ha_is_about_to_change(
+    world: HaWorld, promise: GuestPromise, reason: str
+) -> None:
+    verdict = verify(world, promise)
 
     assert (verdict.met, verdict.final) == (False, False)
     assert reason in verdict.why
@@ -127,74 +129,78 @@ def test_a_guest_that_ha_is_about_to_change_is_waited_for(world: HaWorld, promis
 
 @pytest.mark.parametrize(("status", "promise"), [("running", RUNNING), ("stopped", STOPPED)])
 @pytest.mark.parametrize("source", ["node", "guest-processes", "ha-files"])
-def test_an_unread_source_is_neither_success_nor_failure(source: str, status: str, promise: GuestPromise) -> None:
+def test_guest_verification_neither_passes_nor_fails_when_a_fact_source_is_unreadable(
+    source: str, status: str, promise: GuestPromise
+) -> None:
     world = with_vm(status)
     if source == "node":
         world.kill("pve02")
     for node in world.nodes.values():
         node.overrides[source] = TIMED_OUT
 
-    verdict = judge(world, promise)
+    verdict = verify(world, promise)
 
     assert (verdict.met, verdict.final) == (False, False)
     assert "unknown" in verdict.why or "could not be read" in verdict.why
 
 
 @pytest.mark.parametrize(("status", "promise"), [("running", RUNNING), ("stopped", STOPPED)])
-def test_a_process_on_another_node_breaks_the_promise(status: str, promise: GuestPromise) -> None:
+def test_verification_does_not_pass_while_the_guest_has_a_process_on_another_node(
+    status: str, promise: GuestPromise
+) -> None:
     world = with_vm(status)
     world["pve03"].ghosts.add(100)
 
-    verdict = judge(world, promise)
+    verdict = verify(world, promise)
 
     assert not verdict.met
     assert "a process of the guest is running on pve03" in verdict.why
 
 
-def test_a_failed_task_is_quoted_from_the_node_where_it_ran_unless_it_is_unrelated() -> None:
+def test_guest_verification_quotes_the_relevant_failed_task_and_the_node_where_it_ran() -> None:
     world = with_vm("stopped")
     add_task(world["pve01"], "qmshutdown", 100, "got timeout", age=86400)
     add_task(world["pve03"], "qmstart", 100, "start failed", "bridge 'vmbr9' does not exist", age=40)
     add_task(world["pve03"], "qmigrate", 100, "OK", age=20)
     add_task(world["pve02"], "qmstart", 101, "another guest's failure")
 
-    assert judge(world, RUNNING).why == (
+    assert verify(world, RUNNING).why == (
         "VM 100 is stopped on pve02, expected running "
         "(task qmstart failed on pve03 at 2026-11-18T11:06:00Z: bridge 'vmbr9' does not exist, start failed)"
     )
 
 
 @pytest.mark.parametrize(("kind", "vmid"), [("qmstart", 100), ("startall", "")])
-def test_a_non_ha_guest_is_waited_for_while_a_task_may_start_it(kind: str, vmid: int | str) -> None:
+def test_verification_waits_for_a_non_ha_guest_while_a_running_task_may_start_it(kind: str, vmid: int | str) -> None:
     world = with_vm("stopped")
     add_task(world["pve02"], kind, vmid, None)
 
-    verdict = judge(world, RUNNING)
+    verdict = verify(world, RUNNING)
 
     assert (verdict.met, verdict.final) == (False, False)
     assert f"task {kind} is running on pve02" in verdict.why
 
 
-def test_unread_task_logs_neither_block_a_pass_nor_allow_an_early_failure() -> None:
+def test_unreadable_task_logs_let_verification_pass_but_not_fail_early() -> None:
     world = with_vm("stopped")
     world["pve02"].overrides["guest-task-logs"] = TIMED_OUT
 
-    assert judge(world, STOPPED).met
-    assert judge(world, RUNNING) == Verdict(
+    assert verify(world, STOPPED).met
+    assert verify(world, RUNNING) == Verdict(
         False, "VM 100 is stopped on pve02, expected running (the task logs of pve02 could not be read)"
     )
 
 
-def test_many_failed_guests_are_all_named() -> None:
+def test_verification_names_every_guest_when_many_are_in_the_wrong_state() -> None:
     world = HaWorld()
     world["pve02"].vms = dict.fromkeys(range(100, 108), "stopped")
 
-    verdict = judge(world, *(GuestPromise(vmid, "qemu", running=True) for vmid in range(100, 108)))
+    verdict = verify(world, *(GuestPromise(vmid, "qemu", running=True) for vmid in range(100, 108)))
 
     assert verdict.why.endswith("also not in the planned state: VM 105, VM 106, VM 107")
 
 
-def test_a_journal_without_promises_gets_no_step() -> None:
+def test_no_verification_step_is_created_without_guest_promises() -> None:
     assert verification_step(()) == ()
 
 
@@ -220,8 +226,8 @@ class Verify(Procedure[GuestPromise]):
         yield Lane(verification_step((premise,)))
 
 
-def run(folder: Path, world: HaWorld, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
-    stage = Stage(folder, world, lambda *_: None)
+def run(directory: Path, world: HaWorld, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
+    stage = Stage(directory, world, lambda *_: None)
     for seconds, event in events:
         stage.later(seconds, event)
     site = stage.process("one").site()
@@ -233,7 +239,9 @@ def set_service(world: HaWorld, **entry: object) -> None:
 
 
 @pytest.mark.parametrize("begins_after", [0.0, 20.0])
-def test_the_step_waits_beyond_its_timeout_while_ha_migrates(begins_after: float, tmp_path: Path) -> None:
+def test_the_verification_step_waits_beyond_its_timeout_while_ha_migrates_the_guest(
+    begins_after: float, tmp_path: Path
+) -> None:
     world = with_ha_vm()
 
     def arrive() -> None:
@@ -246,7 +254,7 @@ def test_the_step_waits_beyond_its_timeout_while_ha_migrates(begins_after: float
     assert report.state is RunState.DONE
 
 
-def test_the_step_stops_waiting_when_ha_sets_error_and_releases_the_lease(tmp_path: Path) -> None:
+def test_the_verification_step_fails_and_releases_the_lease_when_ha_sets_the_error_state(tmp_path: Path) -> None:
     world = with_ha_vm(state="migrate", service={"target": "pve01"})
 
     stage, report = run(tmp_path, world, (30.0, lambda: set_service(world, node="pve02", state="error")))
@@ -257,7 +265,7 @@ def test_the_step_stops_waiting_when_ha_sets_error_and_releases_the_lease(tmp_pa
     assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
-def test_the_step_does_not_wait_for_hours_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:
+def test_the_verification_step_times_out_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:
     world = with_ha_vm(state="migrate", service={"target": "pve01"})
     add_task(world["pve02"], "qmigrate", 100, "migration aborted", "2026-11-21 03:21:04 ERROR: no route to host")
 
@@ -268,7 +276,7 @@ def test_the_step_does_not_wait_for_hours_while_ha_retries_a_failing_migration(t
     assert stage.now - NOW < 2 * guest_state.TIMEOUT
 
 
-def test_the_step_fails_after_its_timeout_if_ha_leaves_the_guest_on_another_node(tmp_path: Path) -> None:
+def test_the_verification_step_times_out_if_ha_leaves_the_guest_on_another_node(tmp_path: Path) -> None:
     stage, report = run(tmp_path, with_ha_vm())
 
     assert report.exit_code is ExitCode.NEEDS_HANDS

@@ -91,8 +91,8 @@ class Scenario:
     stopped: bool = False
     ha_moves_to: str = ""
 
-    def stage(self, folder: Path) -> Stage:
-        stage = self.change.stage(folder)
+    def stage(self, directory: Path) -> Stage:
+        stage = self.change.stage(directory)
         if self.stopped:
             set_status(stage, self.vmid, "stopped")
         if self.ha_moves_to:
@@ -111,9 +111,9 @@ def released(name: str, vmid: int, procedure: Any = None, **options: Any) -> Sce
     return Scenario(replace(CHANGES[name], procedure=procedure or CHANGES[name].procedure), vmid, **options)
 
 
-def disarmed_and_restarting(folder: Path) -> Stage:
-    """HA is disarmed. Once armed, it starts VM 100 if that has stopped in the meantime."""
-    stage = CHANGES["ha.arm"].stage(folder)
+def disarmed_and_restarting(directory: Path) -> Stage:
+    """Return an in-memory cluster with HA disarmed. Once armed, HA starts VM 100 if that VM has stopped."""
+    stage = CHANGES["ha.arm"].stage(directory)
     effects = stage.effects
 
     def effects_and_start(_stage: Stage, node: str, argv: list[str]) -> None:
@@ -124,8 +124,8 @@ def disarmed_and_restarting(folder: Path) -> Stage:
     return stage
 
 
-def without_rules(folder: Path) -> Stage:
-    stage = CHANGES["ha.add-rule"].stage(folder)
+def without_rules(directory: Path) -> Stage:
+    stage = CHANGES["ha.add-rule"].stage(directory)
     stage.world.ha.rules = None  # type: ignore[attr-defined]
     return stage
 
@@ -198,7 +198,7 @@ def before_each_poll(process: Process, action: Callable[[], None]) -> Process:
     return process
 
 
-def test_every_procedure_is_classified() -> None:
+def test_every_procedure_either_leaves_guests_alone_or_has_a_verification_scenario() -> None:
     unaffected = [name for names in LEAVE_GUESTS_ALONE.values() for name in names]
 
     assert sorted([*unaffected, *(scenario.change.procedure.name for scenario in SCENARIOS)]) == sorted(PROCEDURES)

@@ -49,10 +49,10 @@ def settings(files: dict[str, str]) -> dict[str, list[list[str]]]:
 
 def test_a_hold_disables_only_the_settings_of_its_guest(root: Path) -> None:
     hold_program.main(str(root), "hold", "node.restore", "100")
-    found = contents(root)
-    held = read_record(found.pop(RECORD))[100]
+    files = contents(root)
+    held = read_record(files.pop(RECORD))[100]
     assert (held.ha_state, held.onboot, held.replication_jobs, held.complete) == ("started", True, ("100-0",), True)
-    assert found == FILES | {
+    assert files == FILES | {
         "nodes/pve01/qemu-server/100.conf": "#caf\xe9\nname: db\nonboot: 0\n\n[before]\nonboot: 1\n",
         "ha/resources.cfg": FILES["ha/resources.cfg"].replace("started", "ignored", 1),
         "replication.cfg": FILES["replication.cfg"].replace(" 100-0\n", " 100-0\n\tdisable 1\n"),
@@ -66,7 +66,7 @@ def test_a_hold_disables_only_the_settings_of_its_guest(root: Path) -> None:
     assert not list((root / "priv/lock").iterdir())
 
 
-def test_a_pool_job_stays_disabled_until_its_last_guest_is_released(root: Path) -> None:
+def test_a_pool_backup_job_stays_disabled_until_its_last_held_guest_is_released(root: Path) -> None:
     files = Mounted(root)
     hold_program.hold(files, [100], "node.restore", 1)
     hold_program.hold(files, [101], "node.restore", 1)
@@ -76,7 +76,7 @@ def test_a_pool_job_stays_disabled_until_its_last_guest_is_released(root: Path) 
     assert settings(contents(root)) == settings(FILES)
 
 
-def test_a_release_keeps_an_ha_state_that_the_operator_has_set(root: Path) -> None:
+def test_releasing_a_hold_keeps_an_ha_state_that_the_operator_has_set(root: Path) -> None:
     files = Mounted(root)
     hold_program.hold(files, [100], "node.restore", 1)
     files.edit("ha/resources.cfg", lambda text: text.replace("ignored", "disabled"))
@@ -84,7 +84,7 @@ def test_a_release_keeps_an_ha_state_that_the_operator_has_set(root: Path) -> No
     assert files.read("ha/resources.cfg").startswith("vm: 100\n\tstate disabled\n")
 
 
-def test_a_release_can_leave_ha_and_a_replication_job_held(root: Path) -> None:
+def test_a_partial_release_keeps_the_hold_on_ha_and_on_a_replication_job(root: Path) -> None:
     files = Mounted(root)
     hold_program.hold(files, [100], "guest.restore", 1)
     hold_program.release(files, [100], ["ha", "100-0"])
@@ -127,7 +127,9 @@ def hold_for_site(root: Path, vmid: int, *, taken: int = 0, onboot: bool = False
 
 
 @pytest.mark.parametrize(("taken", "expected"), [(0, ("prod", 500, False)), (400, ("prod", 400, True))])
-def test_a_hold_for_a_site_records_the_age_of_the_data(root: Path, taken: int, expected: tuple[object, ...]) -> None:
+def test_a_hold_for_a_site_records_the_site_and_the_time_of_the_guest_data(
+    root: Path, taken: int, expected: tuple[object, ...]
+) -> None:
     hold_for_site(root, 100, taken=taken)
     hold_program.main(str(root), "hold", "guest.restore", "100")
 
@@ -136,7 +138,7 @@ def test_a_hold_for_a_site_records_the_age_of_the_data(root: Path, taken: int, e
     assert (held.site, held.data_time, held.from_backup) == expected
 
 
-def test_the_release_sets_onboot_for_a_guest_that_was_restored_without_it(root: Path) -> None:
+def test_releasing_a_hold_sets_onboot_for_a_guest_that_was_restored_without_onboot(root: Path) -> None:
     hold_for_site(root, 102, taken=400, onboot=True)
     (config := root / "nodes/pve01/lxc/102.conf").write_text("hostname: web\nonboot: 0\n")
 

@@ -1,4 +1,4 @@
-"""The commands that end imports, on real processes. A PID namespace hides all other processes from them."""
+"""Tests for the commands that kill storage imports. They run on real processes in a private PID namespace."""
 
 from __future__ import annotations
 
@@ -49,7 +49,9 @@ PASTED = end_imports_lines([100], [DATASET])
         pytest.param(PASTED[1], True, id="only the receive"),
     ],
 )
-def test_only_the_import_of_the_guest_ends(tmp_path: Path, command: str, rolls_back: bool) -> None:
+def test_the_kill_commands_end_only_the_storage_import_of_the_selected_guest(
+    tmp_path: Path, command: str, rolls_back: bool
+) -> None:
     if not all(map(shutil.which, ("unshare", "pkill"))) or subprocess.call([*NAMESPACE, "true"]):
         pytest.skip("needs a PID namespace and procps")
     for name, script in PROGRAMS.items():

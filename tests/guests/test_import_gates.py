@@ -43,7 +43,7 @@ def plan(stage: Stage, command: str) -> planning.Planned:
 
 
 @pytest.mark.parametrize("command", [*GATED, "node.drain", "node.undrain", "node.reboot", "cluster.start"])
-def test_plan_is_refused_with_a_fix_to_paste(tmp_path: Path, command: str) -> None:
+def test_a_plan_is_refused_with_a_fix_command_while_a_storage_import_is_pending(tmp_path: Path, command: str) -> None:
     stage = CASES[command].stage(tmp_path)
     add_imports_everywhere(stage)
 
@@ -57,11 +57,11 @@ def test_plan_is_refused_with_a_fix_to_paste(tmp_path: Path, command: str) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", GATED)
-def test_gate_refuses_an_import_that_appears_after_the_plan(tmp_path: Path, command: str) -> None:
+def test_the_gate_refuses_a_storage_import_that_appears_after_planning(tmp_path: Path, command: str) -> None:
     stage = CASES[command].stage(tmp_path)
     process = stage.process("run")
 
-    def import_after_start(_moment: int) -> None:
+    def import_after_start(_kill_point: int) -> None:
         if any(event.event == "begun" for event in process.events) and not stage.world["pve01"].processes:
             add_imports_everywhere(stage)
 

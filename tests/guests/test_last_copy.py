@@ -1,4 +1,4 @@
-"""What is the last copy of a guest's data, and what is not."""
+"""Tests for detecting that a replica is the last copy of a guest's data."""
 
 from __future__ import annotations
 
@@ -19,105 +19,105 @@ from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 
 DISK = f"{DATA}/vm-100-disk-0"
-OURS = (("pve01", "qemu", 100), "scsi1: local-zfs:vm-100-disk-1,size=4G\n")
+SECOND_DISK = (("pve01", "qemu", 100), "scsi1: local-zfs:vm-100-disk-1,size=4G\n")
 
 
 @pytest.fixture
 def world() -> ReplicationWorld:
-    """Guest 100 of pve01 has its disk there, and a copy on pve02."""
+    """Return a cluster model in which guest 100 has its disk on pve01 and a replica on pve02."""
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     copied(world, 100, "pve01", "pve02")
     return world
 
 
-def without(*nodes: str) -> Callable[[ReplicationWorld], None]:
-    def spoil(world: ReplicationWorld) -> None:
+def remove_disk_from(*nodes: str) -> Callable[[ReplicationWorld], None]:
+    def inject_fault(world: ReplicationWorld) -> None:
         for node in nodes:
             del world.pools.volumes[node][DISK]
 
-    return spoil
+    return inject_fault
 
 
-def two_disks(*nodes: str) -> Callable[[ReplicationWorld], None]:
-    """Let it have a second one, which these nodes have."""
+def add_second_disk_on(*nodes: str) -> Callable[[ReplicationWorld], None]:
+    """Return a fault that gives the guest a second disk, whose volume exists only on *nodes*."""
 
-    def spoil(world: ReplicationWorld) -> None:
-        world.shared.confs[OURS[0]] += OURS[1]
+    def inject_fault(world: ReplicationWorld) -> None:
+        world.shared.confs[SECOND_DISK[0]] += SECOND_DISK[1]
         copied(world, 100, *nodes, disk=1)
 
-    return spoil
+    return inject_fault
 
 
-def of_another_guest(world: ReplicationWorld) -> None:
-    """The number was another guest's before, or the disk was made anew by hand."""
-    without("pve01")(world)
+def replace_disk_with_unrelated_volume(world: ReplicationWorld) -> None:
+    """Simulate that the VMID belonged to another guest before, or that the disk was recreated manually."""
+    remove_disk_from("pve01")(world)
     copied(world, 100, "pve01", age=HOUR)
 
 
-def from_an_old_machine(world: ReplicationWorld) -> None:
-    without("pve01", "pve02")(world)
+def replace_disk_with_old_version(world: ReplicationWorld) -> None:
+    remove_disk_from("pve01", "pve02")(world)
     copied(world, 100, "pve01", "pve02", age=9 * DAY)
     copied(world, 100, "pve02", age=HOUR)
 
 
-def gone_back(world: ReplicationWorld) -> None:
-    """The guest itself went back to a snapshot, and replication has not followed yet."""
-    world.shared.confs[OURS[0]] += "parent: before\n\n[before]\nsnaptime: 1\n"
-    without("pve01", "pve02")(world)
+def roll_back_guest(world: ReplicationWorld) -> None:
+    """Simulate a rollback of the guest to a snapshot that replication has not followed yet."""
+    world.shared.confs[SECOND_DISK[0]] += "parent: before\n\n[before]\nsnaptime: 1\n"
+    remove_disk_from("pve01", "pve02")(world)
     world.pools.snapshot("vm-100-disk-0", "before", 9 * DAY, "pve01", "pve02")
     copied(world, 100, "pve02", age=HOUR)
 
 
-def another_copy(age: int) -> Callable[[ReplicationWorld], None]:
-    def spoil(world: ReplicationWorld) -> None:
-        without("pve01", "pve02")(world)
+def keep_only_two_replicas(age: int) -> Callable[[ReplicationWorld], None]:
+    def inject_fault(world: ReplicationWorld) -> None:
+        remove_disk_from("pve01", "pve02")(world)
         copied(world, 100, "pve02", "pve03", age=HOUR)
         if age < HOUR:
             copied(world, 100, "pve02", age=age)
 
-    return spoil
+    return inject_fault
 
 
-def on_shared_storage(world: ReplicationWorld) -> None:
-    world.shared.confs[OURS[0]] = "scsi0: nas:100/vm-100-disk-0.qcow2\n"
+def move_to_shared_storage(world: ReplicationWorld) -> None:
+    world.shared.confs[SECOND_DISK[0]] = "scsi0: nas:100/vm-100-disk-0.qcow2\n"
 
 
 CASES: list[tuple[str, Callable[[ReplicationWorld], object], str]] = [
     ("all is well", lambda _world: None, ""),
     (
         "its disk is gone",
-        without("pve01"),
+        remove_disk_from("pve01"),
         f"pve02 has the last copy of the data of guest 100: pve01 does not have volume {DISK}",
     ),
-    ("nobody has any", without("pve01", "pve02"), ""),
-    ("one of two disks is gone", two_disks("pve02"), "pve01 does not have volume rpool/data/vm-100-disk-1"),
-    ("the copy lacks one of two", two_disks("pve01"), ""),
-    ("another disk of that name", of_another_guest, f"pve01 has a different volume named {DISK}"),
-    ("a disk of last week", from_an_old_machine, f"pve01 has a version of {DISK} that is 8d 23h older"),
-    ("a rollback", gone_back, ""),
-    ("a second copy as new", another_copy(HOUR), ""),
-    ("a second copy that is older", another_copy(MINUTE), "pve02 has the last copy of the data of guest 100"),
+    ("nobody has any", remove_disk_from("pve01", "pve02"), ""),
+    ("one of two disks is gone", add_second_disk_on("pve02"), "pve01 does not have volume rpool/data/vm-100-disk-1"),
+    ("the copy lacks one of two", add_second_disk_on("pve01"), ""),
+    ("another disk of that name", replace_disk_with_unrelated_volume, f"pve01 has a different volume named {DISK}"),
+    ("a disk of last week", replace_disk_with_old_version, f"pve01 has a version of {DISK} that is 8d 23h older"),
+    ("a rollback", roll_back_guest, ""),
+    ("a second copy as new", keep_only_two_replicas(HOUR), ""),
+    ("a second copy that is older", keep_only_two_replicas(MINUTE), "pve02 has the last copy of the data of guest 100"),
     ("the node does not answer", lambda world: world.kill("pve01"), "pve01 could not be read"),
-    ("shared storage", on_shared_storage, ""),
-    ("shared storage, nobody answers", lambda w: (on_shared_storage(w), w.kill("pve01"), w.kill("pve02")), ""),
+    ("shared storage", move_to_shared_storage, ""),
+    ("shared storage, nobody answers", lambda w: (move_to_shared_storage(w), w.kill("pve01"), w.kill("pve02")), ""),
 ]
 
 
-@pytest.mark.parametrize(("spoil", "why"), [case[1:] for case in CASES], ids=[case[0] for case in CASES])
-def test_a_copy_may_go_where_the_data_was_seen_elsewhere(
-    world: ReplicationWorld, spoil: Callable[[ReplicationWorld], object], why: str
+@pytest.mark.parametrize(("inject_fault", "why"), [case[1:] for case in CASES], ids=[case[0] for case in CASES])
+def test_a_replica_is_the_last_copy_unless_the_guest_data_is_confirmed_on_another_node(
+    world: ReplicationWorld, inject_fault: Callable[[ReplicationWorld], object], why: str
 ) -> None:
-    spoil(world)
+    inject_fault(world)
 
-    found = list(last_copy.findings(world.replication(ZFS), [(100, "pve02")]))
+    findings = list(last_copy.findings(world.replication(ZFS), [(100, "pve02")]))
 
-    assert [why in one.message for one in found] == ([True] if why else []), found
-    assert not any(one.acceptable for one in found)
+    assert [why in finding.message for finding in findings] == ([True] if why else []), findings
+    assert not any(finding.acceptable for finding in findings)
 
 
-def test_two_copies_do_not_stand_in_for_one_another(world: ReplicationWorld) -> None:
-    another_copy(HOUR)(world)
+def test_either_of_the_last_two_replicas_may_be_removed_but_not_both(world: ReplicationWorld) -> None:
+    keep_only_two_replicas(HOUR)(world)
     facts = world.replication(ZFS)
 
     assert last_copy.no_last_copy_lost(facts, removed=[(100, "pve02")]).met
@@ -125,23 +125,25 @@ def test_two_copies_do_not_stand_in_for_one_another(world: ReplicationWorld) -> 
     assert not last_copy.no_last_copy_lost(facts, removed=[(100, "pve02"), (100, "pve03")]).met
 
 
-def test_a_run_takes_nothing_away_that_is_no_copy(world: ReplicationWorld) -> None:
-    of_another_guest(world)
+def test_overwriting_a_volume_unrelated_to_the_guest_disk_loses_no_last_copy(world: ReplicationWorld) -> None:
+    replace_disk_with_unrelated_volume(world)
 
     assert last_copy.no_last_copy_lost(world.replication(ZFS), removed=[(100, "pve02")], overwritten=True).met
 
 
-def test_the_report_names_the_copy_and_the_command(world: ReplicationWorld) -> None:
-    without("pve01")(world)
+def test_the_missing_disks_finding_names_the_only_replica_and_the_switchover_command(world: ReplicationWorld) -> None:
+    remove_disk_from("pve01")(world)
 
-    (found,) = [one for one in report_of(world).findings if one.code == "REP-E-0026"]
+    (finding,) = [candidate for candidate in report_of(world).findings if candidate.code == "REP-E-0026"]
 
-    assert found.message == ("the disks of guest 100 are missing on pve01: the only replica is on pve02 and is 5m old")
-    assert found.fix.endswith("fab guest.switchover --guests 100 --to pve02")
+    assert finding.message == (
+        "the disks of guest 100 are missing on pve01: the only replica is on pve02 and is 5m old"
+    )
+    assert finding.fix.endswith("fab guest.switchover --guests 100 --to pve02")
 
 
-def test_that_its_job_fails_is_no_finding_of_its_own(world: ReplicationWorld) -> None:
-    without("pve01")(world)
+def test_a_job_that_fails_because_of_missing_disks_produces_no_separate_finding(world: ReplicationWorld) -> None:
+    remove_disk_from("pve01")(world)
     world.states = {}
     assert codes(report_of(world)) == [("REP-E-0026", "100")]
 
@@ -152,43 +154,43 @@ def test_that_its_job_fails_is_no_finding_of_its_own(world: ReplicationWorld) ->
     assert "replication job 100-0 fails: zfs error: dataset does not exist" in report.findings[0].evidence
 
 
-def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: ReplicationWorld) -> None:
-    without("pve01")(world)
+def test_the_missing_disks_finding_advises_zpool_import_when_the_pool_is_not_imported(world: ReplicationWorld) -> None:
+    remove_disk_from("pve01")(world)
     world["pve01"].overrides["replication-disks"] = (0, "tank\n", "")
 
-    (found,) = [one for one in report_of(world).findings if one.code == "REP-E-0026"]
+    (finding,) = [candidate for candidate in report_of(world).findings if candidate.code == "REP-E-0026"]
 
-    assert "are unavailable, because ZFS pool rpool on pve01 is not imported" in found.message
-    assert found.fix.endswith("zpool import rpool")
+    assert "are unavailable, because ZFS pool rpool on pve01 is not imported" in finding.message
+    assert finding.fix.endswith("zpool import rpool")
 
 
-def test_the_status_looks_at_configurations_only_where_a_disk_may_be_missing(world: ReplicationWorld) -> None:
+def test_status_needs_guest_configurations_only_when_a_disk_may_be_missing(world: ReplicationWorld) -> None:
     assert not lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
-    without("pve01")(world)
+    remove_disk_from("pve01")(world)
     assert lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
-    found = status_report(world.facts(REPLICATION, GUEST_CONFIGS)).findings
-    assert "REP-E-0026" in {one.code for one in found}
+    findings = status_report(world.facts(REPLICATION, GUEST_CONFIGS)).findings
+    assert "REP-E-0026" in {finding.code for finding in findings}
 
 
 @pytest.mark.parametrize(
-    ("answer", "gone"),
+    ("answer", "missing"),
     [
         ((1, "", "cannot open pool"), False),
         ((127, "", "/bin/sh: 1: zfs: not found"), False),
         ((1, "", "The ZFS modules are not loaded."), True),
     ],
 )
-def test_disks_are_missing_only_where_somebody_has_looked(
-    world: ReplicationWorld, answer: tuple[int, str, str], gone: bool
+def test_disks_are_reported_missing_only_if_the_zfs_query_was_conclusive(
+    world: ReplicationWorld, answer: tuple[int, str, str], missing: bool
 ) -> None:
-    without("pve01")(world)
+    remove_disk_from("pve01")(world)
     world["pve01"].overrides["replication-disks"] = answer
 
-    assert ("REP-E-0026" in {one.code for one in replication_report(world.replication()).findings}) is gone
+    assert ("REP-E-0026" in {finding.code for finding in replication_report(world.replication()).findings}) is missing
 
 
-def test_a_guest_that_is_on_its_way_to_another_node_has_lost_nothing(world: ReplicationWorld) -> None:
-    """Its disk is there already, and its configuration was read a moment before it went."""
+def test_a_migrating_guest_is_not_reported_as_having_lost_its_disks(world: ReplicationWorld) -> None:
+    """The disk is already on the target, and the configuration was read just before it moved there."""
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0,size=4G\n")
     world.pools.volume("pve03", "vm-101-disk-0")
 

@@ -103,7 +103,7 @@ CASES = {
 }
 
 
-def world_of(case: Case, *, under_ha: bool) -> DrainWorld:
+def make_world(case: Case, *, under_ha: bool) -> DrainWorld:
     world = with_storages(DrainWorld())
     add, disk = (world.vm, "scsi0") if case.kind == "vm" else (world.ct, "rootfs")
     add(
@@ -119,12 +119,12 @@ def world_of(case: Case, *, under_ha: bool) -> DrainWorld:
     return world
 
 
-def planned(procedure: Any, world: DrainWorld) -> PlanReport:
+def make_plan(procedure: Any, world: DrainWorld) -> PlanReport:
     return planning.plan(procedure, world.facts(*procedure.reads), ()).report
 
 
 def answer_of_plan(procedure: Any, world: DrainWorld) -> str:
-    report = planned(procedure, world)
+    report = make_plan(procedure, world)
     (row,) = report.guests
     assert bool(report.refusals) == (not row.target or UNKNOWN_CODE in {finding.code for finding in report.findings})
     if not row.target:
@@ -133,28 +133,28 @@ def answer_of_plan(procedure: Any, world: DrainWorld) -> str:
 
 
 def answer_of_group(case: Case) -> str:
-    world = world_of(case, under_ha=True)
+    world = make_world(case, under_ha=True)
     for node in world.nodes.values():
         node.version = "8.4.14"
     return answer_of_plan(AddGroup("away", rules_command.parse_rule_options(guests="100", prefer="pve03")), world)
 
 
 def answer_of_ha_migrate(case: Case) -> str:
-    report = planned(MigrateGuest("100", "pve03"), world_of(case, under_ha=True))
+    report = make_plan(MigrateGuest("100", "pve03"), make_world(case, under_ha=True))
     message = "; ".join(finding.message for finding in report.findings)
     assert bool(report.refusals) == bool(message)
     return "unknown" if "could not read" in message else message or "yes"
 
 
 def answer_of_report(report: ClusterReport) -> str:
-    """A report also names a timeout that does not affect the guest."""
+    """Return ``unknown`` or ``yes`` for a report, ignoring timeouts that do not affect the guest."""
     about_the_guest = [finding for finding in report.findings if finding.code != "OUT-W-0002"]
     return "unknown" if report.exit_code and about_the_guest else "yes"
 
 
-def answer_of_what_if(case: Case, supposed: Scenario) -> str:
+def answer_of_what_if(case: Case, scenario: Scenario) -> str:
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
-    report = simulate_scenario(world_of(case, under_ha=True).facts(*sections), supposed)
+    report = simulate_scenario(make_world(case, under_ha=True).facts(*sections), scenario)
     (guest,) = report.guests
     if guest.fate is OutcomeKind.STUCK:
         return guest.why
@@ -162,7 +162,7 @@ def answer_of_what_if(case: Case, supposed: Scenario) -> str:
 
 
 def answer_of_failover(case: Case) -> str:
-    facts = world_of(case, under_ha=False).facts(*drill.DRILL_SECTIONS)
+    facts = make_world(case, under_ha=False).facts(*drill.DRILL_SECTIONS)
     decision = decide_failover(facts, FailoverOptions("pve02", start=StartPolicy.ALL), hypothetical=True)
     for guest in decision.staying:
         return "; ".join((guest.why, *(node.why for node in guest.rejected)))
@@ -171,7 +171,7 @@ def answer_of_failover(case: Case) -> str:
 
 def answer_of_drill(case: Case, *, under_ha: bool) -> str:
     report = drill.predict_recovery(
-        world_of(case, under_ha=under_ha).facts(*drill.DRILL_SECTIONS), "pve02", drill.Objectives(), {}
+        make_world(case, under_ha=under_ha).facts(*drill.DRILL_SECTIONS), "pve02", drill.Objectives(), {}
     )
     (guest,) = report.guests
     if guest.obstacles:
@@ -182,11 +182,11 @@ def answer_of_drill(case: Case, *, under_ha: bool) -> str:
 
 RULE = AddRule("away", rules_command.parse_rule_options(guests="100", prefer="pve03"))
 MIGRATORS: Mapping[str, Callable[[Case], str]] = {
-    "guest.migrate": lambda case: answer_of_plan(Migrate("pve03", "100"), world_of(case, under_ha=False)),
-    "guest.migrate by HA": lambda case: answer_of_plan(Migrate("pve03", "100"), world_of(case, under_ha=True)),
-    "node.drain": lambda case: answer_of_plan(Drain("pve02"), world_of(case, under_ha=False)),
-    "node.drain by HA": lambda case: answer_of_plan(Drain("pve02"), world_of(case, under_ha=True)),
-    "ha.add-rule": lambda case: answer_of_plan(RULE, world_of(case, under_ha=True)),
+    "guest.migrate": lambda case: answer_of_plan(Migrate("pve03", "100"), make_world(case, under_ha=False)),
+    "guest.migrate by HA": lambda case: answer_of_plan(Migrate("pve03", "100"), make_world(case, under_ha=True)),
+    "node.drain": lambda case: answer_of_plan(Drain("pve02"), make_world(case, under_ha=False)),
+    "node.drain by HA": lambda case: answer_of_plan(Drain("pve02"), make_world(case, under_ha=True)),
+    "ha.add-rule": lambda case: answer_of_plan(RULE, make_world(case, under_ha=True)),
     "ha.add-group": answer_of_group,
     "ha.migrate": answer_of_ha_migrate,
     "ha.what-if --drain": lambda case: answer_of_what_if(case, Scenario(drained=("pve02",))),
@@ -230,7 +230,7 @@ def test_all_commands_agree_whether_a_guest_can_start_elsewhere(name: str) -> No
 def test_what_if_reports_a_container_as_down_when_ha_cannot_migrate_it() -> None:
     container, vm = CASES["bind mount"], CASES["ivshmem"]
     for case, runs in ((container, False), (vm, True)):
-        facts = world_of(case, under_ha=True).facts(*drill.DRILL_SECTIONS)
+        facts = make_world(case, under_ha=True).facts(*drill.DRILL_SECTIONS)
 
         (guest,) = simulate_scenario(facts, Scenario(drained=("pve02",))).guests
 
@@ -238,13 +238,13 @@ def test_what_if_reports_a_container_as_down_when_ha_cannot_migrate_it() -> None
 
 
 def test_a_recording_without_the_newer_sources_replays_with_unknown_answers() -> None:
-    look = world_of(CASES["VM hookscript missing"], under_ha=True).look(*drill.DRILL_SECTIONS)
-    for outcome in look.outcomes:
+    poll = make_world(CASES["VM hookscript missing"], under_ha=True).look(*drill.DRILL_SECTIONS)
+    for outcome in poll.outcomes:
         assert outcome.value is not None
         for source in ("room-qemu", "room-files", "room-host-paths"):
             outcome.value.answers.by_name.pop(source, None)  # type: ignore[attr-defined]
 
-    report = simulate_scenario(assemble(look), Scenario(lost=("pve02",)))
+    report = simulate_scenario(assemble(poll), Scenario(lost=("pve02",)))
 
     assert [finding.code for finding in report.findings] == [UNKNOWN_CODE]
     assert "could not read the files of storage local" in report.guests[0].unknown[0]

@@ -1,4 +1,7 @@
-"""Guests of machines outside the cluster are theirs; one of the cluster's that runs there as well is a danger."""
+"""Tests for guests on nodes outside the cluster.
+
+Such guests belong to their node. A cluster guest that also runs on such a node is critical.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +36,10 @@ def cluster() -> GuestWorld:
     return world
 
 
-def has_own(world: GuestWorld, name: str, vmid: int, text: str = _UUID.format(9), *, status: str = "running") -> None:
-    """Give a machine a /etc/pve of its own, with one guest."""
+def add_own_guest(
+    world: GuestWorld, name: str, vmid: int, text: str = _UUID.format(9), *, status: str = "running"
+) -> None:
+    """Give a node its own /etc/pve with one guest."""
     world.own[name] = Copy({(name, "qemu", vmid): f"name: mail01\n{text}"})
     world[name].vms = {vmid: status}
     world[name].containers = {}
@@ -46,7 +51,7 @@ def not_yet_joined(world: GuestWorld) -> str:
 
 
 def removed(world: GuestWorld) -> str:
-    """It was taken out of the nodelist, and has booted again with what it had of the cluster."""
+    """Add a node that was removed from the nodelist and has rebooted with its old cluster configuration."""
     world.newcomer("pve04").corosync = "stopped"
     old = world._conf(2).replace("name: pve03", "name: pve04")
     for source in ("conf-local", "conf-cluster"):
@@ -62,7 +67,7 @@ def of_another_cluster(world: GuestWorld) -> str:
 
 
 def of_another_cluster_of_that_name(world: GuestWorld) -> str:
-    """Its nodelist is newer than ours."""
+    """Add a node of another cluster that has the same name and a newer nodelist."""
     name = removed(world)
     for source, (_, text, _) in list(world[name].overrides.items()):
         world[name].overrides[source] = (0, re.sub(r"config_version: \d+", "config_version: 99", text), "")
@@ -76,7 +81,7 @@ def set_up_anew(world: GuestWorld) -> str:
     return "pve03"
 
 
-WAYS = {
+OUTSIDE_NODE_SETUPS = {
     not_yet_joined: Standing.ALONE,
     removed: Standing.REMOVED,
     of_another_cluster: Standing.FOREIGN,
@@ -85,27 +90,33 @@ WAYS = {
 }
 
 
-@pytest.mark.parametrize(("way", "standing"), WAYS.items(), ids=[way.__name__ for way in WAYS])
-def test_a_guest_of_a_machine_outside_is_no_guest_of_the_cluster_whatever_its_number(
-    way: Callable[[GuestWorld], str], standing: Standing
+@pytest.mark.parametrize(
+    ("add_node", "standing"), OUTSIDE_NODE_SETUPS.items(), ids=[add_node.__name__ for add_node in OUTSIDE_NODE_SETUPS]
+)
+def test_a_guest_on_a_non_member_node_is_listed_apart_from_the_cluster_guest_with_its_vmid(
+    add_node: Callable[[GuestWorld], str], standing: Standing
 ) -> None:
     world = cluster()
-    name = way(world)
-    has_own(world, name, 100)
+    name = add_node(world)
+    add_own_guest(world, name, 100)
 
     report = listed(world)
 
-    assert [(one.vmid, one.node, one.state) for one in report.guests if one.vmid == 100] == [
+    assert [(guest.vmid, guest.node, guest.state) for guest in report.guests if guest.vmid == 100] == [
         (100, "pve01", GuestState.RUNNING)
     ]
-    assert [(one.vmid, one.name, one.node, one.state, one.outside) for one in report.outside] == [
+    assert [(guest.vmid, guest.name, guest.node, guest.state, guest.outside) for guest in report.outside] == [
         (100, "mail01", name, GuestState.RUNNING, standing)
     ]
     assert ("GST-I-0013", name) in codes(report)
-    assert not [one for one in report.findings if one.severity is Severity.CRITICAL and one.code.startswith("GST")]
+    assert not [
+        finding
+        for finding in report.findings
+        if finding.severity is Severity.CRITICAL and finding.code.startswith("GST")
+    ]
 
 
-def test_a_member_that_is_cut_off_and_still_runs_its_guest_stays_critical() -> None:
+def test_an_isolated_member_that_still_runs_its_reassigned_guest_is_critical() -> None:
     world = cluster()
     world["pve03"].part = 1
     world.own["pve03"] = Copy(dict(world.shared.confs))
@@ -118,28 +129,28 @@ def test_a_member_that_is_cut_off_and_still_runs_its_guest_stays_critical() -> N
     assert ("GST-E-0001", "105") in found
 
 
-@pytest.mark.parametrize("way", [removed, not_yet_joined], ids=["removed", "reset"])
+@pytest.mark.parametrize("add_node", [removed, not_yet_joined], ids=["removed", "reset"])
 @pytest.mark.parametrize(
-    ("here", "code"),
+    ("state_in_cluster", "code"),
     [("running", "GST-E-0002"), ("stopped", "GST-E-0015")],
     ids=["runs-twice", "could-be-started"],
 )
-def test_a_guest_of_the_cluster_left_running_on_a_machine_outside_is_critical_by_its_marks(
-    way: object, here: str, code: str
+def test_a_cluster_guest_running_on_a_non_member_node_is_identified_by_uuid_and_is_critical(
+    add_node: object, state_in_cluster: str, code: str
 ) -> None:
     world = cluster()
-    name = way(world)  # type: ignore[operator]
-    world["pve01"].vms[100] = here
-    has_own(world, name, 100, _UUID.format(1))
+    name = add_node(world)  # type: ignore[operator]
+    world["pve01"].vms[100] = state_in_cluster
+    add_own_guest(world, name, 100, _UUID.format(1))
 
     report = listed(world)
 
     assert (code, "100") in codes(report)
-    assert report.outside == (), "it is not the machine's own"
-    assert name in next(one.message for one in report.findings if one.code == code)
+    assert report.outside == (), "the guest belongs to the cluster"
+    assert name in next(finding.message for finding in report.findings if finding.code == code)
 
 
-def test_a_guest_moved_while_its_node_was_cut_off_is_critical_after_the_removal_too() -> None:
+def test_a_reassigned_guest_that_still_runs_on_a_removed_node_is_critical() -> None:
     world = cluster()
     removed(world)
     world.own["pve04"] = Copy()
@@ -148,102 +159,107 @@ def test_a_guest_moved_while_its_node_was_cut_off_is_critical_after_the_removal_
     assert ("GST-E-0002", "100") in codes(listed(world))
 
 
-def test_guests_in_the_name_of_a_machine_that_was_set_up_anew_stay_listed_and_no_snapshot_is_taken_of_them() -> None:
+def test_cluster_guests_of_a_reinstalled_node_are_listed_but_not_selected_for_snapshots() -> None:
     world = cluster()
     set_up_anew(world)
-    has_own(world, "pve03", 101)
+    add_own_guest(world, "pve03", 101)
 
     report = listed(world)
-    meant = selection.select_guests(world.listing(), "@all", ())
-    findings = list(snapshot_guests.selection_findings(world.listing(), meant))
+    selected = selection.select_guests(world.listing(), "@all", ())
+    findings = list(snapshot_guests.selection_findings(world.listing(), selected))
 
-    assert [(one.vmid, one.node, one.state) for one in report.guests] == [
+    assert [(guest.vmid, guest.node, guest.state) for guest in report.guests] == [
         (100, "pve01", GuestState.RUNNING),
         (105, "pve03", GuestState.UNKNOWN),
     ]
     assert ("GST-W-0010", "pve03") in codes(report)
-    assert [one.vmid for one in meant.guests] == [100]
-    assert [(one.code, one.subject) for one in findings] == [("GST-I-0014", "pve03"), ("GST-I-0013", "pve03")]
+    assert [guest.vmid for guest in selected.guests] == [100]
+    assert [(finding.code, finding.subject) for finding in findings] == [
+        ("GST-I-0014", "pve03"),
+        ("GST-I-0013", "pve03"),
+    ]
     assert "105" in findings[0].message
 
 
-def test_a_removed_nodes_own_guest_that_the_cluster_still_has_in_its_name_is_told_once() -> None:
+def test_a_guest_configured_on_both_a_removed_node_and_the_cluster_is_listed_once() -> None:
     world = cluster()
     removed(world)
     world.shared.confs[("pve04", "qemu", 110)] = _UUID.format(7)
-    has_own(world, "pve04", 110, _UUID.format(7))
+    add_own_guest(world, "pve04", 110, _UUID.format(7))
 
     report = listed(world)
 
-    assert [(one.vmid, one.state, one.outside) for one in report.guests if one.node == "pve04"] == [
+    assert [(guest.vmid, guest.state, guest.outside) for guest in report.guests if guest.node == "pve04"] == [
         (110, GuestState.RUNNING, Standing.REMOVED)
     ]
     assert report.outside == ()
 
 
-def test_a_selector_means_the_clusters_guests_and_the_machine_that_is_named_alone_its_own() -> None:
+def test_a_selector_matches_the_guests_of_a_non_member_node_only_if_that_node_is_named() -> None:
     world = cluster()
     not_yet_joined(world)
-    has_own(world, "pve04", 100)
+    add_own_guest(world, "pve04", 100)
     facts = world.listing()
 
     everywhere = selection.select_guests(facts, "100", ())
-    there = selection.select_guests(facts, "100", ("pve04",))
+    on_pve04 = selection.select_guests(facts, "100", ("pve04",))
 
     assert [guest.node for guest in everywhere.guests] == ["pve01"]
     assert [guest.node for guest in everywhere.outside] == ["pve04"]
-    assert [guest.node for guest in there.guests] == ["pve04"]
-    assert there.outside == ()
-    assert [one.subject for one in snapshot_guests.selection_findings(facts, everywhere)] == ["pve04"]
+    assert [guest.node for guest in on_pve04.guests] == ["pve04"]
+    assert on_pve04.outside == ()
+    assert [finding.subject for finding in snapshot_guests.selection_findings(facts, everywhere)] == ["pve04"]
 
 
-def test_a_number_that_only_a_machine_outside_has_is_refused_for_a_change_and_says_how_it_is_meant() -> None:
+def test_selecting_a_vmid_that_only_a_non_member_node_has_fails_with_a_hint_to_name_the_node() -> None:
     world = cluster()
     not_yet_joined(world)
-    has_own(world, "pve04", 150)
+    add_own_guest(world, "pve04", 150)
 
     with pytest.raises(SelectorError, match="pve04") as refused:
         selection.select_guests(world.listing(), "150", ())
 
     assert "-H pve04" in refused.value.hint
-    assert [one.vmid for one in listed(world, "150").outside] == [150]
+    assert [guest.vmid for guest in listed(world, "150").outside] == [150]
 
 
-def test_machines_without_a_cluster_keep_their_guests_apart_where_they_have_the_same_number() -> None:
+def test_standalone_nodes_with_the_same_vmid_have_their_guests_listed_separately() -> None:
     world = GuestWorld(0)
     for name, vmid in (("pve01", 100), ("pve02", 100), ("pve03", 103)):
         world.newcomer(name)
-        has_own(world, name, vmid)
+        add_own_guest(world, name, vmid)
 
     report = listed(world)
 
-    assert [(one.vmid, one.node, one.outside) for one in report.guests] == [(103, "pve03", None)]
-    assert [(one.vmid, one.node) for one in report.outside] == [(100, "pve01"), (100, "pve02")]
+    assert [(guest.vmid, guest.node, guest.outside) for guest in report.guests] == [(103, "pve03", None)]
+    assert [(guest.vmid, guest.node) for guest in report.outside] == [(100, "pve01"), (100, "pve02")]
     assert {code for code, _ in codes(report)} == {"GST-I-0013"}
-    assert [one.node for one in listed(world, "100", on=("pve02",)).guests] == ["pve02"]
+    assert [guest.node for guest in listed(world, "100", on=("pve02",)).guests] == ["pve02"]
 
 
-def test_status_has_the_guests_of_machines_outside_marked_and_those_of_the_cluster_whole() -> None:
+def test_status_marks_the_guests_of_a_non_member_node_and_keeps_every_cluster_guest() -> None:
     world = cluster()
     set_up_anew(world)
-    has_own(world, "pve03", 100)
+    add_own_guest(world, "pve03", 100)
 
     rows = guest_rows(world.listing())
 
-    assert [(one.vmid, one.node, one.state, one.outside) for one in rows] == [
+    assert [(row.vmid, row.node, row.state, row.outside) for row in rows] == [
         (100, "pve01", GuestState.RUNNING, None),
         (100, "pve03", GuestState.RUNNING, Standing.HALF_JOINED),
         (105, "pve03", GuestState.UNKNOWN, Standing.HALF_JOINED),
     ]
 
 
-def test_the_disks_of_a_machine_outside_are_no_orphans_of_the_cluster() -> None:
+def test_volumes_on_a_non_member_node_are_not_reported_as_orphans_of_the_cluster() -> None:
     world = ReplicationWorld(3)
     not_yet_joined(world)
-    has_own(world, "pve04", 150)
+    add_own_guest(world, "pve04", 150)
     world.pools.snapshot("vm-150-disk-0", "before", 60.0, "pve04")
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     facts = world.listing(*sections)
 
-    assert [one.vmid for one in find_orphans(facts, parse("@all")).orphans] == [150], "the test must be able to fail"
+    assert [orphan.vmid for orphan in find_orphans(facts, parse("@all")).orphans] == [150], (
+        "without the filter, the volume is an orphan"
+    )
     assert find_orphans(without_outside_disks(facts), parse("@all")).orphans == ()

@@ -46,7 +46,9 @@ def import_findings(world: ReplicationWorld) -> list[Finding]:
         ("", False),
     ],
 )
-def test_only_the_receiving_side_counts(world: ReplicationWorld, command: str, counts: bool) -> None:
+def test_only_a_process_that_writes_to_the_guest_volume_counts_as_a_pending_import(
+    world: ReplicationWorld, command: str, counts: bool
+) -> None:
     world["pve01"].processes[7] = (1, command)
 
     facts = world.facts(GUESTS, *REPLICA_READS)
@@ -55,7 +57,7 @@ def test_only_the_receiving_side_counts(world: ReplicationWorld, command: str, c
 
 
 @pytest.mark.parametrize("state", ["running", "stopped"])
-def test_import_on_the_owner_is_critical(world: ReplicationWorld, state: str) -> None:
+def test_a_pending_import_on_the_node_that_owns_the_guest_is_critical(world: ReplicationWorld, state: str) -> None:
     world["pve01"].vms[100] = state
     add_import(world["pve01"], 100)
 
@@ -68,7 +70,9 @@ def test_import_on_the_owner_is_critical(world: ReplicationWorld, state: str) ->
     ("node", "stream"),
     [("pve02", "-"), ("pve02", "tcp://10.0.0.0/24"), ("pve01", "unix:///run/pve/100.storage"), ("pve01", "/root/disk")],
 )
-def test_healthy_transfer_is_not_reported(world: ReplicationWorld, node: str, stream: str) -> None:
+def test_a_healthy_disk_transfer_is_not_reported_as_a_pending_import(
+    world: ReplicationWorld, node: str, stream: str
+) -> None:
     world["pve01"].vms[100] = "stopped"
     add_import(world[node], 100, stream=stream)
 
@@ -76,7 +80,9 @@ def test_healthy_transfer_is_not_reported(world: ReplicationWorld, node: str, st
 
 
 @pytest.mark.parametrize("answer", [(124, "", ""), (1, "", ""), (0, "garbage\n", "")])
-def test_unread_imports_are_unknown(world: ReplicationWorld, answer: tuple[int, str, str]) -> None:
+def test_an_unreadable_process_list_is_reported_and_fails_the_pending_import_check(
+    world: ReplicationWorld, answer: tuple[int, str, str]
+) -> None:
     world["pve01"].overrides["pending-imports"] = answer
 
     assert any("pvesm and zfs processes" in finding.message for finding in cluster_status(fleet_of(world)).findings)
@@ -93,7 +99,7 @@ def test_migration_is_blocked_only_by_an_import_without_a_sender(pid: int, age: 
     assert pending_imports.no_stale_import(world.facts(GUESTS, *REPLICA_READS), places=[("pve02", 100)]).met is passes
 
 
-def test_agent_alerts_until_the_import_has_ended(world: ReplicationWorld) -> None:
+def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(world: ReplicationWorld) -> None:
     watcher = Watcher(world)
     watcher.settle()
 

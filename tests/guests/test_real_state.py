@@ -44,7 +44,7 @@ def test_status_names_the_storage_of_a_paused_or_frozen_vm_and_quotes_a_failed_s
     assert report.nodes[0].vms_running == 3
 
 
-def test_list_reports_only_selected_guests_and_a_paused_vm_still_matches_running() -> None:
+def test_guest_list_reports_only_selected_guests_and_a_paused_vm_still_matches_running() -> None:
     facts = captured("faults.json").listing(MACHINE_STATES)
 
     report = guest_list(facts, parse("@running,-111"))
@@ -53,7 +53,7 @@ def test_list_reports_only_selected_guests_and_a_paused_vm_still_matches_running
     assert [finding.code for finding in report.findings] == ["GST-E-0020"]
 
 
-def test_a_wedged_vm_is_a_warning_and_a_socket_in_use_is_not() -> None:
+def test_an_unresponsive_qemu_is_a_warning_but_a_busy_qmp_socket_is_not() -> None:
     facts = captured("busy-and-wedged.json").listing(MACHINE_STATES)
 
     wedged, busy = guest_list(facts, parse("100,101")), guest_list(facts, parse("112"))
@@ -78,7 +78,7 @@ def test_a_failed_start_is_reported_only_if_nothing_will_start_the_onboot_guest(
 
 
 @pytest.mark.parametrize("case", ["crashed", "running", "starting", "stopping", "disarmed", "node dead"])
-def test_a_guest_that_ha_reports_as_started_must_be_running(case: str) -> None:
+def test_status_warns_about_a_stopped_guest_that_ha_reports_as_started(case: str) -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02", wanted="stopped" if case == "stopping" else "started", running=case != "starting")
     world["pve02"].vms[100] = "running" if case == "running" else "stopped"

@@ -1,4 +1,4 @@
-"""Which guests a selector means: precise, strict, and never more than was asked for."""
+"""Tests for guest selectors: parsing is strict, and a selector never selects more guests than it names."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.operations import count_operations
 NODES = (("pve01", "one"), ("pve02", "two"), ("one", "one"), ("two", "two"), ("three", "three"))
 
 
-def guest(
+def make_guest(
     vmid: int,
     name: str | None = "",
     node: str = "one",
@@ -28,29 +28,33 @@ def guest(
 
 
 GUESTS = (
-    guest(100, "web01", running=True, tags=["prod", "web"], pool="prod"),
-    guest(101, "web02", "two", tags=["prod"], pool="prod"),
-    guest(105, "db01", "two", running=True, tags=["prod", "db"], pool="prod/db"),
-    guest(120, "Web03", tags=["test"]),
-    guest(200, "10-20-30", running=True),
-    guest(201, "", tags=["web"]),
-    guest(900, "dns.example", "two"),
+    make_guest(100, "web01", running=True, tags=["prod", "web"], pool="prod"),
+    make_guest(101, "web02", "two", tags=["prod"], pool="prod"),
+    make_guest(105, "db01", "two", running=True, tags=["prod", "db"], pool="prod/db"),
+    make_guest(120, "Web03", tags=["test"]),
+    make_guest(200, "10-20-30", running=True),
+    make_guest(201, "", tags=["web"]),
+    make_guest(900, "dns.example", "two"),
 )
 POOLS = ("prod", "prod/db", "empty")
 ALL = (100, 101, 105, 120, 200, 201, 900)
 
 
-def universe(guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> SelectorScope:
+def make_scope(guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> SelectorScope:
     return SelectorScope(guests, NODES, pools)
 
 
-def chosen(text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> tuple[int, ...]:
-    return select(parse(text), universe(guests, pools)).vmids
+def select_vmids(
+    text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS
+) -> tuple[int, ...]:
+    return select(parse(text), make_scope(guests, pools)).vmids
 
 
-def refusal(text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> tuple[str, str]:
+def selector_error(
+    text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS
+) -> tuple[str, str]:
     with pytest.raises(SelectorError) as caught:
-        chosen(text, guests, pools)
+        select_vmids(text, guests, pools)
     assert caught.value.exit_code is ExitCode.USAGE
     return caught.value.message, caught.value.hint
 
@@ -89,8 +93,10 @@ def refusal(text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str
         ("100,101,-100", (101,)),
     ],
 )
-def test_what_a_selector_means(text: str, vmids: tuple[int, ...]) -> None:
-    assert chosen(text) == vmids
+def test_a_selector_selects_guests_by_vmid_range_name_and_group_minus_exclusions(
+    text: str, vmids: tuple[int, ...]
+) -> None:
+    assert select_vmids(text) == vmids
 
 
 @pytest.mark.parametrize(
@@ -116,7 +122,9 @@ def test_what_a_selector_means(text: str, vmids: tuple[int, ...]) -> None:
         ("@tag-pro*", "'@tag-pro*': wildcards are only supported in guest names", ""),
     ],
 )
-def test_what_is_not_well_formed_is_refused_before_anything_is_read(text: str, message: str, hint: str) -> None:
+def test_a_malformed_selector_is_rejected_by_the_parser_with_a_message_and_a_hint(
+    text: str, message: str, hint: str
+) -> None:
     with pytest.raises(SelectorError) as caught:
         parse(text)
     assert caught.value.message == message
@@ -147,91 +155,98 @@ def test_what_is_not_well_formed_is_refused_before_anything_is_read(text: str, m
         ("100,-web01", "guest selector '100,-web01' excludes every guest that it selects", ""),
     ],
 )
-def test_every_term_must_match_and_the_error_names_it(text: str, message: str, hint: str) -> None:
-    said, helped = refusal(text)
-    assert said == message
-    assert hint in helped
+def test_a_selector_term_that_matches_no_guest_is_an_error_that_names_the_term(
+    text: str, message: str, hint: str
+) -> None:
+    actual_message, actual_hint = selector_error(text)
+    assert actual_message == message
+    assert hint in actual_hint
 
 
-def test_a_name_that_several_guests_have_is_refused_in_both_directions() -> None:
-    twins = (*GUESTS, guest(901, "web01"))
+def test_an_ambiguous_guest_name_is_rejected_both_as_an_inclusion_and_as_an_exclusion() -> None:
+    twins = (*GUESTS, make_guest(901, "web01"))
 
-    assert refusal("web01", twins) == ("2 guests are named 'web01': 100, 901", "select the guest by its VMID")
-    assert refusal("@all,-web01", twins)[0] == "2 guests are named 'web01': 100, 901"
-    assert chosen("web01*", twins) == (100, 901)
-
-
-def test_a_cluster_without_guests_has_no_guest_at_all_and_that_is_no_error() -> None:
-    assert chosen("@all", ()) == ()
-    assert refusal("@running", ())[0] == "'@running' matches no guest"
+    assert selector_error("web01", twins) == ("2 guests are named 'web01': 100, 901", "select the guest by its VMID")
+    assert selector_error("@all,-web01", twins)[0] == "2 guests are named 'web01': 100, 901"
+    assert select_vmids("web01*", twins) == (100, 901)
 
 
-def test_exclusions_by_state_may_find_nothing() -> None:
-    stopped = tuple(one for one in GUESTS if not one.running)
+def test_selecting_all_guests_of_an_empty_cluster_is_not_an_error() -> None:
+    assert select_vmids("@all", ()) == ()
+    assert selector_error("@running", ())[0] == "'@running' matches no guest"
 
-    assert chosen("@all,-@running", stopped) == (101, 120, 201, 900)
+
+def test_a_selector_exclusion_by_state_may_match_no_guest() -> None:
+    stopped = tuple(guest for guest in GUESTS if not guest.running)
+
+    assert select_vmids("@all,-@running", stopped) == (101, 120, 201, 900)
 
 
-def test_what_was_not_seen_is_never_selected_and_never_spared() -> None:
-    dead = (*GUESTS, guest(300, "app", "three", None, None, None), guest(301, None, "three", None, None, None))
+def test_a_guest_with_unknown_attributes_is_left_out_by_inclusions_and_exclusions_alike() -> None:
+    dead = (
+        *GUESTS,
+        make_guest(300, "app", "three", None, None, None),
+        make_guest(301, None, "three", None, None, None),
+    )
     for text, term in (("@running", "@running"), ("@stopped", "@stopped"), ("@tag-prod", "@tag-prod")):
-        selection = select(parse(text), universe(dead))
+        selection = select(parse(text), make_scope(dead))
         assert not {300, 301} & set(selection.vmids)
         assert {(300, term), (301, term)} <= set(selection.uncertain)
     for term in ("-@running", "-@stopped", "-@tag-prod", "-@pool-prod"):
-        selection = select(parse(f"@all,{term}"), universe(dead))
-        assert not {300, 301} & set(selection.vmids), "it may be the very guest that was to be spared"
+        selection = select(parse(f"@all,{term}"), make_scope(dead))
+        assert not {300, 301} & set(selection.vmids), "the exclusion may apply to these guests"
         assert {(300, term), (301, term)} <= set(selection.uncertain)
-    assert 301 not in chosen("@all,-web01", dead)
-    assert 300 in chosen("@all,-web01", dead)
+    assert 301 not in select_vmids("@all,-web01", dead)
+    assert 300 in select_vmids("@all,-web01", dead)
 
 
-def test_a_guest_that_another_term_selects_for_sure_is_in_no_doubt() -> None:
-    dead = (*GUESTS, guest(300, "app", "three", None))
+def test_a_guest_with_an_unknown_state_is_not_uncertain_if_another_term_selects_it() -> None:
+    dead = (*GUESTS, make_guest(300, "app", "three", None))
 
-    selection = select(parse("@running,300"), universe(dead))
+    selection = select(parse("@running,300"), make_scope(dead))
 
     assert 300 in selection.vmids
     assert selection.uncertain == ()
 
 
-def test_a_term_that_matches_nothing_for_lack_of_knowledge_says_so() -> None:
-    dead = (guest(300, "app", "three", None, None),)
+def test_the_hint_for_an_unmatched_selector_term_names_guests_that_could_not_be_checked() -> None:
+    dead = (make_guest(300, "app", "three", None, None),)
 
-    assert refusal("@running", dead) == (
+    assert selector_error("@running", dead) == (
         "'@running' matches no guest",
         "1 guest could not be checked against the selector: 300",
     )
-    assert "could not be checked against the selector: 300" in refusal("@tag-prod", dead)[1]
+    assert "could not be checked against the selector: 300" in selector_error("@tag-prod", dead)[1]
 
 
-def test_pools_that_nobody_could_read_cannot_be_asked_for() -> None:
-    assert refusal("@pool-prod", pools=None) == (
+def test_a_pool_selector_is_rejected_when_no_node_could_read_the_resource_pools() -> None:
+    assert selector_error("@pool-prod", pools=None) == (
         "'@pool-prod': the resource pools could not be read on any node",
         "select the guests by VMID or name",
     )
-    assert chosen("@all", pools=None) == ALL
+    assert select_vmids("@all", pools=None) == ALL
 
 
-def test_a_selector_knows_what_has_to_be_read_for_it() -> None:
+def test_a_selector_reports_whether_it_has_a_term_that_depends_on_the_guest_state() -> None:
     assert parse("@all,-@running").has_term(TermKind.RUNNING, TermKind.STOPPED)
     assert not parse("@all,-100").has_term(TermKind.RUNNING, TermKind.STOPPED)
 
 
-def test_a_selector_with_many_terms_grows_linearly_with_the_guests() -> None:
+def test_the_cost_of_a_selector_with_many_terms_grows_linearly_with_the_number_of_guests() -> None:
     text = "@all,-@running,-@tag-t3," + ",".join(f"-guest{n}" for n in range(1, 90, 3)) + "," + "*a*" * 20
 
     def operations(count: int) -> int:
         many = tuple(
-            guest(100 + n, f"guest{n}", ("one", "two")[n % 2], n % 3 == 0, ["a", f"t{n % 7}"]) for n in range(count)
+            make_guest(100 + n, f"guest{n}", ("one", "two")[n % 2], n % 3 == 0, ["a", f"t{n % 7}"])
+            for n in range(count)
         )
 
         def select() -> None:
             with pytest.raises(SelectorError):
-                chosen(text, many)
+                select_vmids(text, many)
             with pytest.raises(SelectorError):
-                chosen("guest12345", many)
-            assert len(chosen("@all,-@running", many)) == count * 2 // 3
+                select_vmids("guest12345", many)
+            assert len(select_vmids("@all,-@running", many)) == count * 2 // 3
 
         return count_operations(select)
 
@@ -243,7 +258,7 @@ def test_a_selector_with_many_terms_grows_linearly_with_the_guests() -> None:
 names = st.sampled_from(["web01", "web02", "db", "a", "b-1", ""])
 guests = st.lists(
     st.builds(
-        guest,
+        make_guest,
         st.integers(100, 130),
         names,
         st.sampled_from(["one", "two"]),
@@ -252,7 +267,7 @@ guests = st.lists(
         st.sampled_from(["", "prod", "prod/db", None]),
     ),
     max_size=12,
-    unique_by=lambda one: one.vmid,
+    unique_by=lambda guest: guest.vmid,
 )
 bodies = st.one_of(
     st.integers(95, 135).map(str),
@@ -263,60 +278,66 @@ bodies = st.one_of(
 terms = st.lists(st.tuples(st.booleans(), bodies).map(lambda pair: "-" * pair[0] + pair[1]), min_size=1, max_size=5)
 
 
-def outcome(given_terms: Sequence[str], cluster: Sequence[Candidate]) -> tuple[int, ...] | None:
+def select_or_none(given_terms: Sequence[str], cluster: Sequence[Candidate]) -> tuple[int, ...] | None:
     try:
-        return chosen(",".join(given_terms), cluster)
+        return select_vmids(",".join(given_terms), cluster)
     except SelectorError:
         return None
 
 
-def surely(body: str, one: Candidate) -> bool | None:
-    """The meaning of a term, written down a second time and as plainly as can be; None is "nobody knows"."""
+def term_matches(body: str, guest: Candidate) -> bool | None:
+    """Return whether a term matches the guest, or None if that is unknown. This is a reference implementation."""
     group, _, value = body.partition("-")
     if body == "@all":
         return True
     if body in ("@running", "@stopped"):
-        return None if one.running is None else one.running is (body == "@running")
+        return None if guest.running is None else guest.running is (body == "@running")
     if group == "@node":
-        return one.node == {"pve02": "two"}.get(value, value)
+        return guest.node == {"pve02": "two"}.get(value, value)
     if group == "@tag":
-        return None if one.tags is None else value in one.tags
+        return None if guest.tags is None else value in guest.tags
     if group == "@pool":
-        return None if one.pool is None else one.pool == value
+        return None if guest.pool is None else guest.pool == value
     if body.isdigit():
-        return one.vmid == int(body)
+        return guest.vmid == int(body)
     if group.isdigit() and value.isdigit():
-        return int(group) <= one.vmid <= int(value)
-    return bool(one.name) and fnmatch.fnmatchcase(one.name or "", body)
+        return int(group) <= guest.vmid <= int(value)
+    return bool(guest.name) and fnmatch.fnmatchcase(guest.name or "", body)
 
 
 @given(guests, terms)
-def test_the_selection_is_the_included_less_the_excluded(cluster: list[Candidate], given_terms: list[str]) -> None:
-    found = outcome(given_terms, cluster)
-    if found is None:
+def test_a_selection_equals_the_included_guests_minus_the_excluded_guests(
+    cluster: list[Candidate], given_terms: list[str]
+) -> None:
+    vmids = select_or_none(given_terms, cluster)
+    if vmids is None:
         return
     expected = tuple(
         sorted(
-            one.vmid
-            for one in cluster
-            if any(surely(term, one) is True for term in given_terms if not term.startswith("-"))
-            and all(surely(term[1:], one) is False for term in given_terms if term.startswith("-"))
+            guest.vmid
+            for guest in cluster
+            if any(term_matches(term, guest) is True for term in given_terms if not term.startswith("-"))
+            and all(term_matches(term[1:], guest) is False for term in given_terms if term.startswith("-"))
         )
     )
-    assert found == expected
+    assert vmids == expected
 
 
 @given(guests, terms, st.randoms(use_true_random=False))
-def test_the_order_of_the_terms_plays_no_part(cluster: list[Candidate], given_terms: list[str], random: object) -> None:
+def test_the_order_of_selector_terms_does_not_affect_the_selection(
+    cluster: list[Candidate], given_terms: list[str], random: object
+) -> None:
     shuffled = list(given_terms)
     random.shuffle(shuffled)  # type: ignore[attr-defined]
 
-    assert outcome(given_terms, cluster) == outcome(shuffled, cluster)
+    assert select_or_none(given_terms, cluster) == select_or_none(shuffled, cluster)
 
 
 @given(guests, terms, bodies)
-def test_one_more_exclusion_never_adds_a_guest(cluster: list[Candidate], given_terms: list[str], body: str) -> None:
-    before, after = outcome(given_terms, cluster), outcome([*given_terms, f"-{body}"], cluster)
+def test_adding_an_exclusion_to_a_selector_never_adds_a_guest(
+    cluster: list[Candidate], given_terms: list[str], body: str
+) -> None:
+    before, after = select_or_none(given_terms, cluster), select_or_none([*given_terms, f"-{body}"], cluster)
 
     if after is not None:
         assert before is not None
@@ -325,18 +346,18 @@ def test_one_more_exclusion_never_adds_a_guest(cluster: list[Candidate], given_t
 
 @pytest.mark.slow
 @given(guests, terms)
-def test_a_selection_is_of_guests_that_exist_and_never_empty_but_for_all_of_none(
+def test_a_selection_has_only_existing_guests_and_is_empty_only_in_an_empty_cluster(
     cluster: list[Candidate], given_terms: list[str]
 ) -> None:
-    found = outcome(given_terms, cluster)
+    vmids = select_or_none(given_terms, cluster)
 
-    if found is not None:
-        assert set(found) <= {one.vmid for one in cluster}
-        assert found or not cluster
+    if vmids is not None:
+        assert set(vmids) <= {guest.vmid for guest in cluster}
+        assert vmids or not cluster
 
 
 @given(st.text(max_size=30) | st.text("0123456789-,@*?. alnoprtudeg", max_size=30))
-def test_any_text_is_a_selector_or_a_refusal(text: str) -> None:
+def test_arbitrary_text_either_parses_as_a_selector_or_raises_a_selector_error(text: str) -> None:
     try:
         selector = parse(text)
     except SelectorError:

@@ -1,4 +1,4 @@
-"""Has a replication job copied its guest? A run makes its own snapshot first, and then copies."""
+"""Tests for checking that a replication job has replicated its guest. A run takes its snapshot before it sends data."""
 
 from __future__ import annotations
 
@@ -11,12 +11,16 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
 
-@pytest.mark.parametrize(("age", "copied"), [(300, True), (5, False)], ids=["of the last good run", "of one under way"])
-def test_only_the_snapshot_of_the_last_good_run_says_so(age: int, copied: bool) -> None:
-    made = ReplicationWorld()
-    made.job("100-0", "pve02", synced=300)
-    made.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW - age)}__", age, "pve01")
-    facts, place = made.replication(ZFS), JobPlace("100-0", "pve01", "pve02")
+@pytest.mark.parametrize(
+    ("age", "replicated"), [(300, True), (5, False)], ids=["of the last good run", "of one under way"]
+)
+def test_only_the_snapshot_of_the_last_successful_run_proves_that_a_job_has_replicated(
+    age: int, replicated: bool
+) -> None:
+    world = ReplicationWorld()
+    world.job("100-0", "pve02", synced=300)
+    world.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW - age)}__", age, "pve01")
+    facts, place = world.replication(ZFS), JobPlace("100-0", "pve01", "pve02")
 
     assert job_has_snapshot(facts, place=place).met
-    assert job_has_replicated(facts, place=place).met is copied
+    assert job_has_replicated(facts, place=place).met is replicated

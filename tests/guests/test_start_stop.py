@@ -25,21 +25,21 @@ def test_start_is_refused_while_another_node_runs_the_guest() -> None:
     assert first_unmet(START.gate, world.facts(*START.reads)).why == "guest 100 is running on pve03"
 
 
-def test_both_steps_are_refused_while_an_earlier_task_is_running() -> None:
+def test_start_and_stop_steps_are_refused_while_an_earlier_task_is_running() -> None:
     world = with_vm("stopped")
     world["pve02"].overrides["detached-tasks"] = (0, "task guest-100\nunit active\nsaid\n", "")
     for step in (START, STOP):
         assert "an earlier attempt is still running" in first_unmet(step.gate, world.facts(*step.reads)).why
 
 
-def test_the_run_state_decides_which_step_is_done() -> None:
+def test_the_guest_state_decides_whether_the_start_or_the_stop_step_is_done() -> None:
     for status in ("running", "stopped"):
         facts = with_vm(status).facts(*start_stop.READS)
         assert first_unmet(START.done, facts).met is (status == "running")
         assert first_unmet(STOP.done, facts).met is (status == "stopped")
 
 
-def test_stop_forces_only_on_request_and_allows_for_the_queue() -> None:
+def test_the_stop_step_forces_only_on_request_and_extends_its_timeout_for_queued_guests() -> None:
     guests = {PlacedGuest(vmid, "lxc", "pve02"): 30 for vmid in range(200, 205)}
     forced = start_stop.stop_step(guests, id="stop", title="stop", force=True)
     assert STOP.act[0].shown == "qm shutdown 100 --timeout 30"

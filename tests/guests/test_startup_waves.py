@@ -24,7 +24,7 @@ def test_cluster_start_delays_only_the_later_guests_of_the_same_node() -> None:
     assert [(step.id, step.stable_for) for step in steps] == [("up/1", 30), ("up/1.2", 0), ("up/without", 0)]
 
 
-def test_a_shutdown_ignores_the_delays() -> None:
+def test_shutdown_groups_ignore_the_startup_delays_of_guests() -> None:
     assert [[guest.vmid for guest in group.guests] for group in shutdown_groups(GUESTS)] == [[103], [100, 101, 102]]
 
 

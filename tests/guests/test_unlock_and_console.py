@@ -1,4 +1,4 @@
-"""guest.unlock where it differs from snapshot.unlock, and the command that guest.console chooses."""
+"""Tests for guest.unlock where it differs from snapshot.unlock, and for the command that guest.console chooses."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     assert [finding.code for finding in report.findings if finding.code.startswith("SNT")] == codes
 
 
-def test_a_clone_on_another_node_holds_the_lock_of_its_new_guest(tmp_path: Path) -> None:
+def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(tmp_path: Path) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", "lock: clone\n")
     world.vm(101, "pve02")
@@ -62,7 +62,7 @@ def test_a_clone_on_another_node_holds_the_lock_of_its_new_guest(tmp_path: Path)
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
 
-def test_a_migration_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path) -> None:
+def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_path: Path) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", "lock: migrate\n")
     site = staged(tmp_path, world).process("one").site()
@@ -86,14 +86,16 @@ def test_a_migration_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path)
         ("backup", ("pve02", "pve03"), "When /etc/pve on pve01 is writable again"),
     ],
 )
-def test_the_fix_for_a_stale_lock_works_or_says_what_it_waits_for(
+def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
     tmp_path: Path, lock: str, dead: tuple[str, ...], condition: str
 ) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", f"lock: {lock}\n")
     for name in dead:
         world.kill(name)
-    (finding,) = (found for found in list_guests(fleet_of(world), "@all").findings if found.code == "GST-W-0004")
+    (finding,) = (
+        candidate for candidate in list_guests(fleet_of(world), "@all").findings if candidate.code == "GST-W-0004"
+    )
     procedure = RemoveLock("100")
     site = staged(tmp_path, world).process("one").site()
 
@@ -107,8 +109,8 @@ def test_the_fix_for_a_stale_lock_works_or_says_what_it_waits_for(
         assert "lock" not in world.conf(100).options
 
 
-def console(folder: Path, vmid: str, options: str = "") -> Console:
-    stage = guests(folder)
+def console(directory: Path, vmid: str, options: str = "") -> Console:
+    stage = guests(directory)
     stage.cluster.shared.confs["pve01", "qemu", 100] += options
     facts = stage.process("plan").site().observe(frozenset({GUESTS, GUEST_CONFIGS}))
     return console_of(select_single_guest(facts, vmid))
@@ -119,22 +121,22 @@ def test_a_container_and_a_vm_with_a_serial_socket_have_a_console(tmp_path: Path
     assert console(tmp_path / "vm", "100", "serial1: socket\n").argv == ("qm", "terminal", "100")
 
 
-def test_a_vm_without_a_serial_socket_is_offered_a_free_port(tmp_path: Path) -> None:
+def test_guest_console_suggests_a_free_serial_port_for_a_vm_without_a_serial_socket(tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
         console(tmp_path, "100", "serial0: /dev/ttyS0\n")
 
     assert "qm set 100 --serial1 socket" in refused.value.hint
 
 
-def test_a_stopped_guest_is_offered_a_start(tmp_path: Path) -> None:
+def test_guest_console_suggests_guest_start_for_a_stopped_guest(tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
         console_of(select_single_guest(stopped_guests(tmp_path).world.facts(GUESTS, GUEST_CONFIGS), "102"))
 
     assert refused.value.hint.endswith("guest.start 102")
 
 
-class HandedOver(Exception):
-    """Stands in for the exec that replaces the process."""
+class ProcessReplaced(Exception):
+    """Raised in place of the exec call that replaces the process."""
 
 
 def on_a_terminal(fleet: Fleet) -> Fleet:
@@ -145,11 +147,11 @@ def on_a_terminal(fleet: Fleet) -> Fleet:
     ("user", "origin", "remote"),
     [("root", "", "pct console 102"), ("ops", "pve01", "sudo -n -H -- pct console 102"), ("root", "pve02", "")],
 )
-def test_the_console_runs_as_root_on_a_terminal_on_the_owner(
+def test_guest_console_runs_as_root_with_a_terminal_on_the_node_that_owns_the_guest(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user: str, origin: str, remote: str
 ) -> None:
     def execute(argv: tuple[str, ...]) -> None:
-        raise HandedOver(*argv)
+        raise ProcessReplaced(*argv)
 
     fleet = replace(
         on_a_terminal(fleet_of(guests(tmp_path).world)), inventory=Mock(known_hosts=tmp_path / "known_hosts")
@@ -160,10 +162,10 @@ def test_the_console_runs_as_root_on_a_terminal_on_the_owner(
         ssh_command, "_working_route", lambda _fleet, _inventory, entry: (Hop(entry.name, entry.endpoint, user, None),)
     )
 
-    with pytest.raises(HandedOver) as handed:
+    with pytest.raises(ProcessReplaced) as replaced:
         console_command.open_console(fleet, "102")
 
-    argv = handed.value.args
+    argv = replaced.value.args
     if remote:
         assert (argv[0], argv[-1]) == ("ssh", remote)
         assert {"-t", "HostKeyAlias=pve02"} <= set(argv)

@@ -49,7 +49,7 @@ def failure(stage: Stage, report: RunReport) -> str:
 
 
 def when(stage: Stage, condition: Callable[[], object], event: Callable[[], None]) -> None:
-    """Let *event* happen once, as soon as *condition* holds."""
+    """Run *event* once, as soon as *condition* holds."""
     if condition():
         event()
     else:
@@ -57,8 +57,8 @@ def when(stage: Stage, condition: Callable[[], object], event: Callable[[], None
 
 
 def crash(stage: Stage, node: str, vmid: int) -> None:
-    machine = stage.world[node]
-    (machine.vms if vmid in machine.vms else machine.containers)[vmid] = "stopped"
+    owner = stage.world[node]
+    (owner.vms if vmid in owner.vms else owner.containers)[vmid] = "stopped"
 
 
 def services(stage: Stage) -> Any:
@@ -86,7 +86,7 @@ def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(proc
     assert stage.now - NOW < 600
 
 
-def test_a_guest_that_dies_while_another_guest_still_migrates_is_noticed(tmp_path: Path) -> None:
+def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_migrates(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
     migrate = stage.migrate
 
@@ -108,7 +108,7 @@ def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) ->
     assert [step.id for step in plan(drain_stage.cluster(tmp_path), Migrate("pve01", "100")).steps] == ["move/100"]
 
 
-def test_a_restart_migration_gives_a_container_its_down_time(tmp_path: Path) -> None:
+def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
     stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
 
@@ -156,7 +156,7 @@ def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_pa
 
 
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
-def test_an_ha_move_fails_if_a_guest_that_goes_along_ends_in_error(kind: Any, tmp_path: Path) -> None:
+def test_an_ha_move_fails_if_a_guest_with_positive_affinity_ends_in_error(kind: Any, tmp_path: Path) -> None:
     stage = managed(tmp_path)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
     when(
@@ -168,7 +168,7 @@ def test_an_ha_move_fails_if_a_guest_that_goes_along_ends_in_error(kind: Any, tm
     assert failure(stage, run(stage.process("one"), kind("100", "pve03"))).startswith("VM 101 is running on pve02")
 
 
-def test_an_ha_move_fails_without_a_long_wait_if_ha_leaves_a_companion_behind(tmp_path: Path) -> None:
+def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_behind(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
 
@@ -200,7 +200,9 @@ def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: 
 
 
 @pytest.mark.parametrize(("sid", "forced"), [("vm:100", True), ("ct:105", False)])
-def test_the_plan_of_a_relocation_says_that_ha_forces_only_a_vm_off(sid: str, forced: bool, tmp_path: Path) -> None:
+def test_the_ha_relocate_plan_announces_a_forced_stop_for_a_vm_but_not_for_a_container(
+    sid: str, forced: bool, tmp_path: Path
+) -> None:
     stage = managed(tmp_path)
     stage.world.ct(105, "pve02", "memory: 512\nrootfs: nas:105/vm-105-disk-0.raw,size=4G\n", status="running")  # type: ignore[attr-defined]
     stage.world.add("ct:105", "pve02")  # type: ignore[attr-defined]
@@ -211,9 +213,9 @@ def test_the_plan_of_a_relocation_says_that_ha_forces_only_a_vm_off(sid: str, fo
     assert ("does not stop it by force" in step.title) is not forced
 
 
-@pytest.mark.parametrize("way", ["restart", "stop"])
-def test_the_plan_of_a_recovery_says_that_ha_forces_a_vm_off(way: str, tmp_path: Path) -> None:
-    assert "HA stops a VM by force after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", way)).steps[0].title
+@pytest.mark.parametrize("method", ["restart", "stop"])
+def test_the_ha_recover_plan_announces_that_ha_stops_a_vm_by_force(method: str, tmp_path: Path) -> None:
+    assert "HA stops a VM by force after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", method)).steps[0].title
 
 
 def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp_path: Path) -> None:
