@@ -1,4 +1,7 @@
-"""The one gate to arming HA: quorum, one partition, everybody there or proven down; each way to it goes through it."""
+"""Tests for the gate that guards every way of arming HA.
+
+The gate requires quorum, a single partition, and that every node is either a member or confirmed down.
+"""
 
 from __future__ import annotations
 
@@ -24,76 +27,76 @@ from tests.support.scenarios.disarmed_ha import ARM, RUN, asked, disarmed, stage
 from tests.support.stage import Stage
 
 
-def proof(node: str, *, suffices: bool = True) -> Proof:
+def make_proof(node: str, *, suffices: bool = True) -> Proof:
     return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), ())
 
 
 def cut_off(world: HaWorld) -> None:
-    """pve03 lives, and sees nobody."""
+    """Isolate pve03, which keeps running."""
     world["pve03"].part = 2
 
 
 def silent(world: HaWorld) -> None:
-    """pve03 is a member, and does not answer us."""
+    """Make pve03 unreachable over SSH while it stays a corosync member."""
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
 def mute(world: HaWorld) -> None:
-    """pve02 is a member, and its corosync does not answer there."""
+    """Make the quorum query time out on pve02 while it stays a corosync member."""
     world["pve02"].overrides["quorum"] = (124, "", "")
 
 
 @pytest.mark.parametrize(
-    ("broken", "proofs", "why"),
+    ("inject_fault", "proofs", "why"),
     [
         (lambda _: None, (), ""),
         (lambda world: world.kill("pve03"), (), "pve03 is not confirmed down: it was not checked for signs of life"),
-        (lambda world: world.kill("pve03"), (proof("pve03"),), ""),
+        (lambda world: world.kill("pve03"), (make_proof("pve03"),), ""),
         (
             cut_off,
-            (proof("pve03", suffices=False),),
+            (make_proof("pve03", suffices=False),),
             "pve03 is not confirmed down: it was not checked for signs of life",
         ),
-        (silent, (proof("pve03"),), "pve03 could not be read: pve03: no answer"),
+        (silent, (make_proof("pve03"),), "pve03 could not be read: pve03: no answer"),
         (lambda world: world.cut.add(("pve02", 1)), (), "corosync link 1 from pve01 to pve02 is down"),
         (lambda world: (world.kill("pve02"), world.kill("pve03")), (), "pve01 is not quorate"),
         (mute, (), "corosync on pve02 does not respond"),
     ],
 )
-def test_it_opens_only_where_nobody_can_be_running_elsewhere(
-    broken: Callable[[HaWorld], object], proofs: tuple[Proof, ...], why: str
+def test_arming_ha_is_safe_only_with_quorum_and_every_node_healthy_or_confirmed_down(
+    inject_fault: Callable[[HaWorld], object], proofs: tuple[Proof, ...], why: str
 ) -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
-    broken(world)
+    inject_fault(world)
 
     verdict = disarm_steps.is_safe_to_arm(replace(world.facts(HA), proofs=proofs))
 
     assert (verdict.met, verdict.why) == (not why, why)
 
 
-def test_every_way_to_it_is_the_same_step() -> None:
-    alone, ending = disarm_steps.arm_step("pve01"), disarm_steps.with_ha_disarmed((), through="pve01")[-1]
-    for step in (alone, ending):
+def test_ha_arm_and_the_end_of_a_temporary_disarm_use_the_same_gate() -> None:
+    standalone_step, final_step = disarm_steps.arm_step("pve01"), disarm_steps.with_ha_disarmed((), through="pve01")[-1]
+    for step in (standalone_step, final_step):
         assert [name_of(check) for check in step.gate] == ["is_safe_to_arm", "is_pmxcfs_writable"]
         assert EVIDENCE in step.gate_reads
 
 
-def armed(stage: Stage, procedure: ArmHa) -> planning.Planned:
+def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
     site = stage.process("two").site()
     return planning.plan(procedure, site.observe(procedure.reads), ())
 
 
-def test_with_a_node_proven_down_it_is_armed_and_says_what_becomes_of_its_guests(tmp_path: Path) -> None:
+def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that_node(tmp_path: Path) -> None:
     stage = disarmed(tmp_path / "stage")
     assert isinstance(stage.world, HaWorld)
     stage.world.add("vm:101", "pve03", state="freeze")
     stage.world.die("pve03")
-    refused = armed(stage, ArmHa()).report.refusals
+    refused = plan_arming(stage, ArmHa()).report.refusals
     assert refused == ("ha/arm: pve03 is not confirmed down: it was not checked for signs of life",)
-    stage.proofs = (proof("pve03"),)
+    stage.proofs = (make_proof("pve03"),)
 
-    plan = armed(stage, ArmHa((("pve03", "burnt"),)))
+    plan = plan_arming(stage, ArmHa((("pve03", "burnt"),)))
     report = runs.start(plan, stage.process("two").site(), RUN)
 
     assert plan.report.confirmation == "pve03 is off"
@@ -102,28 +105,32 @@ def test_with_a_node_proven_down_it_is_armed_and_says_what_becomes_of_its_guests
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", [runs.undo, runs.clean, runs.resume])
-def test_no_way_arms_it_while_a_node_is_cut_off(tmp_path: Path, how: Callable[..., object]) -> None:
+@pytest.mark.parametrize("action", [runs.undo, runs.clean, runs.resume])
+def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
+    tmp_path: Path, action: Callable[..., object]
+) -> None:
     stage = staged(tmp_path / "stage")
     procedure = RestartCorosync(("pve03",), disarm_ha=True)
     process = stage.process("one")
     plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
 
-    def cut(stage: Stage, name: str, argv: list[str], before: Callable[..., None] = stage.effects) -> None:
+    def isolate_after_restart(
+        stage: Stage, name: str, argv: list[str], before: Callable[..., None] = stage.effects
+    ) -> None:
         before(stage, name, argv)
         if argv[:2] == ["systemctl", "restart"]:
             stage.later(3.0, lambda: cut_off(stage.world))  # type: ignore[arg-type]
 
-    stage.effects = cut
+    stage.effects = isolate_after_restart
     assert runs.start(plan, process.site(), RUN).state is RunState.STUCK
 
-    report = takeover.take_up(stage.process("two"), RestartCorosync, how)  # type: ignore[arg-type]
+    report = takeover.take_up(stage.process("two"), RestartCorosync, action)  # type: ignore[arg-type]
 
     assert report is not None
     assert report.state not in (RunState.DONE, RunState.UNDONE, RunState.CLEANED)
     assert ARM not in asked(stage)
 
 
-def test_disarming_says_nothing_of_arming() -> None:
+def test_ha_arm_reads_node_down_evidence_but_ha_disarm_does_not() -> None:
     assert EVIDENCE in ArmHa.reads
     assert EVIDENCE not in DisarmHa.reads

@@ -1,4 +1,4 @@
-"""Would HA do its work if a node failed? Disks, devices and memory of its guests on the nodes that may take them."""
+"""Tests for the HA best-practice checks: do the recovery nodes have the disks, devices and memory that guests need?"""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ THICK = "scsi0: local-lvm:vm-{}-disk-0,size=4G\n"
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests with disks and jobs, some of them under HA; every node has its storages."""
+    """A cluster model with guest disks, replication jobs and HA resources. Every storage is active on every node."""
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
@@ -44,13 +44,16 @@ class Cluster(ReplicationWorld, HaWorld):
             self.storages(name)
 
     def storages(self, name: str, *, down: str = "") -> None:
-        """Let a node say that all of its storages work, but for one."""
+        """Make a node report all of its storages as active, except for *down*."""
         types = {"local": "dir", "local-zfs": "zfspool", "local-lvm": "lvmthin", "nas": "nfs"}
-        rows = (f"{one} {kind} {'inactive' if one == down else 'active'} 9 1 8 1%\n" for one, kind in types.items())
+        rows = (
+            f"{storage} {kind} {'inactive' if storage == down else 'active'} 9 1 8 1%\n"
+            for storage, kind in types.items()
+        )
         self[name].overrides["room-storages"] = (0, STORAGES.format("".join(rows)), "")
 
     def guest(self, vmid: int, text: str, node: str = "pve01") -> None:
-        """A machine that runs under HA."""
+        """Add a running VM as an HA resource."""
         self.vm(vmid, node, text.format(vmid), status="running")
         self.add(f"vm:{vmid}", node)
 
@@ -62,41 +65,41 @@ def cluster(nodes: int = 3) -> Cluster:
     return world
 
 
-def found(world: Cluster) -> Sequence[Finding]:
+def findings_of(world: Cluster) -> Sequence[Finding]:
     facts = world.facts(*SECTIONS)
     return tuple(best_practice_findings(facts, membership(facts)))
 
 
-def said(world: Cluster) -> list[str]:
-    findings = found(world)
-    assert [objection(one) for one in findings] == [""] * len(findings)
-    return [one.message for one in findings]
+def finding_messages(world: Cluster) -> list[str]:
+    findings = findings_of(world)
+    assert [objection(finding) for finding in findings] == [""] * len(findings)
+    return [finding.message for finding in findings]
 
 
-def test_guests_on_shared_storage_with_room_everywhere_are_well() -> None:
-    assert found(cluster()) == ()
+def test_ha_guests_on_shared_storage_with_enough_memory_everywhere_produce_no_finding() -> None:
+    assert findings_of(cluster()) == ()
 
 
-def test_a_cluster_without_ha_is_not_judged() -> None:
+def test_ha_best_practice_checks_skip_non_ha_guests_and_ignored_resources() -> None:
     world = Cluster()
     world.vm(100, "pve01", "memory: 999999\nhostpci0: 0000:01:00.0\n" + THICK.format(100), status="running")
-    assert found(world) == ()
+    assert findings_of(world) == ()
 
     world.add("vm:100", "pve01", wanted="ignored", state=None)
-    assert found(world) == (), "HA leaves it alone"
+    assert findings_of(world) == (), "HA does not manage an ignored resource"
 
 
-def test_many_guests_that_are_bound_to_their_nodes_are_one_finding() -> None:
+def test_many_ha_guests_that_are_bound_to_their_nodes_produce_a_single_finding() -> None:
     world = cluster()
     for vmid in range(200, 206):
         world.guest(vmid, THICK)
 
-    (one,) = found(world)
+    (finding,) = findings_of(world)
 
-    assert one.message == ("6 HA resources cannot start on another node: vm:200, vm:201, vm:202, vm:203 and 2 more")
-    assert one.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, which is not ZFS"
-    assert one.fix.endswith("on pve01: qm disk move 200 scsi0 nas --delete 1")
-    assert objection(one) == ""
+    assert finding.message == ("6 HA resources cannot start on another node: vm:200, vm:201, vm:202, vm:203 and 2 more")
+    assert finding.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, which is not ZFS"
+    assert finding.fix.endswith("on pve01: qm disk move 200 scsi0 nas --delete 1")
+    assert objection(finding) == ""
 
 
 @pytest.mark.parametrize(
@@ -111,48 +114,48 @@ def test_many_guests_that_are_bound_to_their_nodes_are_one_finding() -> None:
         ("scsi0: /dev/sdb,size=4G\n", "scsi0 uses the host path /dev/sdb", "fab replication.list"),
     ],
 )
-def test_what_binds_a_guest_is_named(text: str, why: str, fix: str) -> None:
+def test_the_finding_for_a_node_bound_ha_guest_names_the_cause_and_the_fix(text: str, why: str, fix: str) -> None:
     world = cluster()
     world.guest(200, text)
 
-    (one,) = found(world)
+    (finding,) = findings_of(world)
 
-    assert one.evidence == (f"vm:200 vm200: {why}",)
-    assert one.fix.endswith(fix)
-    assert objection(one) == ""
+    assert finding.evidence == (f"vm:200 vm200: {why}",)
+    assert finding.fix.endswith(fix)
+    assert objection(finding) == ""
 
 
-def test_a_guest_that_a_strict_rule_holds_to_its_node_is_there_on_purpose() -> None:
+def test_a_node_bound_ha_guest_pinned_by_a_strict_rule_produces_no_finding() -> None:
     world = cluster()
     world.guest(200, SHARED + "hostpci0: 0000:01:00.0\n")
     world.node_affinity("gpu", "vm:200", "pve01", strict=True)
 
-    assert found(world) == ()
+    assert findings_of(world) == ()
 
 
-def test_a_guest_with_copies_is_left_to_the_findings_of_replication() -> None:
+def test_a_partly_replicated_ha_guest_gets_a_replication_finding_and_no_ha_finding() -> None:
     world = cluster()
     world.guest(200, ZFS)
     world.job("200-0", "pve03")
 
-    assert found(world) == ()
-    codes = [one.code for one in check_report(world.facts(*SECTIONS)).findings]
-    assert codes == ["REP-W-0020"], "pve02 has no copy"
+    assert findings_of(world) == ()
+    codes = [finding.code for finding in check_report(world.facts(*SECTIONS)).findings]
+    assert codes == ["REP-W-0020"], "pve02 has no replica"
 
 
-def test_a_guest_without_a_copy_is_told_once() -> None:
-    """Where others are copied, replication names those that are not."""
+def test_cluster_check_reports_an_unreplicated_ha_guest_only_once() -> None:
+    """If other guests are replicated, the replication checks also look for unreplicated guests."""
     world = cluster()
     world.job("300-0", "pve02")
     world.guest(200, ZFS)
     facts = world.facts(*SECTIONS)
-    assert [one.code for one in check_report(facts).findings] == ["HAV-W-0034"]
+    assert [finding.code for finding in check_report(facts).findings] == ["HAV-W-0034"]
 
     world.vm(201, "pve01", ZFS.format(201))
-    assert [one.code for one in check_report(world.facts(*SECTIONS)).findings] == ["HAV-W-0034", "REP-I-0019"]
+    assert [finding.code for finding in check_report(world.facts(*SECTIONS)).findings] == ["HAV-W-0034", "REP-I-0019"]
 
 
-def test_a_daemon_of_ha_that_is_down_is_told_once() -> None:
+def test_cluster_check_reports_a_stopped_ha_service_only_once() -> None:
     world = cluster()
     world["pve02"].overrides |= {
         "ha-units": (3, "inactive\nactive\nactive\n", ""),
@@ -160,11 +163,11 @@ def test_a_daemon_of_ha_that_is_down_is_told_once() -> None:
     }
     facts = world.facts(*SECTIONS, HEALTH)
 
-    assert [one.code for one in check_report(facts).findings] == ["HAV-W-0027"]
-    assert [one.code for one in check_report(facts, only=["SVC"]).findings] == ["SVC-W-0001"]
+    assert [finding.code for finding in check_report(facts).findings] == ["HAV-W-0027"]
+    assert [finding.code for finding in check_report(facts, only=["SVC"]).findings] == ["SVC-W-0001"]
 
 
-def test_ha_status_says_it_too() -> None:
+def test_ha_status_includes_the_best_practice_and_replication_findings() -> None:
     world = cluster()
     assert ha_status_report(world.facts(*SECTIONS)).exit_code is ExitCode.OK
     world.guest(200, THICK)
@@ -173,18 +176,18 @@ def test_ha_status_says_it_too() -> None:
 
     report = ha_status_report(world.facts(*SECTIONS))
 
-    assert [one.code for one in report.findings] == ["HAV-W-0034", "REP-W-0020"]
+    assert [finding.code for finding in report.findings] == ["HAV-W-0034", "REP-W-0020"]
     assert report.exit_code is ExitCode.WARNING
 
 
-def test_ha_status_asks_for_it_and_an_older_recording_does_without(tmp_path: Path) -> None:
+def test_ha_status_replays_best_practice_findings_and_warns_if_a_recording_lacks_the_facts(tmp_path: Path) -> None:
     world = cluster()
     world.guest(200, THICK)
     for name, sections in (("new", (*SECTIONS, REPLICATION_CONFIG)), ("old", (HA,))):
         recording.save(world.look(*sections, HA_HISTORY), tmp_path / name)
     new, old = (ha_status(replay_fleet(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
 
-    assert [one.code for one in new.findings] == ["HAV-W-0034"]
+    assert [finding.code for finding in new.findings] == ["HAV-W-0034"]
     assert [finding.code for finding in old.findings] == ["OUT-W-0003"]
 
 
@@ -203,7 +206,7 @@ def mapped(world: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("spoil", "message"),
+    ("inject_fault", "message"),
     [
         (without_nas, "storage nas is not enabled on pve03, where HA may start vm:100, vm:101"),
         (
@@ -213,77 +216,81 @@ def mapped(world: Cluster) -> None:
         (mapped, "resource mapping gpu has no device on pve03, where HA may start vm:200"),
     ],
 )
-def test_what_a_node_lacks_that_may_take_guests_is_named(spoil: Callable[[Cluster], None], message: str) -> None:
+def test_a_storage_or_mapping_missing_on_a_possible_ha_recovery_node_is_reported(
+    inject_fault: Callable[[Cluster], None], message: str
+) -> None:
     world = cluster()
-    spoil(world)
-    assert said(world) == [message]
+    inject_fault(world)
+    assert finding_messages(world) == [message]
 
     world.node_affinity("here", "vm:100,vm:101,vm:200", "pve01,pve02", strict=True)
-    assert said(world) == [], "no rule lets them go there"
+    assert finding_messages(world) == [], "the strict rule excludes pve03"
 
 
-def test_storages_that_were_not_read_are_no_fault_of_theirs() -> None:
+def test_a_storage_query_timeout_is_reported_as_unread_and_not_as_an_inactive_storage() -> None:
     world = cluster()
     world["pve03"].overrides["room-storages"] = (124, "", "")
 
-    assert said(world) == ["could not read pvesm status on pve03: pvesm status timed out"]
+    assert finding_messages(world) == ["could not read pvesm status on pve03: pvesm status timed out"]
 
 
-def test_nodes_that_could_not_take_the_guests_of_another_are_named() -> None:
+def test_a_node_without_enough_memory_for_the_ha_guests_of_a_failed_node_is_reported() -> None:
     world = Cluster()
     world.guest(200, "memory: 60000\n")
     world.guest(201, "memory: 60000\n", "pve03")
 
-    (one,) = found(world)
+    (finding,) = findings_of(world)
 
-    assert (one.code, one.subject) == ("HAV-W-0039", "pve02")
-    assert one.message == (
+    assert (finding.code, finding.subject) == ("HAV-W-0039", "pve02")
+    assert finding.message == (
         "if one of pve01, pve03 failed, HA would move guests with 58.6 GiB of memory to pve02, which has 48.0 GiB free"
     )
-    assert one.fix.endswith("fab ha.what-if --lost pve01")
+    assert finding.fix.endswith("fab ha.what-if --lost pve01")
 
 
-def test_they_are_those_that_what_if_names() -> None:
+def test_the_ha_memory_check_names_the_same_nodes_as_ha_what_if() -> None:
     world = Cluster(5)
     for vmid in range(200, 240):
         world.guest(vmid, f"memory: {vmid % 7 * 4000 + 512}\n" + (ZFS if vmid % 9 == 0 else ""), f"pve0{vmid % 3 + 1}")
     facts = world.facts(*SECTIONS)
-    foretold = {
-        (one.subject, lost)
+    predicted = {
+        (finding.subject, lost)
         for lost in world.nodes
-        for one in simulate_scenario(facts, Scenario(lost=(lost,))).findings
-        if one.code == "HAV-W-0039"
+        for finding in simulate_scenario(facts, Scenario(lost=(lost,))).findings
+        if finding.code == "HAV-W-0039"
     }
 
-    findings = [one for one in best_practice_findings(facts, membership(facts)) if one.code == "HAV-W-0039"]
+    findings = [finding for finding in best_practice_findings(facts, membership(facts)) if finding.code == "HAV-W-0039"]
 
-    assert foretold
-    assert {one.subject for one in findings} == {node for node, _ in foretold}
-    assert all((one.subject, one.fix.rpartition(" ")[2]) in foretold for one in findings)
+    assert predicted
+    assert {finding.subject for finding in findings} == {node for node, _ in predicted}
+    assert all((finding.subject, finding.fix.rpartition(" ")[2]) in predicted for finding in findings)
 
 
 @pytest.mark.parametrize(
-    "spoil",
+    "inject_fault",
     [
         lambda world: world.die("pve03"),
         lambda world: world.maintenance("pve03"),
         lambda world: world.ha.manager.update(disarm={"state": "disarmed", "mode": "freeze"}),
     ],
 )
-def test_a_cluster_that_is_not_whole_has_other_worries_than_room(spoil: Callable[[Cluster], None]) -> None:
+def test_the_ha_memory_check_is_skipped_with_a_dead_or_maintenance_node_or_ha_disarmed(
+    inject_fault: Callable[[Cluster], None],
+) -> None:
     world = cluster()
     world.guest(200, "memory: 60000\n")
-    assert [one.code for one in found(world)] == ["HAV-W-0039"]
-    spoil(world)
+    assert [finding.code for finding in findings_of(world)] == ["HAV-W-0039"]
+    inject_fault(world)
 
-    assert found(world) == ()
+    assert findings_of(world) == ()
 
 
-def test_without_a_majority_after_the_loss_nobody_starts_anything() -> None:
+def test_the_ha_memory_check_is_skipped_if_a_node_failure_would_lose_quorum() -> None:
     world = cluster(2)
     world.guest(200, "memory: 60000\n")
 
-    assert found(world) == ()
+    assert findings_of(world) == ()
 
 
 @pytest.mark.slow

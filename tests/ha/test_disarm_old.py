@@ -1,4 +1,4 @@
-"""ha.disarm and ha.arm before Proxmox VE 9.2, in memory: services stopped and started in their order."""
+"""Tests for ha.disarm and ha.arm before Proxmox VE 9.2, which stop and start the HA services in order."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.stopped_ha_stage import AGENT, MANAGER, StoppableHa, orders, 
 
 RUN = "20261121-032104-0001"
 NODES = ("pve02", "pve03", "pve01")
-"""In the order in which they are stopped: the manager's last."""
+"""The nodes in the order in which their services are stopped. The CRM master comes last."""
 
 
 def world(stage: Stage) -> StoppableHa:
@@ -42,26 +42,26 @@ def run(stage: Stage, procedure: Any, process: Process | None = None, number: in
     return runs.start(plan, process.site(), f"{RUN[:-1]}{number}")
 
 
-def off(folder: Path) -> Stage:
-    stage = staged(folder)
+def disarmed_stage(directory: Path) -> Stage:
+    stage = staged(directory)
     assert run(stage, DisarmHa()).state is RunState.DONE
     return stage
 
 
-def is_off(stage: Stage) -> bool:
-    there = world(stage)
-    return set(there.states.values()) == {"inactive"} and not there.armed and not there.enabled
+def is_disarmed(stage: Stage) -> bool:
+    model = world(stage)
+    return set(model.states.values()) == {"inactive"} and not model.armed and not model.enabled
 
 
-def is_on(stage: Stage) -> bool:
-    there = world(stage)
-    return set(there.states.values()) == {"active"} and "pve02" in there.armed and len(there.enabled) == 6
+def is_armed(stage: Stage) -> bool:
+    model = world(stage)
+    return set(model.states.values()) == {"active"} and "pve02" in model.armed and len(model.enabled) == 6
 
 
-def test_agents_stop_first_and_the_manager_in_office_last(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
 
-    assert is_off(stage)
+    assert is_disarmed(stage)
     assert stage.asked == [
         *((node, f"systemctl stop --no-block {AGENT}") for node in NODES),
         *((node, f"systemctl disable --now {AGENT}") for node in NODES),
@@ -70,27 +70,29 @@ def test_agents_stop_first_and_the_manager_in_office_last(tmp_path: Path) -> Non
     assert planned(stage.process("two"), DisarmHa()).report.steps == ()
 
 
-def test_it_is_armed_in_the_reverse_order(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_arm_before_9_2_starts_the_ha_services_in_reverse_order(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
     stage.asked.clear()
 
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
 
-    assert is_on(stage)
-    back = NODES[::-1]
-    assert stage.asked == [(node, f"systemctl enable --now {unit}") for unit in (MANAGER, AGENT) for node in back]
+    assert is_armed(stage)
+    reversed_nodes = NODES[::-1]
+    assert stage.asked == [
+        (node, f"systemctl enable --now {unit}") for unit in (MANAGER, AGENT) for node in reversed_nodes
+    ]
     assert planned(stage.process("three"), ArmHa()).report.steps == ()
 
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
-def test_the_plan_says_what_it_comes_to(tmp_path: Path, mode: str) -> None:
+def test_the_disarm_plan_before_9_2_states_that_the_lrm_and_crm_are_stopped(tmp_path: Path, mode: str) -> None:
     report = planned(staged(tmp_path / "stage").process("one"), DisarmHa(mode)).report
     assert (
         report.summary == "disarm HA by stopping the LRM and CRM on 3 nodes; guests keep running without HA protection"
     )
 
 
-def test_one_older_node_is_enough_and_a_new_cluster_is_told(tmp_path: Path) -> None:
+def test_disarm_uses_the_crm_command_only_if_no_node_is_older_than_9_2(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", version="9.2.11")
     (step,) = planned(stage.process("one"), DisarmHa()).report.steps
     assert step.commands == ("pve01: ha-manager crm-command disarm-ha freeze",)
@@ -100,84 +102,84 @@ def test_one_older_node_is_enough_and_a_new_cluster_is_told(tmp_path: Path) -> N
     assert len(step.commands) == 9
 
 
-def test_updated_while_it_was_off_it_is_armed_as_it_was_disarmed(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_ha_disarmed_by_stopping_services_can_be_armed_after_an_upgrade_to_9_2(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
     for node in stage.world.nodes.values():
         node.version = "9.2.11"
 
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
-    assert is_on(stage)
+    assert is_armed(stage)
 
 
-def test_a_node_that_reboots_meanwhile_stays_off(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_ha_services_stay_stopped_on_a_node_that_reboots_while_ha_is_disarmed(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
     world(stage).boot("pve02")
-    assert is_off(stage)
+    assert is_disarmed(stage)
 
 
-BROKEN: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
-    "dead": (lambda there: there.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
+FAULTS: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
+    "dead": (lambda model: model.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
     "cut off": (
-        lambda there: setattr(there["pve03"], "part", 2),
+        lambda model: setattr(model["pve03"], "part", 2),
         "the corosync membership of pve01 does not include pve03",
     ),
     "moving": (
-        lambda there: there.ha.manager["service_status"]["vm:100"].update(state="migrate", target="pve03"),
+        lambda model: model.ha.manager["service_status"]["vm:100"].update(state="migrate", target="pve03"),
         "HA resource vm:100 is still in state migrate",
     ),
     "order": (
-        lambda there: setattr(there.ha, "commands", "migrate vm:100 pve03\n"),
+        lambda model: setattr(model.ha, "commands", "migrate vm:100 pve03\n"),
         "the CRM has not processed this queued command yet: migrate vm:100 pve03",
     ),
     "no manager": (
-        lambda there: setattr(there.ha, "manager_age", 300),
+        lambda model: setattr(model.ha, "manager_age", 300),
         "the HA manager (CRM) is not updating its status",
     ),
     "maintenance": (
-        lambda there: there.maintenance("pve02", drained=False),
+        lambda model: model.maintenance("pve02", drained=False),
         "HA resource vm:100 has not left pve02, which is in maintenance mode",
     ),
     "silent": (
-        lambda there: there.ha.agent_ages.update(pve03=50),
+        lambda model: model.ha.agent_ages.update(pve03=50),
         "the HA LRM on pve03 has not updated its status for 50 s",
     ),
 }
 
 
-@pytest.mark.parametrize("what", BROKEN)
-def test_it_does_not_begin_where_a_node_could_be_fenced_for_it(tmp_path: Path, what: str) -> None:
+@pytest.mark.parametrize("fault", FAULTS)
+def test_disarm_before_9_2_is_refused_when_stopping_the_services_could_fence_a_node(tmp_path: Path, fault: str) -> None:
     stage = staged(tmp_path / "stage")
-    breaks, why = BROKEN[what]
-    breaks(world(stage))
+    inject_fault, why = FAULTS[fault]
+    inject_fault(world(stage))
     assert planned(stage.process("one"), DisarmHa()).report.refusals == (f"ha/disarm: {why}",)
 
 
-def test_each_gate_is_the_only_one_that_notices(tmp_path: Path) -> None:
-    """Without it the plan would be let through."""
-    noticed = {
+def test_each_disarm_gate_check_is_the_only_one_that_detects_its_fault(tmp_path: Path) -> None:
+    """Without that check, the plan would not be refused."""
+    fault_by_check = {
         "all_nodes_are_members": "cut off",
         "can_stop_ha_services": "order",
         "no_resource_must_move": "maintenance",
     }
-    for gate, what in noticed.items():
+    for gate, fault in fault_by_check.items():
         stage = staged(tmp_path / gate)
-        BROKEN[what][0](world(stage))
+        FAULTS[fault][0](world(stage))
         plan = planned(stage.process("one"), DisarmHa())
         (step,) = (step for lane in plan.lanes for step in lane.steps)
-        shut = [name_of(check) for check in step.gate if not check(plan.facts).met]
-        assert shut == [gate]
+        failed_checks = [name_of(check) for check in step.gate if not check(plan.facts).met]
+        assert failed_checks == [gate]
 
 
-def test_an_agent_that_does_not_stop_keeps_its_manager_and_is_woken_again(tmp_path: Path) -> None:
+def test_an_lrm_that_does_not_stop_keeps_the_crm_running_and_undo_arms_ha_again(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     world(stage).stuck.add("pve02")
 
-    # The script that stops a manager has its own test; here it refuses as that shows.
-    def refuses(stage: Stage, name: str, argv: list[str]) -> None:
+    # The script that stops a CRM is tested separately. This stub refuses in the same way.
+    def refuse_to_stop_crm(stage: Stage, name: str, argv: list[str]) -> None:
         if argv[-1] != MANAGER or argv[1] != "disable":
             orders(stage, name, argv)
 
-    stage.effects = refuses
+    stage.effects = refuse_to_stop_crm
     report = run(stage, DisarmHa())
 
     assert report.state is RunState.STUCK
@@ -190,98 +192,110 @@ def test_an_agent_that_does_not_stop_keeps_its_manager_and_is_woken_again(tmp_pa
     undone = takeover.take_up(stage.process("two"), DisarmHa, runs.undo)
     assert undone is not None
     assert undone.state is RunState.UNDONE
-    assert is_on(stage)
+    assert is_armed(stage)
 
 
 @pytest.mark.parametrize(("renewed", "stops"), [(None, True), (False, True), (True, False)])
-def test_a_manager_stops_only_when_no_agent_renews_its_lock(tmp_path: Path, renewed: bool | None, stops: bool) -> None:
-    """None: there is no lock; False: one that a dead node has left; True: an agent lives."""
-    lock, asked = tmp_path / "ha_agent_pve02_lock", tmp_path / "asked"
+def test_the_crm_stop_script_proceeds_only_if_no_lrm_renews_its_lock(
+    tmp_path: Path, renewed: bool | None, stops: bool
+) -> None:
+    """*renewed* is None for no lock, False for a lock left by a dead node, and True for the lock of an active LRM."""
+    lock, systemctl_log = tmp_path / "ha_agent_pve02_lock", tmp_path / "asked"
     if renewed is not None:
         lock.mkdir()
     shims = tmp_path / "bin"
     shims.mkdir()
-    # The time until the second look is when an agent that lives renews its lock.
+    # An active LRM renews its lock while the script sleeps between its two checks.
     (shims / "sleep").write_text(f"#!/bin/sh\n{f'touch -d 2030-01-01 {lock}' if renewed else ''}\n")
-    (shims / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{asked}\n')
+    (shims / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{systemctl_log}\n')
     for shim in shims.iterdir():
         shim.chmod(0o755)
     command = systemd_services.stop_commands(("pve01",))[-1]
-    argv = [word.replace("/etc/pve/priv/lock", str(tmp_path)) for word in command.argv]
+    argv = [argument.replace("/etc/pve/priv/lock", str(tmp_path)) for argument in command.argv]
 
-    done = subprocess.run(argv, env={"PATH": f"{shims}:/usr/bin:/bin"}, capture_output=True, text=True, check=False)
+    result = subprocess.run(argv, env={"PATH": f"{shims}:/usr/bin:/bin"}, capture_output=True, text=True, check=False)
 
-    assert (done.returncode == 0, asked.exists()) == (stops, stops), done
+    assert (result.returncode == 0, systemctl_log.exists()) == (stops, stops), result
     if not stops:
-        assert done.stdout == "cannot stop the CRM: an LRM is still active and holds ha_agent_pve02_lock\n"
+        assert result.stdout == "cannot stop the CRM: an LRM is still active and holds ha_agent_pve02_lock\n"
 
 
-def wanted(stage: Stage) -> list[str]:
-    """What HA is to do with vm:100 and vm:101."""
+def requested_states(stage: Stage) -> list[str]:
+    """Return the requested states of the HA resources."""
     return [line.split()[1] for line in world(stage).ha.resources.splitlines() if line.startswith("\tstate")]
 
 
-def of_two(folder: Path) -> Stage:
-    """vm:101 is under HA as well, and is to be off."""
-    stage = staged(folder)
+def with_stopped_resource(directory: Path) -> Stage:
+    """Return an in-memory cluster that also has the HA resource vm:101, with the requested state stopped."""
+    stage = staged(directory)
     world(stage).add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
     return stage
 
 
-def test_guests_are_ignored_for_the_time_where_that_is_wanted(tmp_path: Path) -> None:
-    stage = of_two(tmp_path / "stage")
+def test_disarm_in_ignore_mode_before_9_2_ignores_resources_until_arm_restores_their_states(tmp_path: Path) -> None:
+    stage = with_stopped_resource(tmp_path / "stage")
 
     assert run(stage, DisarmHa("ignore")).state is RunState.DONE
-    assert (is_off(stage), wanted(stage), world(stage).keeps) == (True, ["ignored", "ignored"], True)
+    assert (is_disarmed(stage), requested_states(stage), world(stage).keeps) == (True, ["ignored", "ignored"], True)
 
-    # Somebody takes one out for good meanwhile.
+    # The saved states also list vm:102, as if the operator had removed it from HA in the meantime.
     (stage.root / "ha" / "pvefleet-states").write_text("vm:100 started\nvm:101 stopped\nvm:102 started\n")
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
-    assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
+    assert (is_armed(stage), requested_states(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("how", ["resumed", "undone"])
-def test_ignoring_killed_at_any_moment(tmp_path: Path, how: str) -> None:
-    take_up = {"resumed": runs.resume, "undone": runs.undo}[how]
+@pytest.mark.parametrize("outcome", ["resumed", "undone"])
+def test_disarm_in_ignore_mode_before_9_2_can_be_resumed_or_undone_from_every_kill_point(
+    tmp_path: Path, outcome: str
+) -> None:
+    action = {"resumed": runs.resume, "undone": runs.undo}[outcome]
 
-    def check(stage: Stage, moment: int) -> None:
-        report = takeover.take_up(stage.process("two"), DisarmHa, take_up, sweep=f"ignoring before 9.2 {how}")
-        assert report is None or str(report.state) == ("done" if how == "resumed" else how), (moment, report)
+    def check(stage: Stage, kill_point: int) -> None:
+        report = takeover.take_up(stage.process("two"), DisarmHa, action, sweep=f"ignoring before 9.2 {outcome}")
+        assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), (
+            kill_point,
+            report,
+        )
         if report is not None:
-            states = ["ignored", "ignored"] if how == "resumed" else ["started", "stopped"]
-            assert wanted(stage) == states, moment
-            assert is_off(stage) if how == "resumed" else is_on(stage), moment
+            states = ["ignored", "ignored"] if outcome == "resumed" else ["started", "stopped"]
+            assert requested_states(stage) == states, kill_point
+            assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
-    branches.sweep(tmp_path, of_two, lambda process: run(process.stage, DisarmHa("ignore"), process), check)
+    branches.sweep(
+        tmp_path, with_stopped_resource, lambda process: run(process.stage, DisarmHa("ignore"), process), check
+    )
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("how", ["resumed", "undone", "cleaned"])
-def test_disarming_killed_at_any_moment(tmp_path: Path, how: str) -> None:
-    take_up = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[how]
+@pytest.mark.parametrize("outcome", ["resumed", "undone", "cleaned"])
+def test_disarm_before_9_2_can_be_resumed_undone_or_cleaned_from_every_kill_point(tmp_path: Path, outcome: str) -> None:
+    action = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[outcome]
 
-    def check(stage: Stage, moment: int) -> None:
-        report = takeover.take_up(stage.process("two"), DisarmHa, take_up, sweep=f"before 9.2 {how}")
-        assert report is None or str(report.state) == ("done" if how == "resumed" else how), (moment, report)
+    def check(stage: Stage, kill_point: int) -> None:
+        report = takeover.take_up(stage.process("two"), DisarmHa, action, sweep=f"before 9.2 {outcome}")
+        assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), (
+            kill_point,
+            report,
+        )
         if report is not None:
-            assert is_off(stage) if how == "resumed" else is_on(stage), moment
+            assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
     branches.sweep(tmp_path, staged, lambda process: run(process.stage, DisarmHa(), process), check)
 
 
 @pytest.mark.sweep
-def test_arming_killed_at_any_moment_is_gone_on_with(tmp_path: Path) -> None:
-    def check(stage: Stage, moment: int) -> None:
+def test_arm_before_9_2_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = takeover.take_up(stage.process("two"), ArmHa, sweep="before 9.2 resumed")
-        assert report is None or report.state is RunState.DONE, (moment, report)
-        assert report is None or is_on(stage), moment
+        assert report is None or report.state is RunState.DONE, (kill_point, report)
+        assert report is None or is_armed(stage), kill_point
 
-    branches.sweep(tmp_path, off, lambda process: run(process.stage, ArmHa(), process, 2), check)
+    branches.sweep(tmp_path, disarmed_stage, lambda process: run(process.stage, ArmHa(), process, 2), check)
 
 
-def test_a_second_operator_arms_what_the_first_has_forgotten(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disarmed(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
     world(stage).ha.commands = "stop vm:100 60\n"
 
     plan = planned(stage.process("two"), ArmHa())
@@ -290,15 +304,15 @@ def test_a_second_operator_arms_what_the_first_has_forgotten(tmp_path: Path) -> 
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
 
 
-def test_it_is_not_armed_while_a_node_is_cut_off(tmp_path: Path) -> None:
-    stage = off(tmp_path / "stage")
+def test_arm_before_9_2_is_refused_while_a_node_is_isolated(tmp_path: Path) -> None:
+    stage = disarmed_stage(tmp_path / "stage")
     stage.world["pve03"].part = 2
     assert planned(stage.process("two"), ArmHa()).report.refusals == (
         "ha/arm: pve03 is not confirmed down: it was not checked for signs of life",
     )
 
 
-def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
+def test_failed_ha_services_do_not_count_as_disarmed_but_a_cleanly_stopped_lrm_does(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     for name in stage.world.nodes:
         world(stage).states[name, AGENT] = world(stage).states[name, MANAGER] = "failed"
@@ -309,10 +323,10 @@ def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
     assert len(planned(stage.process("one"), ArmHa()).report.steps) == 1
 
 
-def test_what_was_not_seen_is_not_stopped() -> None:
-    there = StoppableHa()
-    there["pve02"].overrides["ha-units"] = (124, "", "")
-    facts = there.facts(HA)
+def test_ha_services_in_an_unknown_state_count_as_neither_stopped_nor_safe_to_stop() -> None:
+    model = StoppableHa()
+    model["pve02"].overrides["ha-units"] = (124, "", "")
+    facts = model.facts(HA)
     why = "the state of the HA services on pve02 is unknown"
     assert (systemd_services.are_ha_services_stopped(facts).why, systemd_services.can_stop_ha_services(facts).why) == (
         why,
@@ -320,8 +334,8 @@ def test_what_was_not_seen_is_not_stopped() -> None:
     )
 
 
-def test_both_ways_are_one_step_to_the_journal(tmp_path: Path) -> None:
-    """A run that a former version began on a cluster that can be told goes on as it was."""
+def test_disarming_by_crm_command_and_by_stopping_services_use_the_same_step_ids(tmp_path: Path) -> None:
+    """A run that an earlier pvefleet version started on a cluster with the disarm-ha command must remain resumable."""
     plan = planned(staged(tmp_path / "stage").process("one"), DisarmHa())
     (lane,) = DisarmHa().lanes(replace(plan.premise, service_nodes=()))
     steps: list[Step] = [*lane.steps, *plan.lanes[0].steps]

@@ -1,4 +1,4 @@
-"""HA disarmed for the time of a rolling restart, in memory: armed again at the end, by undo, and by clean."""
+"""Tests for disarming HA during a rolling corosync restart. HA is armed again at the end, by undo and by clean."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def is_armed(stage: Stage) -> bool:
     return "disarm" not in stage.world.ha.manager
 
 
-def test_without_it_the_armed_watchdogs_refuse(tmp_path: Path) -> None:
+def test_a_corosync_restart_without_disarm_ha_is_refused_while_watchdogs_are_armed(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path / "stage").process("one"), disarm_ha=False)
-    assert plan.report.refusals == ("RST-W-0001:pve02", "RST-W-0001:pve01"), "the manager's node last"
+    assert plan.report.refusals == ("RST-W-0001:pve02", "RST-W-0001:pve01"), "the CRM master comes last"
 
 
-def test_it_is_disarmed_first_and_armed_last(tmp_path: Path) -> None:
+def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
     report = start(stage.process("one"))
@@ -50,13 +50,13 @@ def test_it_is_disarmed_first_and_armed_last(tmp_path: Path) -> None:
     assert is_armed(stage)
 
 
-def test_nothing_is_disarmed_where_no_watchdog_is_armed(tmp_path: Path) -> None:
+def test_a_corosync_restart_does_not_disarm_ha_when_no_watchdog_is_armed(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", HaWorld(3), restarts)
     start(stage.process("one"))
     assert asked(stage) == [RESTART] * 3
 
 
-def test_what_somebody_else_has_disarmed_stays_disarmed(tmp_path: Path) -> None:
+def test_a_corosync_restart_leaves_ha_disarmed_if_it_was_disarmed_before(tmp_path: Path) -> None:
     stage = disarmed(tmp_path / "stage")
 
     start(stage.process("one"))
@@ -65,45 +65,45 @@ def test_what_somebody_else_has_disarmed_stays_disarmed(tmp_path: Path) -> None:
     assert not is_armed(stage)
 
 
-def test_an_older_release_cannot_be_disarmed(tmp_path: Path) -> None:
+def test_a_corosync_restart_with_disarm_ha_is_refused_if_a_node_is_older_than_9_2(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.world["pve03"].version = "9.1.4"
     assert planned(stage.process("one")).report.refusals == ("RST-E-0003:pve03",)
 
 
-def switch(stage: Stage, procedure: Any) -> planning.Planned:
+def plan_procedure(stage: Stage, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, stage.process("two").site().observe(procedure.reads), ())
 
 
-def test_disarmed_by_hand_it_stays_so_until_it_is_armed_by_hand(tmp_path: Path) -> None:
+def test_ha_stays_disarmed_after_ha_disarm_until_ha_arm_is_run(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
-    report = runs.start(switch(stage, DisarmHa()), stage.process("two").site(), RUN)
+    report = runs.start(plan_procedure(stage, DisarmHa()), stage.process("two").site(), RUN)
     assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM], False)
-    assert switch(stage, DisarmHa()).report.steps == ()
+    assert plan_procedure(stage, DisarmHa()).report.steps == ()
 
-    report = runs.start(switch(stage, ArmHa()), stage.process("three").site(), f"{RUN[:-1]}2")
+    report = runs.start(plan_procedure(stage, ArmHa()), stage.process("three").site(), f"{RUN[:-1]}2")
     assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
 
 
-def test_it_is_not_armed_while_a_node_is_away(tmp_path: Path) -> None:
+def test_ha_arm_is_refused_while_an_unreachable_node_is_not_confirmed_down(tmp_path: Path) -> None:
     stage = disarmed(tmp_path / "stage")
     stage.world.kill("pve03")
 
-    assert switch(stage, ArmHa()).report.refusals == (
+    assert plan_procedure(stage, ArmHa()).report.refusals == (
         "ha/arm: pve03 is not confirmed down: it was not checked for signs of life",
     )
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("how", ["resumed", "undone", "cleaned"])
-def test_killed_at_any_moment_it_is_armed_again_in_the_end(tmp_path: Path, how: str) -> None:
-    take_up = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[how]
+@pytest.mark.parametrize("outcome", ["resumed", "undone", "cleaned"])
+def test_ha_is_armed_after_a_killed_corosync_restart_is_resumed_undone_or_cleaned(tmp_path: Path, outcome: str) -> None:
+    action = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[outcome]
 
-    def check(stage: Stage, moment: int) -> None:
-        report = takeover.take_up(stage.process("two"), RestartCorosync, take_up, sweep=f"with HA disarmed {how}")
-        assert report is None or str(report.state) == ("done" if how == "resumed" else how), moment
-        assert is_armed(stage), moment
-        assert asked(stage).count(DISARM) <= 1, moment
+    def check(stage: Stage, kill_point: int) -> None:
+        report = takeover.take_up(stage.process("two"), RestartCorosync, action, sweep=f"with HA disarmed {outcome}")
+        assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), kill_point
+        assert is_armed(stage), kill_point
+        assert asked(stage).count(DISARM) <= 1, kill_point
 
     branches.sweep(tmp_path, staged, start, check)

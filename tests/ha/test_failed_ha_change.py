@@ -25,7 +25,7 @@ def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
     assert stage.world["pve01"].vms[100] == "running"
 
 
-def test_failed_ha_set_names_ha_recover(tmp_path: Path) -> None:
+def test_a_failed_ha_set_suggests_ha_recover_as_the_next_command(tmp_path: Path) -> None:
     report = run(guest_fails_to_start(tmp_path), SetGuests("100", state="started"))
 
     assert any(line.endswith(": fab ha.recover 100") for line in report.next), report.next

@@ -1,4 +1,4 @@
-"""Where HA would have its guests, against two other managers: Proxmox VE's own, and the lab's."""
+"""Tests that compare the HA placement forecast with the real Proxmox VE CRM and with the lab's emulated CRM."""
 
 from __future__ import annotations
 
@@ -21,25 +21,25 @@ from tests.support.ha_clusters import Case, foretold, made_up, view_of
 from tests.support.operations import count_operations
 
 GENUINE = json.loads((Path(__file__).parent / "genuine_placements.json").read_text())
-"""Made-up clusters, and where ``PVE::HA::Manager`` of pve-ha-manager 5.2.0 has its guests in the end."""
+"""Generated clusters, each with the final placement chosen by ``PVE::HA::Manager`` of pve-ha-manager 5.2.0."""
 
 
-def places(case: Case) -> dict[str, str]:
-    return {sid: one.target or one.source for sid, one in foretold(case).items()}
+def predicted_nodes(case: Case) -> dict[str, str]:
+    return {sid: outcome.target or outcome.source for sid, outcome in foretold(case).items()}
 
 
-def test_it_is_what_the_genuine_manager_does() -> None:
-    assert [case for case in GENUINE if places(case) != case["places"]] == []
+def test_the_ha_forecast_matches_the_placements_of_the_real_proxmox_crm() -> None:
+    assert [case for case in GENUINE if predicted_nodes(case) != case["places"]] == []
 
 
 class _World:
-    """What the lab's manager needs of its node: every node that is away can be fenced."""
+    """The node interface that the lab's CRM needs. Every offline node can be fenced."""
 
     def __init__(self, owners: dict[str, str]) -> None:
         self.owners = owners
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """Nobody reads it."""
+        """Discard the message."""
 
     def fenced(self, node: str) -> bool:
         return True
@@ -51,44 +51,47 @@ class _World:
         raise AssertionError("nobody gives orders")
 
 
-def of_the_lab(case: Case) -> dict[str, str]:
-    """Let the lab's manager have its rounds, with agents that do what they are told."""
-    owners = {sid: one["node"] for sid, one in case["resources"].items()}
-    options = {sid: {"state": one["state"], "failback": str(one["failback"])} for sid, one in case["resources"].items()}
+def lab_crm_nodes(case: Case) -> dict[str, str]:
+    """Run the lab's CRM with LRMs that carry out every command, and return the final node of each resource."""
+    owners = {sid: resource["node"] for sid, resource in case["resources"].items()}
+    options = {
+        sid: {"state": resource["state"], "failback": str(resource["failback"])}
+        for sid, resource in case["resources"].items()
+    }
     services: dict[str, Any] = {
-        sid: {"state": "started" if one["state"] == "started" else "stopped", "node": one["node"], "uid": sid}
-        for sid, one in case["resources"].items()
+        sid: {"state": "started" if resource["state"] == "started" else "stopped", "node": resource["node"], "uid": sid}
+        for sid, resource in case["resources"].items()
     }
     status = {"node_status": dict.fromkeys(case["nodes"], "online"), "service_status": services}
     manager = Manager(status, _World(owners), Timing())
     members = {node: node not in case["lost"] for node in case["nodes"]}
-    ended: dict[str, dict[str, Any]] = defaultdict(dict)
+    results: dict[str, dict[str, Any]] = defaultdict(dict)
     for number in range(14):
         modes = {node: "maintenance" if node in case["drained"] else "active" for node in case["nodes"]}
-        agents = {node: {"mode": modes[node], "results": ended[node]} for node in case["nodes"]}
-        resources = {sid: one | {"node": owners[sid]} for sid, one in options.items()}
+        agents = {node: {"mode": modes[node], "results": results[node]} for node in case["nodes"]}
+        resources = {sid: resource | {"node": owners[sid]} for sid, resource in options.items()}
         manager.round(Seen(10.0 * number, members, agents, resources, from_rules(section.parse(case["rules"]))))
-        ended = defaultdict(dict)
-        for sid, one in manager.services.items():
-            if members[one["node"]] and one["state"] in ("migrate", "relocate", "request_stop"):
-                owners[sid] = one.get("target", owners[sid])
-                ended[one["node"]][one["uid"]] = {"exit_code": 0}
-    return {sid: one["node"] for sid, one in manager.services.items()}
+        results = defaultdict(dict)
+        for sid, service in manager.services.items():
+            if members[service["node"]] and service["state"] in ("migrate", "relocate", "request_stop"):
+                owners[sid] = service.get("target", owners[sid])
+                results[service["node"]][service["uid"]] = {"exit_code": 0}
+    return {sid: service["node"] for sid, service in manager.services.items()}
 
 
 @pytest.mark.slow
-def test_it_is_what_the_labs_manager_does() -> None:
-    """The lab has no rules that contradict each other: its commands refuse them."""
+def test_the_ha_forecast_matches_the_placements_of_the_emulated_crm_on_random_clusters() -> None:
+    """Cases with conflicting rules are skipped, because the lab's commands refuse such rules."""
     rng = Random(9)
-    made = (made_up(rng) for _ in range(450))
-    cases = [case for case in made if not resolve_rules(view_of(case))[1]]
+    generated = (made_up(rng) for _ in range(450))
+    cases = [case for case in generated if not resolve_rules(view_of(case))[1]]
 
     assert len(cases) > 200
-    assert [case for case in cases if places(case) != of_the_lab(case)] == []
+    assert [case for case in cases if predicted_nodes(case) != lab_crm_nodes(case)] == []
 
 
 def case(resources: dict[str, str], rules: str = "", *, lost: str = "", drained: str = "", nodes: int = 3) -> Case:
-    """Running guests by their nodes."""
+    """Return a case with running HA resources. *resources* maps each resource ID to its node."""
     return {
         "nodes": [f"n{number}" for number in range(1, nodes + 1)],
         "lost": lost.split(),
@@ -105,7 +108,7 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
 
 
 @pytest.mark.parametrize(
-    ("made", "why"),
+    ("scenario", "why"),
     [
         (case({"vm:100": "n1"}, PIN, lost="n1"), "a strict HA rule or group allows only n1"),
         (case({"vm:100": "n1"}, PIN, drained="n1"), "a strict HA rule or group allows only n1"),
@@ -116,35 +119,35 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
         (case({"vm:100": "n1"}, lost="n1", nodes=1), "no node is available"),
     ],
 )
-def test_a_guest_that_no_node_may_take_says_why(made: Case, why: str) -> None:
-    outcome = foretold(made)["vm:100"]
+def test_the_ha_forecast_gives_the_reason_when_no_node_can_take_a_guest(scenario: Case, why: str) -> None:
+    outcome = foretold(scenario)["vm:100"]
 
     assert (outcome.kind, outcome.reason) == (OutcomeKind.STUCK, why)
-    assert outcome.target == ("n1" if made["drained"] else "")
+    assert outcome.target == ("n1" if scenario["drained"] else "")
 
 
-def test_a_guest_that_is_to_be_off_is_left_on_a_node_that_is_drained_and_taken_along_from_one_that_is_lost() -> None:
-    made = case({"vm:100": "n1"}, drained="n1")
-    made["resources"]["vm:100"]["state"] = "stopped"
+def test_the_ha_forecast_leaves_a_stopped_guest_on_a_drained_node_but_recovers_it_from_a_lost_one() -> None:
+    scenario = case({"vm:100": "n1"}, drained="n1")
+    scenario["resources"]["vm:100"]["state"] = "stopped"
 
-    assert foretold(made)["vm:100"].kind is OutcomeKind.LEFT
-    assert foretold(made | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
+    assert foretold(scenario)["vm:100"].kind is OutcomeKind.LEFT
+    assert foretold(scenario | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("static", [False, True])
-def test_the_forecast_grows_linearly_with_the_guests(static: bool) -> None:
+def test_the_cost_of_the_crm_simulation_grows_linearly_with_the_number_of_guests(static: bool) -> None:
     nodes = [f"n{number}" for number in range(32)]
 
     def operations(guests: int) -> int:
-        made = case({f"vm:{1000 + at}": nodes[at % 32] for at in range(guests)}, nodes=0)
-        rules = [f"vm:{1000 + at},vm:{1001 + at}" for at in range(0, guests, 5)]
-        made["rules"] = "".join(
-            f"resource-affinity: r{at}\n\taffinity {'negative' if at % 2 else 'positive'}\n\tresources {pair}\n\n"
-            for at, pair in enumerate(rules)
+        scenario = case({f"vm:{1000 + index}": nodes[index % 32] for index in range(guests)}, nodes=0)
+        rules = [f"vm:{1000 + index},vm:{1001 + index}" for index in range(0, guests, 5)]
+        scenario["rules"] = "".join(
+            f"resource-affinity: r{index}\n\taffinity {'negative' if index % 2 else 'positive'}\n\tresources {pair}\n\n"
+            for index, pair in enumerate(rules)
         )
-        view = view_of(made | {"nodes": nodes})
-        sizes = {sid: Capacity(2, 2**32) for sid in made["resources"]}
+        view = view_of(scenario | {"nodes": nodes})
+        sizes = {sid: Capacity(2, 2**32) for sid in scenario["resources"]}
         load = NodeLoads(nodes[1:], {node: Capacity(64, 2**40) for node in nodes} if static else None, sizes)
 
         def predict() -> None:

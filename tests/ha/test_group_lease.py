@@ -1,4 +1,4 @@
-"""A failed change of an HA group that leaves nothing half done does not block the cluster."""
+"""Tests that a failed HA group change does not block the cluster if it leaves no partial change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HA's files may name a guest that exists no more: nothing is foretold of it, and it is in nobody's way."""
+"""Tests that the HA forecast ignores a resource whose guest no longer exists."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.support.scenarios.ha_what_if import cluster, facts, fates
 
 
 @pytest.mark.parametrize("crs", ["basic", "static"])
-def test_one_that_was_destroyed_is_in_nobodys_way(crs: str) -> None:
+def test_an_ha_resource_whose_guest_was_destroyed_does_not_affect_the_forecast(crs: str) -> None:
     world = cluster()
     world.ha.datacenter = f"crs: ha={crs}\n"
     before = fates(simulate_scenario(facts(world), Scenario(drained=("pve01",))))

@@ -18,14 +18,14 @@ from tests.support.scenarios.ha_manage_guests import CONF, planned, run, staged
     [SetGuests("102", state="stopped"), SetGuests("102", state="disabled"), AddGuests("100", state="stopped")],
     ids=str,
 )
-def test_plan_announces_that_ha_forces_a_vm_off(tmp_path: Path, procedure: Any) -> None:
+def test_the_plan_of_an_ha_stop_announces_that_ha_stops_a_vm_by_force(tmp_path: Path, procedure: Any) -> None:
     finding = planned(staged(tmp_path).process("one"), procedure).report.findings[0]
 
     assert "HA stops a VM by force after 60 s" in finding.message
     assert "qm shutdown" in finding.fix
 
 
-def test_plan_does_not_announce_force_for_a_container(tmp_path: Path) -> None:
+def test_the_plan_of_an_ha_stop_announces_no_forced_stop_for_a_container(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.ct(110, "pve01", "hostname: dns\n", status="running")
@@ -51,7 +51,9 @@ def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("procedure", "status"), [(DisableGuests("102"), "stopped"), (SetGuests("102", state="stopped"), "running")]
 )
-def test_run_fails_when_the_guest_is_not_in_the_planned_state(tmp_path: Path, procedure: Any, status: str) -> None:
+def test_an_ha_settings_change_fails_when_the_guest_does_not_end_in_the_planned_state(
+    tmp_path: Path, procedure: Any, status: str
+) -> None:
     stage = staged(tmp_path)
     usual_effects = stage.effects
 

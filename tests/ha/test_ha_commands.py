@@ -1,4 +1,8 @@
-"""A guest that HA has in error takes no order but to be disabled: it is let go all the same, and keeps no other."""
+"""Tests for releasing an HA resource in error state during a failover or a rollback.
+
+HA accepts no request for such a resource except to disable it. The resource is released anyway, and does not block
+other guests.
+"""
 
 from __future__ import annotations
 
@@ -30,25 +34,25 @@ CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment
 ACCEPT = Accept(HA_NOT_RECOVERING, "100", "HA has given it up")
 
 
-def given_up(world: HaWorld, node: str, *, managed: bool) -> None:
-    """HA has guest 100 in error, and a manager lives that can clear that, or none."""
+def add_resource_in_error(world: HaWorld, node: str, *, managed: bool) -> None:
+    """Add guest 100 as an HA resource in error state. With *managed*, an active CRM can clear the error."""
     world.add("vm:100", node, state="error", running=False, exists=False, **OPTIONS)
     world.ha.manager_age = 4 if managed else 4000
 
 
-def failover(folder: Path, *, managed: bool) -> FailoverStage:
-    """Guest 100 of the dead node is in error."""
-    stage = failing.staged(folder)
-    given_up(stage.cluster, "pve02", managed=managed)
+def failover_stage(directory: Path, *, managed: bool) -> FailoverStage:
+    """Return an in-memory cluster in which guest 100 of the dead node is in HA error state."""
+    stage = failing.staged(directory)
+    add_resource_in_error(stage.cluster, "pve02", managed=managed)
     in_error(stage.root, "vm:100", rounds=2 if managed else None)
     return stage
 
 
-def rollback(folder: Path, *, managed: bool) -> SnapshotStage:
-    """So is the guest that is to go back."""
+def rollback_stage(directory: Path, *, managed: bool) -> SnapshotStage:
+    """Return an in-memory cluster in which the guest to roll back is in HA error state."""
     world: SnapshotWorld = returning.world()
-    given_up(world, "pve01", managed=managed)
-    stage = staged(folder, world)
+    add_resource_in_error(world, "pve01", managed=managed)
+    stage = staged(directory, world)
     in_error(stage.root, "vm:100", rounds=2 if managed else None)
     return stage
 
@@ -61,22 +65,22 @@ def roll_back(process: Process) -> RunReport:
     return runs.start(returning.planned(process, returning.back()), process.site(), failing.RUN)
 
 
-def asked(stage: Stage) -> list[str]:
-    """What HA was asked for, and has taken."""
+def ha_commands_run(stage: Stage) -> list[str]:
+    """Return the ha-manager commands that were accepted."""
     return [line.removeprefix("ha-manager ") for _, line in stage.asked if line.startswith("ha-manager")]
 
 
-LET_GO = {
+RELEASE_COMMANDS = {
     True: ["set vm:100 --state disabled", "set vm:100 --state ignored"],
     False: ["remove vm:100 --purge 0"],
 }
-"""With a manager, and without one."""
+"""The commands that release the resource, by whether a CRM is active."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
-def test_a_failover_takes_it_along(tmp_path: Path, managed: bool) -> None:
-    stage = failover(tmp_path / "stage", managed=managed)
+def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: Path, managed: bool) -> None:
+    stage = failover_stage(tmp_path / "stage", managed=managed)
     plan = failing.planned(stage.process("zero"), failing.FAILOVER, ACCEPT).report
     (step,) = [step for step in plan.steps if step.id == "ha/ignore"]
     assert ("disabled first, which stops the guest" if managed else "temporarily removed from HA") in step.title
@@ -85,15 +89,15 @@ def test_a_failover_takes_it_along(tmp_path: Path, managed: bool) -> None:
 
     assert report.state is RunState.DONE
     assert stage.runs == {100: "pve03", 101: "pve03"}
-    assert asked(stage) == LET_GO[managed]
+    assert ha_commands_run(stage) == RELEASE_COMMANDS[managed]
     line = "ha-manager add vm:100 --state started --max_restart=3 --failback=0 '--comment=the one db'"
-    assert any(one.endswith(line) for one in report.next) is not managed
+    assert any(note.endswith(line) for note in report.next) is not managed
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
-def test_taken_back_ha_has_it_with_all_that_was_set(tmp_path: Path, managed: bool) -> None:
-    stage = failover(tmp_path / "stage", managed=managed)
+def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_path: Path, managed: bool) -> None:
+    stage = failover_stage(tmp_path / "stage", managed=managed)
     stage.fails(100, 101)
     fail_over(stage.process("one"))
 
@@ -105,8 +109,8 @@ def test_taken_back_ha_has_it_with_all_that_was_set(tmp_path: Path, managed: boo
 
 
 @pytest.mark.slow
-def test_one_that_ha_does_not_let_go_stays_and_the_others_run(tmp_path: Path) -> None:
-    """It was in order when the plan was made, and nobody lives who would clear the error: it is not taken out of HA."""
+def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others(tmp_path: Path) -> None:
+    """The resource enters error state after planning, and no CRM can clear the error. It is not removed from HA."""
     stage = failing.staged(tmp_path / "stage")
     stage.cluster.ha.resources = CONFIGURED
     in_error(stage.root, "vm:100", rounds=None)
@@ -125,70 +129,82 @@ def test_one_that_ha_does_not_let_go_stays_and_the_others_run(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("managed", [True, False])
-def test_a_rollback_puts_it_back_under_ha(tmp_path: Path, managed: bool) -> None:
-    stage = rollback(tmp_path / "stage", managed=managed)
+def test_a_rollback_of_a_guest_in_ha_error_state_restores_its_ha_configuration(tmp_path: Path, managed: bool) -> None:
+    stage = rollback_stage(tmp_path / "stage", managed=managed)
 
     report = roll_back(stage.process("one"))
 
     assert report.state is RunState.DONE
     assert stage.run == ["qm rollback 100 three"]
-    assert asked(stage)[:-1] == LET_GO[managed]
+    assert ha_commands_run(stage)[:-1] == RELEASE_COMMANDS[managed]
     assert stage.guests.ha.resources == CONFIGURED
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
-def test_a_rollback_killed_at_any_moment(tmp_path: Path, managed: bool) -> None:
-    def go_on(stage: SnapshotStage, moment: int) -> None:
+def test_a_rollback_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_point(
+    tmp_path: Path, managed: bool
+) -> None:
+    def resume_and_check(stage: SnapshotStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), RollbackGuest)
-        assert report is None or report.state is RunState.DONE, (moment, report.steps)
-        assert stage.run == ["qm rollback 100 three"] or report is None, moment
-        assert stage.guests.ha.resources == CONFIGURED, moment
+        assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
+        assert stage.run == ["qm rollback 100 three"] or report is None, kill_point
+        assert stage.guests.ha.resources == CONFIGURED, kill_point
 
-    branches.sweep(tmp_path, lambda folder: rollback(folder, managed=managed), roll_back, go_on)
+    branches.sweep(tmp_path, lambda directory: rollback_stage(directory, managed=managed), roll_back, resume_and_check)
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
-def test_a_failover_killed_at_any_moment(tmp_path: Path, managed: bool) -> None:
-    def go_on(stage: FailoverStage, moment: int) -> None:
-        failing.resumed(stage, moment)
-        assert stage.twice == [], moment
+def test_a_failover_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_point(
+    tmp_path: Path, managed: bool
+) -> None:
+    def resume_and_check(stage: FailoverStage, kill_point: int) -> None:
+        failing.resumed(stage, kill_point)
+        assert stage.twice == [], kill_point
 
-    branches.sweep(tmp_path, lambda folder: failover(folder, managed=managed), fail_over, go_on)
+    branches.sweep(tmp_path, lambda directory: failover_stage(directory, managed=managed), fail_over, resume_and_check)
 
 
 Staged = Callable[..., FailoverStage | SnapshotStage]
 
 
 CHANGES: dict[type[Any], tuple[Staged, Callable[[Process], RunReport]]] = {
-    Failover: (failover, fail_over),
-    RollbackGuest: (rollback, roll_back),
+    Failover: (failover_stage, fail_over),
+    RollbackGuest: (rollback_stage, roll_back),
 }
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("managed", [True, False])
 @pytest.mark.parametrize("kind", CHANGES)
-def test_cut_short_while_it_is_let_go(tmp_path: Path, kind: type[Any], managed: bool) -> None:
+def test_a_run_can_be_resumed_after_the_script_that_releases_an_ha_resource_is_interrupted(
+    tmp_path: Path, kind: type[Any], managed: bool
+) -> None:
     make, begin = CHANGES[kind]
-    calm = make(tmp_path / "calm", managed=managed)
-    count = cut_short(calm, "pve01")
-    seen: list[tuple[int, bool]] = []
-    begin(calm.process("one", at_moment=lambda _: seen.append((len(count.read_text()), bool(asked(calm))))))
-    # How many commands had been run before the script that asks HA, and after it.
-    first = max(commands for commands, has_asked in seen if not has_asked)
-    last = min(commands for commands, has_asked in seen if has_asked)
-    assert last - first > len(LET_GO[managed])
+    baseline = make(tmp_path / "calm", managed=managed)
+    count = cut_short(baseline, "pve01")
+    samples: list[tuple[int, bool]] = []
+    begin(
+        baseline.process(
+            "one", at_moment=lambda _: samples.append((len(count.read_text()), bool(ha_commands_run(baseline))))
+        )
+    )
+    # Find how many commands had run before and after the script that calls ha-manager.
+    first = max(commands for commands, has_called_ha in samples if not has_called_ha)
+    last = min(commands for commands, has_called_ha in samples if has_called_ha)
+    assert last - first > len(RELEASE_COMMANDS[managed])
 
     resumed = SWEPT.total()
-    for at in moments(last - first, 3, anchored=True):
-        stage = make(tmp_path / f"cut-{at}", managed=managed)
-        cut_short(stage, "pve01", at=first + at + 1)
+    for offset in moments(last - first, 3, anchored=True):
+        stage = make(tmp_path / f"cut-{offset}", managed=managed)
+        cut_short(stage, "pve01", at=first + offset + 1)
         if begin(stage.process("one")).state is not RunState.DONE:
             report = take_up(stage.process("two"), kind, sweep="done after a script was cut short")
             assert report is not None
-            assert report.state is RunState.DONE, (at, report.steps)
-        # One that was disabled already may be so once more.
-        assert list(dict.fromkeys(asked(stage)))[: len(LET_GO[managed])] == LET_GO[managed], at
-    assert SWEPT.total() > resumed, "no cut left a run to resume"
+            assert report.state is RunState.DONE, (offset, report.steps)
+        # The resumed run may disable the resource a second time.
+        assert (
+            list(dict.fromkeys(ha_commands_run(stage)))[: len(RELEASE_COMMANDS[managed])] == RELEASE_COMMANDS[managed]
+        ), offset
+    assert SWEPT.total() > resumed, "no interruption left a run to resume"

@@ -1,4 +1,4 @@
-"""Rules that cannot be followed: the cases in which Proxmox VE's manager drops a rule without a word."""
+"""Tests for HA rule conflicts: the cases in which the Proxmox VE CRM silently drops a rule."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def on_nodes(name: str, guests: str, nodes: str, *, disabled: bool = False, away: bool = False) -> Constraint:
-    named = [one.partition(":") for one in nodes.split()]
+    named = [entry.partition(":") for entry in nodes.split()]
     priorities = tuple(NodePriority(node, int(priority or 0)) for node, _, priority in named)
     return Constraint(
         name,
@@ -32,7 +32,7 @@ def away(name: str, guests: str, nodes: str) -> Constraint:
     return on_nodes(name, guests, nodes, away=True)
 
 
-def among(name: str, guests: str, *, together: bool) -> Constraint:
+def resource_affinity(name: str, guests: str, *, together: bool) -> Constraint:
     return Constraint(
         name,
         RuleKind.RESOURCE_AFFINITY,
@@ -49,11 +49,11 @@ def among(name: str, guests: str, *, together: bool) -> Constraint:
 
 
 def together(name: str, guests: str) -> Constraint:
-    return among(name, guests, together=True)
+    return resource_affinity(name, guests, together=True)
 
 
 def apart(name: str, guests: str) -> Constraint:
-    return among(name, guests, together=False)
+    return resource_affinity(name, guests, together=False)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def apart(name: str, guests: str) -> Constraint:
         ([on_nodes("n", "a", "n1"), on_nodes("m", "b", "n2"), apart("s", "a b")], set()),
         ([together("t", "a b"), together("u", "b c"), apart("s", "a c")], {"t", "u", "s"}),
         ([together("t", "a b"), together("u", "b c"), apart("s", "a d")], set()),
-        # c-d links both, and goes to a-c alone.
+        # The rule for c and d overlaps both earlier rules, but is merged only into the rule for a and c.
         ([together("t", "a c"), together("u", "b d"), together("v", "c d"), apart("s", "b c")], set()),
         ([together("t", "a c"), together("u", "b d"), together("v", "c d"), apart("s", "a d")], {"t", "v", "s"}),
         ([away("n", "a b", "n1"), apart("s", "a b")], set()),
@@ -94,29 +94,31 @@ def apart(name: str, guests: str) -> Constraint:
         ([away("n", "a", "n1:2 n2")], {"n"}),
     ],
 )
-def test_what_is_dropped_in_a_cluster_of_three_nodes(rules: list[Constraint], dropped: set[str]) -> None:
+def test_conflict_detection_finds_the_ha_rules_that_the_crm_drops_in_a_three_node_cluster(
+    rules: list[Constraint], dropped: set[str]
+) -> None:
     assert {name for _, name in find_rule_conflicts(rules, NODES)} == dropped
 
 
-def test_a_cluster_of_unknown_size_drops_no_rule_for_its_size() -> None:
+def test_a_negative_affinity_rule_is_not_dropped_for_its_size_if_the_node_count_is_unknown() -> None:
     assert find_rule_conflicts([apart("s", "a b c d e f g h")], None) == {}
 
 
-def test_every_reason_names_the_other_side() -> None:
-    found = find_rule_conflicts([together("t", "a b"), apart("s", "a b"), on_nodes("n", "a", "n1:2 n2:1")], NODES)
+def test_each_ha_rule_conflict_reason_names_the_conflicting_rule() -> None:
+    conflicts = find_rule_conflicts([together("t", "a b"), apart("s", "a b"), on_nodes("n", "a", "n1:2 n2:1")], NODES)
 
-    reasons = {name: " ".join(why) for (_, name), why in found.items()}
+    reasons = {name: " ".join(why) for (_, name), why in conflicts.items()}
     assert "rule s separates resources" in reasons["t"]
     assert "kept together by t" in reasons["s"]
     assert "is also in resource affinity rule t" in reasons["n"]
 
 
-def test_a_rule_that_falls_through_others_names_them() -> None:
+def test_a_transitive_ha_rule_conflict_names_all_rules_involved() -> None:
     rules = [together("web-with-cache", "a b"), together("cache-with-db", "b c"), apart("web-apart-from-db", "a c")]
 
-    found = find_rule_conflicts(rules, NODES)
+    conflicts = find_rule_conflicts(rules, NODES)
 
-    assert {name: why for (_, name), why in found.items()} == {
+    assert {name: why for (_, name), why in conflicts.items()} == {
         "web-with-cache": (
             "rule web-apart-from-db separates resources that are kept together by web-with-cache and cache-with-db",
         ),
@@ -127,7 +129,7 @@ def test_a_rule_that_falls_through_others_names_them() -> None:
     }
 
 
-def test_a_group_and_a_rule_of_the_same_name_are_two_things() -> None:
+def test_an_ha_group_and_an_ha_rule_with_the_same_name_are_separate_in_conflicts() -> None:
     from dataclasses import replace
 
     group = replace(on_nodes("x", "a", "n1"), kind=RuleKind.GROUP)

@@ -1,4 +1,4 @@
-"""Where guests are against where rules and groups want them, case by case."""
+"""Tests for whether the placement of HA resources complies with HA rules and groups."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.ha_world import HaWorld
 
 
 def verdicts(report: HaReport) -> dict[str, Compliance]:
-    """Name of each rule or group to its verdict."""
+    """Return the verdict of each rule and group by its name."""
     return {row.name: row.verdict for row in (*report.groups, *report.rules)}
 
 
@@ -33,7 +33,7 @@ def reason(report: HaReport, sid: str) -> str:
         ("pve02", "pve01:1,pve02", True, Compliance.BEST_EFFORT, "prefers pve01, which is available"),
     ],
 )
-def test_node_affinity_where_the_higher_priority_is_preferred(
+def test_node_affinity_compliance_depends_on_node_priority_and_strictness(
     node: str, nodes: str, strict: bool, verdict: Compliance, why: str
 ) -> None:
     world = HaWorld(3)
@@ -46,7 +46,7 @@ def test_node_affinity_where_the_higher_priority_is_preferred(
     assert reason(report, "vm:100") == why
 
 
-def test_a_preferred_node_that_is_gone_makes_it_the_best_that_can_be() -> None:
+def test_node_affinity_is_best_effort_when_the_preferred_node_is_offline() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.node_affinity("rule", "vm:100", "pve03:2,pve02:1")
@@ -58,7 +58,7 @@ def test_a_preferred_node_that_is_gone_makes_it_the_best_that_can_be() -> None:
     assert reason(report, "vm:100") == "prefers pve03, which is not available"
 
 
-def test_without_failback_a_guest_stays_where_it_is() -> None:
+def test_the_placement_reason_says_that_failback_is_disabled_for_a_non_preferred_node() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02", failback=0)
     world.node_affinity("rule", "vm:100", "pve03:2,pve02:1")
@@ -68,7 +68,7 @@ def test_without_failback_a_guest_stays_where_it_is() -> None:
     )
 
 
-def test_a_guest_on_its_way_to_where_it_belongs() -> None:
+def test_the_placement_reason_mentions_a_running_migration_to_the_preferred_node() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02", state="migrate", service={"target": "pve03"})
     world.add("vm:101", "pve01", state="migrate", service={"target": "pve03"})
@@ -83,7 +83,9 @@ def test_a_guest_on_its_way_to_where_it_belongs() -> None:
 
 
 @pytest.mark.parametrize(("strict", "verdict"), [(False, Compliance.BEST_EFFORT), (True, Compliance.VIOLATED)])
-def test_a_rule_to_keep_away_from_nodes(strict: bool, verdict: Compliance) -> None:
+def test_a_guest_on_an_avoided_node_violates_negative_node_affinity_only_if_it_is_strict(
+    strict: bool, verdict: Compliance
+) -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.add("vm:101", "pve03")
@@ -96,29 +98,29 @@ def test_a_rule_to_keep_away_from_nodes(strict: bool, verdict: Compliance) -> No
     assert reason(report, "vm:101") == ""
 
 
-def test_a_strict_rule_to_keep_away_that_leaves_no_node_available() -> None:
+def test_a_strict_negative_node_affinity_rule_that_leaves_no_available_node_is_reported() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.node_affinity("avoid", "vm:100", "pve01,pve02", strict=True, more="\taffinity negative\n")
-    assert {one.code for one in ha_report(world.ha_facts()).findings} == {"HAV-W-0016"}
+    assert {finding.code for finding in ha_report(world.ha_facts()).findings} == {"HAV-W-0016"}
 
     world.die("pve03")
 
-    closed = [one for one in ha_report(world.ha_facts()).findings if one.code == "HAV-W-0020"]
-    assert [one.evidence for one in closed] == [("pve03 is not available",)]
+    closed = [finding for finding in ha_report(world.ha_facts()).findings if finding.code == "HAV-W-0020"]
+    assert [finding.evidence for finding in closed] == [("pve03 is not available",)]
 
 
-def test_a_guest_in_recovery_is_told_which_nodes_a_rule_to_keep_away_leaves_it() -> None:
+def test_the_recovery_finding_lists_the_nodes_that_a_negative_node_affinity_rule_allows() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01", state="recovery")
     world.node_affinity("avoid", "vm:100", "pve02", strict=True, more="\taffinity negative\n")
 
-    found = [one for one in ha_report(world.ha_facts()).findings if one.code == "HAV-E-0004"]
+    findings = [finding for finding in ha_report(world.ha_facts()).findings if finding.code == "HAV-E-0004"]
 
-    assert [one.evidence for one in found] == [("node-affinity avoid: pve01, pve03",)]
+    assert [finding.evidence for finding in findings] == [("node-affinity avoid: pve01, pve03",)]
 
 
-def test_a_rule_binds_the_guests_that_are_kept_with_its_own() -> None:
+def test_a_node_affinity_rule_also_applies_to_guests_kept_together_with_its_resources() -> None:
     world = HaWorld(3)
     world.add("vm:101", "pve03")
     world.add("vm:102", "pve03")
@@ -136,7 +138,7 @@ def test_a_rule_binds_the_guests_that_are_kept_with_its_own() -> None:
     assert report.rules[0].resources == ("vm:102",)
 
 
-def test_who_is_kept_with_a_guest_is_kept_apart_from_its_rivals() -> None:
+def test_negative_resource_affinity_extends_to_guests_kept_together_with_its_resources() -> None:
     world = HaWorld(3)
     for sid, node in (("vm:101", "pve01"), ("vm:102", "pve01"), ("vm:103", "pve02")):
         world.add(sid, node)
@@ -152,7 +154,7 @@ def test_who_is_kept_with_a_guest_is_kept_apart_from_its_rivals() -> None:
     assert reason(report, "vm:103") == "must not share a node with vm:101"
 
 
-def test_rules_that_share_a_guest_keep_all_of_theirs_together() -> None:
+def test_positive_affinity_rules_that_share_a_guest_keep_all_their_guests_together() -> None:
     world = HaWorld(3)
     world.add("vm:101", "pve01")
     world.add("vm:102", "pve01", state="stopped", wanted="stopped", running=False)
@@ -172,7 +174,9 @@ def test_rules_that_share_a_guest_keep_all_of_theirs_together() -> None:
         ("negative", ("pve01", "pve01"), Compliance.VIOLATED),
     ],
 )
-def test_guests_together_and_apart_always_strictly(affinity: str, places: tuple[str, str], verdict: Compliance) -> None:
+def test_resource_affinity_is_always_strict_and_so_either_satisfied_or_violated(
+    affinity: str, places: tuple[str, str], verdict: Compliance
+) -> None:
     world = HaWorld(3)
     world.add("vm:100", places[0])
     world.add("vm:101", places[1])
@@ -181,7 +185,7 @@ def test_guests_together_and_apart_always_strictly(affinity: str, places: tuple[
     assert verdicts(ha_report(world.ha_facts())) == {"rule": verdict}
 
 
-def test_only_the_guests_that_share_a_node_break_a_rule_to_keep_apart() -> None:
+def test_only_the_guests_that_share_a_node_violate_a_negative_resource_affinity_rule() -> None:
     world = HaWorld(3)
     for sid, node in (("vm:100", "pve01"), ("vm:101", "pve01"), ("vm:102", "pve02")):
         world.add(sid, node)
@@ -207,7 +211,9 @@ def test_only_the_guests_that_share_a_node_break_a_rule_to_keep_apart() -> None:
         (None, "started", "is not managed by the CRM yet"),
     ],
 )
-def test_a_guest_that_takes_no_place_violates_nothing(state: str | None, wanted: str, why: str) -> None:
+def test_a_guest_that_is_not_running_does_not_violate_a_resource_affinity_rule(
+    state: str | None, wanted: str, why: str
+) -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world.add("vm:101", "pve01", state=state, wanted=wanted, running=False)
@@ -219,7 +225,7 @@ def test_a_guest_that_takes_no_place_violates_nothing(state: str | None, wanted:
     assert reason(report, "vm:101") == why
 
 
-def test_a_rule_none_of_whose_guests_run_has_nothing_to_hold() -> None:
+def test_an_ha_rule_without_any_running_guest_has_the_verdict_not_running() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02", state="stopped", wanted="stopped", running=False)
     world.node_affinity("must", "vm:100", "pve01", strict=True)
@@ -227,7 +233,7 @@ def test_a_rule_none_of_whose_guests_run_has_nothing_to_hold() -> None:
     assert verdicts(ha_report(world.ha_facts())) == {"must": Compliance.NOT_RUNNING}
 
 
-def test_a_guest_that_ha_ignores_is_bound_by_nothing() -> None:
+def test_an_ha_rule_whose_only_resource_is_ignored_has_the_verdict_ignored() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02", state=None, wanted="ignored")
     world.node_affinity("must", "vm:100", "pve01", strict=True)
@@ -235,7 +241,7 @@ def test_a_guest_that_ha_ignores_is_bound_by_nothing() -> None:
     assert verdicts(ha_report(world.ha_facts())) == {"must": Compliance.IGNORED}
 
 
-def test_a_rule_that_is_switched_off_and_one_of_a_type_nobody_knows() -> None:
+def test_a_disabled_ha_rule_is_shown_as_disabled_and_an_unknown_rule_type_as_unknown() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.node_affinity("off", "vm:100", "pve01", strict=True, more="\tdisable\n")
@@ -244,7 +250,7 @@ def test_a_rule_that_is_switched_off_and_one_of_a_type_nobody_knows() -> None:
     assert verdicts(ha_report(world.ha_facts())) == {"off": Compliance.DISABLED, "full": Compliance.UNKNOWN}
 
 
-def test_where_the_managers_file_was_not_understood_no_verdict_is_given() -> None:
+def test_rule_compliance_is_unknown_when_the_crm_status_cannot_be_parsed() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world.node_affinity("rule", "vm:100", "pve01")
@@ -256,8 +262,8 @@ def test_where_the_managers_file_was_not_understood_no_verdict_is_given() -> Non
     assert report.services[0].state == "?"
 
 
-def old(world: HaWorld) -> HaWorld:
-    """Make it a cluster of Proxmox VE 8."""
+def on_version_8(world: HaWorld) -> HaWorld:
+    """Set every node to Proxmox VE 8."""
     for node in world.nodes.values():
         node.version = "8.4.1"
     return world
@@ -278,8 +284,10 @@ def old(world: HaWorld) -> HaWorld:
         ("pve02", "\trestricted 1\n", Compliance.VIOLATED, "is restricted to pve03, pve01"),
     ],
 )
-def test_groups_of_an_older_cluster(node: str, more: str, verdict: Compliance, why: str) -> None:
-    world = old(HaWorld(3))
+def test_ha_group_compliance_on_version_8_follows_priority_nofailback_and_restricted(
+    node: str, more: str, verdict: Compliance, why: str
+) -> None:
+    world = on_version_8(HaWorld(3))
     world.add("vm:104", node, group="database")
     world.group("database", "pve03:2,pve01:1", more=more)
 
@@ -290,7 +298,7 @@ def test_groups_of_an_older_cluster(node: str, more: str, verdict: Compliance, w
     assert report.groups[0].resources == ("vm:104",)
 
 
-def test_an_old_manager_follows_groups_and_reads_no_rules() -> None:
+def test_a_crm_master_on_version_8_follows_ha_groups_and_ignores_ha_rules() -> None:
     world = HaWorld(3)
     world["pve01"].version = "8.4.1"
     world.add("vm:100", "pve02", group="g")
@@ -300,7 +308,7 @@ def test_an_old_manager_follows_groups_and_reads_no_rules() -> None:
     assert verdicts(ha_report(world.ha_facts())) == {"g": Compliance.SATISFIED, "rule": Compliance.IGNORED}
 
 
-def test_names_of_hosts_toml_are_used_throughout() -> None:
+def test_the_ha_report_uses_the_node_names_of_the_inventory_throughout() -> None:
     from dataclasses import replace
 
     world = HaWorld(3)
@@ -318,4 +326,4 @@ def test_names_of_hosts_toml_are_used_throughout() -> None:
     assert report.manager.node == "lab-pve01"
     assert {row.name for row in report.nodes} == {"lab-pve01", "lab-pve02", "lab-pve03"}
     assert verdicts(report) == {"rule": Compliance.VIOLATED}
-    assert {one.code for one in report.findings} == {"HAV-W-0016"}
+    assert {finding.code for finding in report.findings} == {"HAV-W-0016"}

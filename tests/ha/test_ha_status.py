@@ -1,4 +1,4 @@
-"""ha.status says of each state of HA what an operator has to know: true words, the right findings and exit code."""
+"""Tests for ha.status: the labels, findings and exit code for each state of HA."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.ha_reading import codes, finding, node, states, usual
 from tests.support.ha_world import HaWorld
 
 
-def test_a_healthy_ha_has_no_finding_and_every_value() -> None:
+def test_ha_status_of_a_healthy_cluster_has_every_value_and_no_finding() -> None:
     world = usual()
     world.add("vm:102", "pve02", wanted="stopped", state="stopped", running=False, max_restart=3)
 
@@ -22,7 +22,7 @@ def test_a_healthy_ha_has_no_finding_and_every_value() -> None:
     assert report.findings == ()
     assert report.exit_code is ExitCode.OK
     assert (report.summary.state, report.summary.services) == (HaState.ARMED, 3)
-    assert [(one.state, one.count) for one in report.summary.states] == [("started", 2), ("stopped", 1)]
+    assert [(entry.state, entry.count) for entry in report.summary.states] == [("started", 2), ("stopped", 1)]
     assert (report.manager.node, report.manager.state) == ("pve01", ManagerState.ACTIVE)
     assert report.manager.age_seconds == pytest.approx(4, abs=1)
     assert (report.manager.shutdown_policy, report.manager.scheduling) == ("conditional", "basic")
@@ -42,7 +42,7 @@ def test_a_healthy_ha_has_no_finding_and_every_value() -> None:
     assert (report.last_failover, report.failovers_seen) == (None, ("pve01", "pve02", "pve03"))
 
 
-def test_ha_that_was_never_used_is_well() -> None:
+def test_ha_status_has_no_finding_when_ha_was_never_used() -> None:
     report = ha_report(HaWorld(3).ha_facts())
 
     assert report.findings == ()
@@ -50,7 +50,7 @@ def test_ha_that_was_never_used_is_well() -> None:
     assert report.services == ()
 
 
-def test_ha_whose_last_guest_was_removed_is_idle_although_its_manager_rests() -> None:
+def test_ha_without_resources_is_idle_and_its_stale_crm_status_is_no_finding() -> None:
     world = usual()
     world.ha.resources = ""
     world.ha.manager["service_status"] = {}
@@ -63,7 +63,7 @@ def test_ha_whose_last_guest_was_removed_is_idle_although_its_manager_rests() ->
     assert (report.summary.state, report.manager.state) == (HaState.IDLE, ManagerState.IDLE)
 
 
-def test_the_words_for_guests_are_those_of_ha_manager_status() -> None:
+def test_ha_status_labels_resource_states_as_ha_manager_status_does() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01", running=False)
     world.add("vm:101", "pve01", wanted="stopped")
@@ -90,7 +90,7 @@ def test_the_words_for_guests_are_those_of_ha_manager_status() -> None:
     }
 
 
-def test_a_dead_nodes_guests_wait_for_fencing_and_its_agent_is_no_finding_of_its_own() -> None:
+def test_a_dead_node_that_awaits_fencing_is_reported_without_a_separate_lrm_finding() -> None:
     world = usual()
     world.ha.manager["service_status"]["ct:101"] |= {"state": "fence"}
     world.die("pve02", seconds=70, state="fence")
@@ -112,7 +112,7 @@ def test_fencing_that_takes_too_long_is_critical() -> None:
     assert ("HAV-E-0005", "pve02") in codes(ha_report(world.ha_facts()))
 
 
-def test_a_guest_in_recovery_names_the_nodes_that_its_rule_leaves() -> None:
+def test_the_finding_for_a_guest_in_recovery_names_the_nodes_that_its_rule_allows() -> None:
     world = usual()
     world.add("vm:200", "pve02", state="recovery")
     world.node_affinity("license", "vm:200", "pve02", strict=True)
@@ -125,7 +125,7 @@ def test_a_guest_in_recovery_names_the_nodes_that_its_rule_leaves() -> None:
     assert ("HAV-W-0020", "license") in codes(report)
 
 
-def test_a_strict_rule_without_any_node_left_is_found_before_it_matters() -> None:
+def test_a_strict_ha_rule_without_an_available_node_is_reported_before_any_failure() -> None:
     world = usual()
     world.node_affinity("license", "vm:100", "pve03", strict=True, more="")
     world.add("vm:300", "pve03")
@@ -136,7 +136,7 @@ def test_a_strict_rule_without_any_node_left_is_found_before_it_matters() -> Non
     assert ("HAV-W-0020", "license") in codes(report)
 
 
-def test_an_error_tells_how_the_agent_ended_and_where_the_guest_really_is() -> None:
+def test_the_ha_error_finding_shows_the_lrm_exit_code_and_the_actual_node_of_the_guest() -> None:
     world = usual()
     world.add("vm:200", "pve01", state="error", on="pve03", service={"failed_nodes": ["pve02"]})
     world.ha.agents["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "started", "exit_code": 3}}
@@ -150,7 +150,7 @@ def test_an_error_tells_how_the_agent_ended_and_where_the_guest_really_is() -> N
     )
 
 
-def test_a_guest_in_error_failed_once_on_each_node_and_exit_code_0_is_no_reason() -> None:
+def test_the_ha_error_finding_lists_each_failed_node_once_and_omits_exit_code_0() -> None:
     world = usual()
     world.add("vm:200", "pve01", state="error", service={"failed_nodes": ["pve01", "pve01"]})
     world.ha.agents["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "error", "exit_code": 0}}
@@ -158,7 +158,7 @@ def test_a_guest_in_error_failed_once_on_each_node_and_exit_code_0_is_no_reason(
     assert finding(ha_report(world.ha_facts()), "HAV-E-0003").evidence == ("the start failed on pve01",)
 
 
-def test_a_virtual_machine_that_is_a_container() -> None:
+def test_a_vm_resource_whose_vmid_belongs_to_a_container_is_reported_as_not_found() -> None:
     world = usual()
     world.add("vm:200", "pve01", exists=False)
     world["pve01"].containers[200] = "running"
@@ -188,7 +188,7 @@ def test_a_node_is_drained_when_no_guest_is_left_and_the_watchdog_is_closed(
     assert node(ha_report(world.ha_facts()), "pve03").maintenance is state
 
 
-def test_a_node_that_is_not_read_is_not_proven_drained() -> None:
+def test_a_node_in_maintenance_is_not_shown_as_drained_if_its_watchdog_cannot_be_read() -> None:
     world = usual()
     world.maintenance("pve03")
     world["pve03"].overrides["ha-watchdog"] = (124, "", "")
@@ -200,14 +200,14 @@ def test_a_node_that_is_not_read_is_not_proven_drained() -> None:
     assert ("OUT-W-0002", "pve03") in codes(report)
 
 
-def test_a_maintenance_that_the_agent_has_not_taken_up_is_requested() -> None:
+def test_maintenance_mode_is_shown_as_requested_until_the_lrm_has_entered_it() -> None:
     world = usual()
     world.ha.manager["node_request"] = {"pve03": {"maintenance": 1}}
 
     assert node(ha_report(world.ha_facts()), "pve03").maintenance is Maintenance.REQUESTED
 
 
-def test_a_node_that_was_powered_off_in_maintenance_is_not_called_unwilling() -> None:
+def test_a_node_powered_off_in_maintenance_is_reported_with_an_unresponsive_lrm() -> None:
     world = usual()
     world.maintenance("pve03")
     world.die("pve03", state="maintenance")
@@ -218,7 +218,7 @@ def test_a_node_that_was_powered_off_in_maintenance_is_not_called_unwilling() ->
     assert finding(report, "HAV-W-0009").message == "pve03 is in maintenance mode, and its LRM is unresponsive"
 
 
-def test_a_watchdog_that_runs_without_quorum_is_critical_on_each_such_node() -> None:
+def test_an_armed_watchdog_on_a_node_without_quorum_is_critical() -> None:
     world = usual()
     world["pve02"].part = 1
 
@@ -228,24 +228,24 @@ def test_a_watchdog_that_runs_without_quorum_is_critical_on_each_such_node() -> 
     assert ("HAV-E-0002", "pve02") not in codes(report)
 
 
-def test_where_corosync_does_not_answer_nobody_says_that_the_node_has_no_quorum() -> None:
+def test_an_unresponsive_corosync_is_not_reported_as_an_armed_watchdog_without_quorum() -> None:
     world = usual()
     world["pve02"].corosync = "frozen"
 
-    found = codes(ha_report(world.ha_facts()))
+    finding_codes = codes(ha_report(world.ha_facts()))
 
-    assert ("COR-E-0002", "pve02") in found
-    assert ("HAV-E-0006", "pve02") not in found
+    assert ("COR-E-0002", "pve02") in finding_codes
+    assert ("HAV-E-0006", "pve02") not in finding_codes
 
 
-def test_a_watchdog_that_runs_while_corosync_does_not_is_critical() -> None:
+def test_an_armed_watchdog_on_a_node_with_corosync_stopped_is_critical() -> None:
     world = usual()
     world["pve02"].corosync = "stopped"
 
     assert ("HAV-E-0006", "pve02") in codes(ha_report(world.ha_facts()))
 
 
-def test_without_quorum_the_managers_silence_is_no_finding_and_the_files_are_shown() -> None:
+def test_without_quorum_ha_status_shows_the_resources_and_does_not_report_the_stale_crm() -> None:
     world = usual()
     world.armed = set()
     world.die("pve02")
@@ -261,7 +261,7 @@ def test_without_quorum_the_managers_silence_is_no_finding_and_the_files_are_sho
     assert states(report) == {"vm:100": "started", "ct:101": "started"}
 
 
-def test_the_quorate_side_speaks_and_a_stale_copy_is_named() -> None:
+def test_ha_status_reads_from_the_quorate_partition_and_reports_a_stale_ha_file() -> None:
     world = usual()
     stale = world.copy("pve01")
     stale.resources = "vm: 100\n\tstate started\n\n"
@@ -275,7 +275,7 @@ def test_the_quorate_side_speaks_and_a_stale_copy_is_named() -> None:
     assert finding(report, "HAV-W-0029").evidence == ("/etc/pve/ha/resources.cfg",)
 
 
-def test_a_hung_pmxcfs_costs_that_nodes_copy_alone() -> None:
+def test_ha_status_reads_the_ha_files_from_another_node_when_pmxcfs_hangs() -> None:
     world = usual()
     world["pve01"].pmxcfs = "hung"
 
@@ -284,10 +284,10 @@ def test_a_hung_pmxcfs_costs_that_nodes_copy_alone() -> None:
     assert codes(report) == [("PMX-E-0002", "pve01")]
     assert report.manager.seen_by == "pve02"
     assert node(report, "pve01").watchdog_armed is True
-    assert node(report, "pve01").agent == "active", "by the other nodes' copy"
+    assert node(report, "pve01").agent == "active", "the LRM status is read on another node"
 
 
-def test_the_age_of_an_agent_is_taken_by_its_own_clock() -> None:
+def test_the_age_of_an_lrm_status_is_measured_with_the_clock_of_its_own_node() -> None:
     world = usual()
     world["pve02"].clock = -600.0
 
@@ -297,10 +297,10 @@ def test_the_age_of_an_agent_is_taken_by_its_own_clock() -> None:
     assert node(report, "pve02").agent_age_seconds == pytest.approx(3, abs=1)
 
 
-def test_no_copy_at_all_shows_nothing_as_well() -> None:
+def test_ha_status_is_unknown_and_critical_when_pmxcfs_is_stopped_on_every_node() -> None:
     world = usual()
-    for one in world.nodes.values():
-        one.pmxcfs = "stopped"
+    for cluster_node in world.nodes.values():
+        cluster_node.pmxcfs = "stopped"
 
     report = ha_report(world.ha_facts())
 
@@ -311,7 +311,7 @@ def test_no_copy_at_all_shows_nothing_as_well() -> None:
     assert report.exit_code is ExitCode.CRITICAL
 
 
-def test_no_node_at_all_ends_with_11() -> None:
+def test_ha_status_exits_with_11_when_no_node_is_reachable() -> None:
     world = usual()
     for name in world.nodes:
         world.kill(name)
@@ -322,7 +322,7 @@ def test_no_node_at_all_ends_with_11() -> None:
     assert report.summary.state is HaState.UNKNOWN
 
 
-def test_a_file_that_is_not_understood_ends_with_13_and_is_told_of_once() -> None:
+def test_ha_status_exits_with_13_and_one_finding_for_an_unparsable_resources_cfg() -> None:
     world = usual()
     world.ha.resources = "vm 100\n"
 
@@ -333,7 +333,7 @@ def test_a_file_that_is_not_understood_ends_with_13_and_is_told_of_once() -> Non
     assert (report.summary.services, states(report)) == (None, {"vm:100": "?", "ct:101": "?"})
 
 
-def test_the_last_failover_is_the_newest_of_all_journals() -> None:
+def test_the_last_failover_is_the_newest_recovery_in_the_journals_of_all_nodes() -> None:
     world = usual()
     line = "{at} pve0{n} pve-ha-crm[9]: recover service 'vm:{vmid}' from fenced node 'pve02' to node 'pve03'\n"
     world.journal["pve01"] = line.format(at="1794000000.100000", n=1, vmid=100)
@@ -345,7 +345,7 @@ def test_the_last_failover_is_the_newest_of_all_journals() -> None:
     assert (last.at, last.sid, last.source, last.target) == ("2026-11-18T08:20:00Z", "vm:104", "pve02", "pve03")
 
 
-def test_one_nodes_own_view_claims_nothing_of_the_others() -> None:
+def test_ha_status_from_a_single_node_leaves_the_watchdogs_of_other_nodes_unknown() -> None:
     report = ha_report(usual().ha_facts(here="pve01"))
 
     assert report.here == "pve01"
@@ -353,7 +353,7 @@ def test_one_nodes_own_view_claims_nothing_of_the_others() -> None:
     assert (node(report, "pve02").watchdog_armed, node(report, "pve02").agent) == (None, "active")
 
 
-def test_ha_in_one_line_and_its_findings_for_the_reports_about_the_whole_cluster() -> None:
+def test_the_ha_summary_and_findings_for_cluster_reports_cover_errors_and_violated_rules() -> None:
     world = usual()
     world.add("vm:200", "pve03", state="error")
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
@@ -364,10 +364,10 @@ def test_ha_in_one_line_and_its_findings_for_the_reports_about_the_whole_cluster
     line = ha_summary(facts, members)
 
     assert (line.state, line.manager, line.services, line.violated) == (HaState.ARMED, "pve01", 3, 1)
-    assert [one.code for one in ha_findings(facts, members)] == ["HAV-E-0003", "HAV-W-0016"]
+    assert [ha_finding.code for ha_finding in ha_findings(facts, members)] == ["HAV-E-0003", "HAV-W-0016"]
 
 
-def test_the_smaller_reports_speak_of_their_own_findings_only() -> None:
+def test_ha_rules_and_ha_groups_report_only_their_own_findings_and_resources() -> None:
     world = usual()
     world.add("vm:200", "pve01", state="error", group="g")
     world.group("g", "pve01")
@@ -376,17 +376,17 @@ def test_the_smaller_reports_speak_of_their_own_findings_only() -> None:
 
     rules, groups = ha_rules_report(facts), ha_groups_report(facts)
 
-    assert [one.code for one in rules.findings] == ["HAV-W-0016", "HAV-W-0021"]
+    assert [ha_finding.code for ha_finding in rules.findings] == ["HAV-W-0016", "HAV-W-0021"]
     assert [row.sid for row in rules.services] == ["vm:100"]
-    assert [one.code for one in groups.findings] == ["HAV-W-0021"]
+    assert [ha_finding.code for ha_finding in groups.findings] == ["HAV-W-0021"]
     assert [row.sid for row in groups.services] == ["vm:200"]
     assert groups.migrated is False
 
 
 @pytest.mark.parametrize(("version", "migrated"), [("8.4.1", False), ("9.2.11", True)])
-def test_whether_groups_have_become_rules(version: str, migrated: bool) -> None:
+def test_ha_groups_count_as_migrated_to_rules_on_version_9_but_not_on_version_8(version: str, migrated: bool) -> None:
     world = HaWorld(3)
-    for one in world.nodes.values():
-        one.version = version
+    for cluster_node in world.nodes.values():
+        cluster_node.version = version
 
     assert ha_groups_report(world.facts(HA)).migrated is migrated

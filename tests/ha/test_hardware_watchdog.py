@@ -1,4 +1,4 @@
-"""A hardware watchdog that a node is told to load, and the kernel's own in its place."""
+"""Tests for detecting that a node uses softdog although a hardware watchdog is configured."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from tests.support.fixes import objection
 from tests.support.ha_world import HaWorld
 
 
-def told(node: str, watchdog: str) -> list[str]:
+def watchdog_messages(node: str, watchdog: str) -> list[str]:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(HA)
     findings = list(watchdog_findings(build_ha_model(facts, membership(facts))))
-    assert all(objection(one) == "" for one in findings)
-    return [one.message for one in findings]
+    assert all(objection(finding) == "" for finding in findings)
+    return [finding.message for finding in findings]
 
 
 @pytest.mark.parametrize("module", ["ipmi_watchdog", '"ipmi_watchdog"'])
-def test_the_kernels_own_in_the_place_of_another_is_named(module: str) -> None:
-    assert told("pve01", f"Software Watchdog\nmodule {module}") == [
+def test_a_node_that_uses_softdog_instead_of_its_configured_hardware_watchdog_is_reported(module: str) -> None:
+    assert watchdog_messages("pve01", f"Software Watchdog\nmodule {module}") == [
         "pve01 is configured for the hardware watchdog ipmi_watchdog, but uses softdog"
     ]
 
@@ -40,5 +40,7 @@ def test_the_kernels_own_in_the_place_of_another_is_named(module: str) -> None:
     ],
     ids=["none was asked for", "softdog was", "it is in use", "there is none", "no guest of HA is there"],
 )
-def test_what_is_as_it_was_asked_for_is_well(node: str, watchdog: str) -> None:
-    assert told(node, watchdog) == []
+def test_no_watchdog_finding_unless_softdog_replaces_a_hardware_watchdog_on_a_node_with_ha_guests(
+    node: str, watchdog: str
+) -> None:
+    assert watchdog_messages(node, watchdog) == []

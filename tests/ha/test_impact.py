@@ -20,7 +20,11 @@ UNPROTECTED = "no downtime; HA does not restart or recover vm:102"
 
 
 def cluster() -> HaCluster:
-    """100 runs and 101 is stopped outside HA. 102 and 103 are running HA resources; 104 runs in error state."""
+    """Return a cluster model with five guests.
+
+    100 (running) and 101 (stopped) are non-HA guests. 102 and 103 are running HA resources, and 104 runs in HA error
+    state.
+    """
     world = HaCluster(3)
     world.vm(100, "pve01", CONF, status="running")
     world.vm(101, "pve01", CONF, status="stopped")
@@ -51,7 +55,7 @@ def cluster() -> HaCluster:
         ),
     ],
 )
-def test_plan_names_the_guests_that_are_started_stopped_or_moved(
+def test_the_impact_of_an_ha_plan_names_the_guests_that_are_started_stopped_or_moved(
     tmp_path: Path, procedure: Any, impact: tuple[str, ...]
 ) -> None:
     facts = staged(tmp_path, cluster()).process("plan").site().observe(procedure.reads)

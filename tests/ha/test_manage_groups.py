@@ -1,4 +1,4 @@
-"""HA groups of Proxmox VE 8 made, changed and removed, with their guests, in memory."""
+"""Tests for adding, changing and removing the HA groups of Proxmox VE 8 on an in-memory cluster."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
 
 
-def add_group(group: str, **words: Any) -> AddGroup:
-    return rules_command.add_group(group, rules_command.parse_rule_options(**words))
+def add_group(group: str, **options: Any) -> AddGroup:
+    return rules_command.add_group(group, rules_command.parse_rule_options(**options))
 
 
 def members(stage: Stage) -> dict[str, str]:
-    """Each guest with its group."""
-    found = {}
+    """Return the HA group of each guest by its VMID."""
+    groups = {}
     for text in filter(None, ha(stage).ha.resources.split("\n\n")):
         head, *lines = text.splitlines()
         options = dict(line.strip().split(" ", 1) for line in lines)
-        found[head.removeprefix("vm: ")] = options.get("group", "")
-    return found
+        groups[head.removeprefix("vm: ")] = options.get("group", "")
+    return groups
 
 
-def test_a_group_is_made_and_then_its_guests_join_it(tmp_path: Path) -> None:
+def test_ha_add_group_creates_the_group_and_then_assigns_its_guests(tmp_path: Path) -> None:
     stage = old_cluster(tmp_path)
     process = stage.process("one")
     plan = planned(process, add_group("web", guests="100,101", prefer="pve03,pve02", strict=True, failback="no"))
@@ -49,13 +49,13 @@ def test_a_group_is_made_and_then_its_guests_join_it(tmp_path: Path) -> None:
         "ha-manager set vm:101 --state started --group=web",
     ]
     assert members(stage) == {"100": "web", "101": "web", "102": ""}
-    assert [one.message for one in plan.report.findings] == [
+    assert [finding.message for finding in plan.report.findings] == [
         "vm:100 will leave HA group old, because a resource can be in only one group"
     ]
-    assert [(one.guest, one.target) for one in plan.report.guests] == [(100, "pve03"), (101, "pve03")]
+    assert [(row.guest, row.target) for row in plan.report.guests] == [(100, "pve03"), (101, "pve03")]
 
 
-def test_guests_join_and_leave_and_the_group_stays_as_it_is(tmp_path: Path) -> None:
+def test_adding_and_dropping_guests_does_not_modify_the_ha_group_itself(tmp_path: Path) -> None:
     stage = old_cluster(tmp_path)
 
     run(stage, change("old", add_guests="102", drop_guests="100"))
@@ -64,7 +64,7 @@ def test_guests_join_and_leave_and_the_group_stays_as_it_is(tmp_path: Path) -> N
     assert not any(line.startswith("ha-manager group") for line in asked(stage))
 
 
-def test_removed_it_is_left_by_its_guests_first(tmp_path: Path) -> None:
+def test_ha_remove_group_unassigns_its_guests_before_it_removes_the_group(tmp_path: Path) -> None:
     stage = old_cluster(tmp_path)
 
     assert run(stage, RemoveGroup("old")).state is RunState.DONE
@@ -73,7 +73,7 @@ def test_removed_it_is_left_by_its_guests_first(tmp_path: Path) -> None:
     assert ha(stage).ha.groups == ""
 
 
-def test_each_release_says_what_it_has_instead(tmp_path: Path) -> None:
+def test_ha_groups_are_refused_on_version_9_and_ha_rules_on_version_8(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="Proxmox VE 9 has replaced HA groups with HA rules"):
         planned(cluster(tmp_path / "new").process("one"), add_group("web", prefer="pve01"))
     with pytest.raises(Refused, match="Proxmox VE 8 does not support HA rules"):
@@ -81,32 +81,32 @@ def test_each_release_says_what_it_has_instead(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("procedure", [change("web", strict=True), RemoveGroup("web")])
-def test_a_group_that_is_not_there(tmp_path: Path, procedure: Any) -> None:
+def test_changing_or_removing_a_nonexistent_ha_group_is_a_usage_error(tmp_path: Path, procedure: Any) -> None:
     with pytest.raises(UsageError, match="HA group web does not exist"):
         planned(old_cluster(tmp_path).process("one"), procedure)
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("procedure", [add_group("web", guests="100,102", prefer="pve03"), RemoveGroup("old")])
-def test_killed_at_any_moment_it_is_gone_on_with_and_taken_back(tmp_path: Path, procedure: Any) -> None:
-    def said(stage: Stage) -> tuple[list[str], dict[str, str]]:
+def test_an_ha_group_change_can_be_resumed_or_undone_from_every_kill_point(tmp_path: Path, procedure: Any) -> None:
+    def group_config(stage: Stage) -> tuple[list[str], dict[str, str]]:
         return (ha(stage).ha.groups or "").split(), members(stage)
 
-    calm = old_cluster(tmp_path / "calm")
-    before = said(calm)
-    run(calm, procedure)
-    wanted = said(calm)
-    assert wanted != before
+    baseline = old_cluster(tmp_path / "calm")
+    before = group_config(baseline)
+    run(baseline, procedure)
+    after = group_config(baseline)
+    assert after != before
 
     def begin(process: Process) -> None:
         runs.start(planned(process, procedure), process.site(), RUN)
 
-    def check(how: Any, end: Any, stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"), type(procedure), how)
+    def check(action: Any, expected: Any, stage: Stage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), type(procedure), action)
         if report is not None:
-            assert report.state in (RunState.DONE, RunState.UNDONE), (moment, report.steps)
-            assert said(stage) == end, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
+            assert group_config(stage) == expected, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
-    branches.sweep(tmp_path / "resumed", old_cluster, begin, partial(check, runs.resume, wanted))
+    branches.sweep(tmp_path / "resumed", old_cluster, begin, partial(check, runs.resume, after))
     branches.sweep(tmp_path / "undone", old_cluster, begin, partial(check, runs.undo, before))

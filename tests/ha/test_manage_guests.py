@@ -1,4 +1,7 @@
-"""Guests put under HA, changed, left alone and taken out, in memory: the manager says when it is done."""
+"""Tests for adding, changing, ignoring and removing HA resources on an in-memory cluster.
+
+The CRM status decides when a change is complete.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ def states(stage: Stage) -> dict[int, str]:
     return {vmid: state for node in stage.world.nodes.values() for vmid, state in node.vms.items()}
 
 
-def test_guests_that_are_put_under_ha_go_on_as_they_are(tmp_path: Path) -> None:
+def test_ha_add_keeps_running_guests_running_and_stopped_guests_stopped(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     before = states(stage)
 
@@ -36,13 +39,13 @@ def test_guests_that_are_put_under_ha_go_on_as_they_are(tmp_path: Path) -> None:
     assert states(stage) == before
 
 
-def test_a_guest_that_is_under_ha_is_left_as_it_is(tmp_path: Path) -> None:
+def test_ha_add_plans_no_step_for_a_guest_that_is_already_an_ha_resource(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
     assert planned(stage.process("one"), AddGuests("102")).report.steps == ()
 
 
-def test_a_stopped_guest_is_powered_on_only_where_that_is_asked_for(tmp_path: Path) -> None:
+def test_ha_add_starts_a_stopped_guest_when_the_state_started_is_requested(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
     run(stage, AddGuests("101", state="started"))
@@ -50,7 +53,7 @@ def test_a_stopped_guest_is_powered_on_only_where_that_is_asked_for(tmp_path: Pa
     assert states(stage)[101] == "running"
 
 
-def test_ignored_it_keeps_what_is_set_and_comes_back_as_it_runs(tmp_path: Path) -> None:
+def test_ha_disable_and_enable_keep_the_options_and_the_state_of_a_resource(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
     assert run(stage, DisableGuests("102")).state is RunState.DONE
@@ -65,13 +68,15 @@ def test_ignored_it_keeps_what_is_set_and_comes_back_as_it_runs(tmp_path: Path) 
     assert "\tfailback 0" in stage.world.ha.resources
 
 
-def test_what_shuts_a_guest_down_says_so(tmp_path: Path) -> None:
+def test_the_ha_set_plan_warns_that_the_state_stopped_shuts_the_guest_down(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path).process("one"), SetGuests("102", state="stopped")).report
 
-    assert [one.message for one in plan.findings] == ["HA will shut down vm:102 web; HA stops a VM by force after 60 s"]
+    assert [finding.message for finding in plan.findings] == [
+        "HA will shut down vm:102 web; HA stops a VM by force after 60 s"
+    ]
 
 
-def test_an_option_that_is_as_usual_again_is_taken_away(tmp_path: Path) -> None:
+def test_ha_set_deletes_an_option_that_is_set_back_to_its_default(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
     planned_step = planned(stage.process("one"), SetGuests("102", options=(("failback", "1"),))).report.steps[0]
@@ -79,7 +84,7 @@ def test_an_option_that_is_as_usual_again_is_taken_away(tmp_path: Path) -> None:
     assert planned_step.commands == ("pve01: ha-manager set vm:102 --state started --delete failback",)
 
 
-def test_taken_out_of_ha_a_guest_runs_on(tmp_path: Path) -> None:
+def test_ha_remove_leaves_the_guest_running(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
     assert run(stage, RemoveGuests("102")).state is RunState.DONE
@@ -88,9 +93,9 @@ def test_taken_out_of_ha_a_guest_runs_on(tmp_path: Path) -> None:
     assert (stage.world.ha.resources, states(stage)[102]) == ("", "running")
 
 
-def with_rules(folder: Path) -> Stage:
-    """102 and 103 are kept apart, and both are held on nodes."""
-    stage = staged(folder)
+def with_rules(directory: Path) -> Stage:
+    """Return an in-memory cluster in which 102 and 103 share a negative affinity rule and a node affinity rule."""
+    stage = staged(directory)
     assert isinstance(stage.world, HaCluster)
     stage.world.vm(103, "pve01", CONF, status="running")
     stage.world.add("vm:103", "pve01")
@@ -99,14 +104,14 @@ def with_rules(folder: Path) -> Stage:
     return stage
 
 
-def test_first_it_leaves_its_rules_and_one_that_is_left_with_too_few_goes(tmp_path: Path) -> None:
+def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_too_small(tmp_path: Path) -> None:
     stage = with_rules(tmp_path)
     process = stage.process("one")
     plan = planned(process, RemoveGuests("102"))
 
     assert runs.start(plan, process.site(), RUN).state is RunState.DONE
 
-    assert [one.message for one in plan.report.findings] == [
+    assert [finding.message for finding in plan.report.findings] == [
         "vm:102 will be removed from HA rule apart; the rule will be deleted because too few resources remain",
         "vm:102 will be removed from HA rule pin",
     ]
@@ -117,8 +122,8 @@ def test_first_it_leaves_its_rules_and_one_that_is_left_with_too_few_goes(tmp_pa
     ]
 
 
-def test_a_rule_that_proxmox_ve_takes_no_change_of_stays(tmp_path: Path) -> None:
-    """103 is in two rules about nodes: the HA manager drops both, whoever else leaves them."""
+def test_ha_remove_leaves_a_conflicting_rule_unchanged_because_proxmox_rejects_the_edit(tmp_path: Path) -> None:
+    """103 is in two node affinity rules, so the CRM drops both rules even after 102 is removed from them."""
     stage = with_rules(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.node_affinity("second", "vm:103", "pve02")
@@ -126,30 +131,30 @@ def test_a_rule_that_proxmox_ve_takes_no_change_of_stays(tmp_path: Path) -> None
     plan = planned(stage.process("one"), RemoveGuests("102")).report
 
     assert plan.findings[1].message == "HA rule pin has a conflict and cannot be changed, so it will still list vm:102"
-    assert [one.id for one in plan.steps] == ["rule/apart", "ha.remove"]
+    assert [finding.id for finding in plan.steps] == ["rule/apart", "ha.remove"]
 
 
 @pytest.mark.sweep
-def test_taken_out_in_the_middle_it_comes_back_with_its_rules(tmp_path: Path) -> None:
-    def said(stage: Stage) -> tuple[list[str], list[str]]:
+def test_undoing_a_killed_ha_remove_restores_the_resource_and_its_rules(tmp_path: Path) -> None:
+    def ha_config(stage: Stage) -> tuple[list[str], list[str]]:
         assert isinstance(stage.world, HaCluster)
         return sorted(stage.world.ha.resources.split()), sorted((stage.world.ha.rules or "").split())
 
-    before = said(with_rules(tmp_path / "calm"))
+    before = ha_config(with_rules(tmp_path / "calm"))
 
     def begin(process: Process) -> None:
         runs.start(planned(process, RemoveGuests("102")), process.site(), RUN)
 
-    def check(stage: Stage, moment: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), RemoveGuests, runs.undo)
         if report is not None:
-            assert report.state is RunState.UNDONE, (moment, report.steps)
-            assert said(stage) == before, moment
+            assert report.state is RunState.UNDONE, (kill_point, report.steps)
+            assert ha_config(stage) == before, kill_point
 
     branches.sweep(tmp_path, with_rules, begin, check)
 
 
-def test_while_ha_is_disarmed_nothing_is_ordered(tmp_path: Path) -> None:
+def test_ha_add_is_refused_while_ha_is_disarmed(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
@@ -160,12 +165,12 @@ def test_while_ha_is_disarmed_nothing_is_ordered(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("procedure", [SetGuests("100", state="stopped"), DisableGuests("100"), EnableGuests("100")])
-def test_what_is_not_under_ha_has_no_settings(tmp_path: Path, procedure: Any) -> None:
+def test_ha_set_disable_and_enable_reject_a_guest_that_is_not_an_ha_resource(tmp_path: Path, procedure: Any) -> None:
     with pytest.raises(UsageError, match="100 is not an HA resource"):
         planned(staged(tmp_path).process("one"), procedure)
 
 
-def test_a_template_is_refused(tmp_path: Path) -> None:
+def test_ha_add_refuses_a_template(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.vm(110, "pve01", f"{CONF}template: 1\n", status="stopped")
@@ -174,7 +179,7 @@ def test_a_template_is_refused(tmp_path: Path) -> None:
         planned(stage.process("one"), AddGuests("110"))
 
 
-def test_failback_is_a_matter_of_groups_up_to_version_8(tmp_path: Path) -> None:
+def test_ha_add_refuses_the_failback_option_on_version_8(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     for node in stage.world.nodes.values():
         node.version = "8.4.14"
@@ -184,16 +189,16 @@ def test_failback_is_a_matter_of_groups_up_to_version_8(tmp_path: Path) -> None:
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path) -> None:
+def test_ha_add_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         runs.start(planned(process, AddGuests("100,101")), process.site(), RUN)
 
-    def check(stage: Stage, moment: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), AddGuests)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
+            assert report.state is RunState.DONE, (kill_point, report.steps)
             assert isinstance(stage.world, HaCluster)
-            assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
     branches.sweep(tmp_path, staged, begin, check)

@@ -1,4 +1,4 @@
-"""HA rules made, changed and removed, in memory: what is written, refused, and put back."""
+"""Tests for adding, changing and removing HA rules on an in-memory cluster, including refusals and undo."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.support.stage import Process, Stage
 from tests.support.takeover import take_up
 
 
-def change(rule: str, **words: Any) -> SetRule:
-    return rules_command.set_rule(rule, rules_command.parse_rule_options(**words))
+def change(rule: str, **options: Any) -> SetRule:
+    return rules_command.set_rule(rule, rules_command.parse_rule_options(**options))
 
 
 def rules(stage: Stage) -> str:
@@ -32,7 +32,7 @@ def rules(stage: Stage) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "written"),
+    ("options", "written"),
     [
         (
             {"prefer": "pve03,pve01"},
@@ -50,16 +50,20 @@ def rules(stage: Stage) -> str:
         ),
     ],
 )
-def test_a_rule_is_written_as_proxmox_ve_has_it(tmp_path: Path, words: dict[str, Any], written: str) -> None:
+def test_ha_add_rule_writes_the_rule_in_the_format_of_proxmox_ve(
+    tmp_path: Path, options: dict[str, Any], written: str
+) -> None:
     stage = cluster(tmp_path)
 
-    report = run(stage, add("web", **({"guests": "100"} | words)))
+    report = run(stage, add("web", **({"guests": "100"} | options)))
 
     assert report.state is RunState.DONE, report.steps
     assert rules(stage) == written
 
 
-def test_before_rules_could_name_nodes_to_avoid_all_others_are_named(tmp_path: Path) -> None:
+def test_avoid_is_written_as_the_list_of_all_other_nodes_on_releases_without_negative_node_affinity(
+    tmp_path: Path,
+) -> None:
     stage = cluster(tmp_path, version="9.0.10")
 
     run(stage, add("web", guests="100", avoid="pve02", strict=True))
@@ -67,19 +71,19 @@ def test_before_rules_could_name_nodes_to_avoid_all_others_are_named(tmp_path: P
     assert rules(stage) == "node-affinity: web\n\tnodes pve01,pve03\n\tresources vm:100\n\tstrict 1\n\n"
 
 
-def test_the_guests_that_ha_moves_for_it_are_shown_before(tmp_path: Path) -> None:
+def test_the_ha_add_rule_plan_shows_the_guests_that_ha_will_move(tmp_path: Path) -> None:
     plan = planned(cluster(tmp_path).process("one"), add("db-apart", guests="100,101", apart=True)).report
 
-    # The manager decides about 101 while 100 is on its way, and still counts where it was.
-    moves = [(one.guest, one.source, one.target) for one in plan.guests]
+    # The CRM places 101 while 100 is migrating, and still counts 100 on its source node.
+    moves = [(row.guest, row.source, row.target) for row in plan.guests]
     assert moves == [(100, "pve01", "pve03"), (101, "pve01", "pve02")]
-    assert [one.title for one in plan.steps] == [
+    assert [step.title for step in plan.steps] == [
         "create HA rule db-apart: keep vm:100, vm:101 apart",
         "verify that 2 guests are running",
     ]
 
 
-def test_an_order_of_nodes_is_given_up_where_a_rule_among_guests_forbids_it(tmp_path: Path) -> None:
+def test_ha_add_rule_drops_node_priorities_that_conflict_with_a_resource_affinity_rule(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).resource_affinity("apart", "negative", "vm:100,vm:102")
 
@@ -88,11 +92,11 @@ def test_an_order_of_nodes_is_given_up_where_a_rule_among_guests_forbids_it(tmp_
     assert plan.steps[0].commands == (
         "pve01: ha-manager rules add node-affinity web --resources=vm:100 --nodes=pve01,pve03",
     )
-    assert [one.code for one in plan.findings] == ["HAV-I-0037"]
+    assert [finding.code for finding in plan.findings] == ["HAV-I-0037"]
     assert not plan.refusals
 
 
-def test_what_proxmox_ve_would_store_and_ignore_is_refused(tmp_path: Path) -> None:
+def test_ha_add_rule_refuses_a_conflicting_rule_that_proxmox_would_store_but_ignore(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).node_affinity("pin", "vm:100", "pve01:2,pve02:1")
 
@@ -103,14 +107,14 @@ def test_what_proxmox_ve_would_store_and_ignore_is_refused(tmp_path: Path) -> No
     assert plan.findings[0].evidence[-1] == "give all nodes equal priority: fab ha.set-rule pin --prefer pve01/pve02"
 
 
-def test_a_conflict_of_others_that_was_there_before_is_no_obstacle(tmp_path: Path) -> None:
+def test_an_existing_conflict_in_an_unrelated_rule_does_not_block_ha_add_rule(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).resource_affinity("lonely", "positive", "vm:102")
 
     assert not planned(stage.process("one"), add("web", guests="100", prefer="pve03")).report.refusals
 
 
-def test_guests_join_and_leave_and_one_that_is_not_under_ha_any_more_leaves_too(tmp_path: Path) -> None:
+def test_ha_set_rule_adds_and_drops_guests_and_also_drops_former_ha_resources(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).node_affinity("web", "vm:100,vm:777", "pve01", more="\tcomment kept")
 
@@ -121,7 +125,7 @@ def test_guests_join_and_leave_and_one_that_is_not_under_ha_any_more_leaves_too(
     assert "comment kept" in rules(stage)
 
 
-def test_nodes_to_avoid_become_nodes_to_prefer(tmp_path: Path) -> None:
+def test_ha_set_rule_changes_negative_node_affinity_to_positive(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).node_affinity("web", "vm:100", "pve02", more="\taffinity negative\n")
 
@@ -130,7 +134,7 @@ def test_nodes_to_avoid_become_nodes_to_prefer(tmp_path: Path) -> None:
     assert asked(stage) == ["ha-manager rules set node-affinity web --affinity=positive"]
 
 
-def test_switched_off_and_on_again(tmp_path: Path) -> None:
+def test_disabling_and_enabling_an_ha_rule_restores_its_original_configuration(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).node_affinity("web", "vm:100", "pve01")
     before = rules(stage)
@@ -144,7 +148,7 @@ def test_switched_off_and_on_again(tmp_path: Path) -> None:
     assert rules(stage).split() == before.split()
 
 
-def test_a_rule_that_is_so_already_is_left_alone(tmp_path: Path) -> None:
+def test_no_step_is_planned_for_an_ha_rule_that_already_has_the_requested_settings(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).node_affinity("web", "vm:100", "pve01:1,pve03:2")
 
@@ -166,7 +170,9 @@ def test_a_rule_that_is_so_already_is_left_alone(tmp_path: Path) -> None:
         (change("old", drop_guests="101,102"), "rule old would have no resources left"),
     ],
 )
-def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: str) -> None:
+def test_an_ha_rule_request_that_contradicts_the_cluster_state_is_a_usage_error(
+    tmp_path: Path, procedure: Any, message: str
+) -> None:
     stage = cluster(tmp_path)
     ha(stage).resource_affinity("old", "negative", "vm:101,vm:102")
 
@@ -175,7 +181,7 @@ def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: s
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("options", "message"),
     [
         ({"guests": "100"}, "has no node affinity or resource affinity"),
         ({"together": True}, "the HA rule has no resources"),
@@ -186,12 +192,12 @@ def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: s
         ({"guests": "100", "prefer": "pve01,"}, "contains an empty node name"),
     ],
 )
-def test_a_command_line_that_says_too_little_or_too_much(words: dict[str, Any], message: str) -> None:
+def test_ha_add_rule_rejects_missing_conflicting_or_malformed_options(options: dict[str, Any], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        add("web", **words)
+        add("web", **options)
 
 
-def test_of_a_group_of_guests_those_under_ha_are_meant(tmp_path: Path) -> None:
+def test_a_group_selector_in_an_ha_rule_selects_only_ha_resources(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
 
     run(stage, add("web", guests="@node-pve02", prefer="pve03"))
@@ -199,7 +205,7 @@ def test_of_a_group_of_guests_those_under_ha_are_meant(tmp_path: Path) -> None:
     assert "resources vm:102\n" in rules(stage)
 
 
-def test_beside_an_old_node_nothing_is_changed_and_it_is_named(tmp_path: Path) -> None:
+def test_ha_add_rule_is_refused_and_names_the_node_that_still_runs_version_8(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     stage.world["pve02"].version = "8.4.14"
 
@@ -207,7 +213,7 @@ def test_beside_an_old_node_nothing_is_changed_and_it_is_named(tmp_path: Path) -
         planned(stage.process("one"), add("web", guests="100", prefer="pve01"))
 
 
-def test_until_the_groups_are_rules_nothing_is_changed(tmp_path: Path) -> None:
+def test_ha_add_rule_is_refused_until_the_ha_groups_are_migrated_to_rules(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     ha(stage).group("old", "pve01")
 
@@ -227,29 +233,31 @@ BEFORE = "node-affinity: web\n\tcomment a%2525\n\tnodes pve01:2,pve02\n\tresourc
         (RemoveRule("web"), BEFORE),
     ],
 )
-def test_killed_at_any_moment_it_is_gone_on_with_and_taken_back(tmp_path: Path, procedure: Any, before: str) -> None:
-    def fresh(folder: Path) -> Stage:
-        stage = cluster(folder)
+def test_an_ha_rule_change_can_be_resumed_or_undone_from_every_kill_point(
+    tmp_path: Path, procedure: Any, before: str
+) -> None:
+    def make_stage(directory: Path) -> Stage:
+        stage = cluster(directory)
         ha(stage).ha.rules = before
         return stage
 
-    calm = fresh(tmp_path / "calm")
-    run(calm, procedure)
-    wanted = rules(calm)
-    assert wanted != before
+    baseline = make_stage(tmp_path / "calm")
+    run(baseline, procedure)
+    after = rules(baseline)
+    assert after != before
 
     def begin(process: Process) -> None:
         runs.start(planned(process, procedure), process.site(), RUN)
 
-    def check(how: Any, end: str, stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"), type(procedure), how)
+    def check(action: Any, expected: str, stage: Stage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), type(procedure), action)
         if report is not None:
-            assert report.state in (RunState.DONE, RunState.UNDONE), (moment, report.steps)
-            assert rules(stage) == end, moment
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+            assert report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
+            assert rules(stage) == expected, kill_point
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
-    branches.sweep(tmp_path / "resumed", fresh, begin, partial(check, runs.resume, wanted))
-    branches.sweep(tmp_path / "undone", fresh, begin, partial(check, runs.undo, before))
+    branches.sweep(tmp_path / "resumed", make_stage, begin, partial(check, runs.resume, after))
+    branches.sweep(tmp_path / "undone", make_stage, begin, partial(check, runs.undo, before))
 
 
 def another(stage: Stage) -> None:
@@ -262,9 +270,11 @@ def read_only(stage: Stage) -> None:
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize(("gate", "how"), [("has_rule_settings", another), ("is_pmxcfs_writable", read_only)])
-def test_only_this_gate_keeps_the_rule_from_being_written(tmp_path: Path, gate: str, how: Any) -> None:
+@pytest.mark.parametrize(("gate", "inject_fault"), [("has_rule_settings", another), ("is_pmxcfs_writable", read_only)])
+def test_each_gate_check_alone_prevents_writing_an_ha_rule_when_its_fault_occurs(
+    tmp_path: Path, gate: str, inject_fault: Any
+) -> None:
     place = Place(add("web", guests="100", prefer="pve03"), cluster, "", "rule/web")
 
-    assert not begun(place.staged(tmp_path / "guarded"), place, "", how)
-    assert begun(place.staged(tmp_path / "careless"), place, gate, how)
+    assert not begun(place.staged(tmp_path / "guarded"), place, "", inject_fault)
+    assert begun(place.staged(tmp_path / "careless"), place, gate, inject_fault)

@@ -1,4 +1,4 @@
-"""A guest is led out of error and recovery, in memory: by the way that was chosen, once the manager says so."""
+"""Tests for ha.recover, which takes a resource out of error or recovery state by the chosen method."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ RUN = "20261121-032104-0001"
 
 
 class Cluster(ReplicationWorld, HaCluster):
-    """Guests under HA, some of them with copies elsewhere."""
+    """A cluster model with HA resources and replication jobs."""
 
 
-def homeless(folder: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = False) -> Stage:
-    """pve02 was fenced, and a rule lets no other node have 100."""
+def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = False) -> Stage:
+    """Return an in-memory cluster in which pve02 was fenced and a rule allows no other node for VM 100."""
     world = Cluster(3)
     world.vm(100, "pve02", f"name: web\nscsi0: {disk},size=4G\n", status="running")
     world.add("vm:100", "pve02", state="recovery", exists=False)
@@ -47,22 +47,24 @@ def homeless(folder: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = Fa
     else:
         world.node_affinity("license", "vm:100", "pve02", strict=True)
     world.die("pve02", seconds=400)
-    return ha_stage.staged(folder, world)
+    return ha_stage.staged(directory, world)
 
 
-def looked_at(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
+def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
     facts = stage.process("look").site().observe(READS)
-    one = diagnose_resource(facts, "100")
-    return {way.name or way.command: way for way in recovery_methods(facts, one)}, list(stuck_reasons(facts, one))
+    diagnosis = diagnose_resource(facts, "100")
+    return {method.name or method.command: method for method in recovery_methods(facts, diagnosis)}, list(
+        stuck_reasons(facts, diagnosis)
+    )
 
 
-def plan(stage: Stage, way: str) -> PlanReport:
-    procedure = RecoverGuest("100", way)
+def plan(stage: Stage, method: str) -> PlanReport:
+    procedure = RecoverGuest("100", method)
     return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
 
 
-def go(process: Process, way: str) -> RunReport:
-    procedure = RecoverGuest("100", way)
+def run_recovery(process: Process, method: str) -> RunReport:
+    procedure = RecoverGuest("100", method)
     planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.site(), RUN)
@@ -73,33 +75,33 @@ def service(stage: Stage) -> Any:
     return stage.world.ha.manager["service_status"].get("vm:100")
 
 
-def test_a_running_guest_in_error_runs_on_with_all_that_is_set_for_it(tmp_path: Path) -> None:
+def test_ha_recover_keep_clears_the_error_without_stopping_the_guest_or_losing_options(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
     assert isinstance(stage.world, HaCluster)
-    seen: set[str] = set()
-    process = stage.process("one", at_moment=lambda _: seen.add(stage.world["pve02"].vms[100]))
+    statuses: set[str] = set()
+    process = stage.process("one", at_moment=lambda _: statuses.add(stage.world["pve02"].vms[100]))
 
-    report = go(process, "keep")
+    report = run_recovery(process, "keep")
 
     assert report.state is RunState.DONE, report.steps
     assert asked(stage) == ["ha-manager remove vm:100 --purge 0", "ha-manager add vm:100 --state started --failback=0"]
-    assert (seen, service(stage)["state"]) == ({"running"}, "started")
+    assert (statuses, service(stage)["state"]) == ({"running"}, "started")
 
 
-def test_restarted_it_is_seen_off_before_it_is_started(tmp_path: Path) -> None:
+def test_ha_recover_restart_disables_the_resource_before_it_starts_it(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
 
-    assert [one.message for one in plan(stage, "restart").findings] == ["HA will shut down vm:100 web"]
-    report = go(stage.process("one"), "restart")
+    assert [finding.message for finding in plan(stage, "restart").findings] == ["HA will shut down vm:100 web"]
+    report = run_recovery(stage.process("one"), "restart")
 
     assert report.state is RunState.DONE, report.steps
     assert asked(stage) == ["ha-manager set vm:100 --state disabled", "ha-manager set vm:100 --state started"]
 
 
-def test_stopped_it_stays_off_to_be_mended(tmp_path: Path) -> None:
+def test_ha_recover_stop_leaves_the_guest_stopped_and_shows_how_to_start_it(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
 
-    report = go(stage.process("one"), "stop")
+    report = run_recovery(stage.process("one"), "stop")
 
     assert report.state is RunState.DONE, report.steps
     assert (service(stage)["state"], stage.world["pve02"].vms[100]) == (
@@ -109,10 +111,10 @@ def test_stopped_it_stays_off_to_be_mended(tmp_path: Path) -> None:
     assert report.next == ("When the cause is fixed, start the guest: fab ha.set 100 --state started",)
 
 
-def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Path) -> None:
+def test_ha_recover_reports_a_guest_lock_as_the_cause_and_refuses_to_restart(tmp_path: Path) -> None:
     stage = given_up(tmp_path, status="stopped", lock="backup")
 
-    _, why = looked_at(stage)
+    _, why = diagnose(stage)
 
     assert why == [
         "the guest is locked (backup) and cannot start; unlock it: fab guest.unlock 100",
@@ -123,29 +125,29 @@ def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Pat
     assert refused.next_command == "fab guest.unlock 100"
 
 
-def test_one_that_was_moved_by_hand_comes_back_where_it_is(tmp_path: Path) -> None:
+def test_ha_recover_restarts_a_manually_moved_guest_on_the_node_that_has_its_configuration(tmp_path: Path) -> None:
     stage = given_up(tmp_path, status="stopped", on="pve03")
 
-    known, why = looked_at(stage)
+    methods, why = diagnose(stage)
     assert why[0] == "the guest's configuration is on pve03, but the CRM expects the guest on pve02"
-    assert list(known) == ["restart", "remove"]
+    assert list(methods) == ["restart", "remove"]
 
-    assert go(stage.process("one"), "restart").state is RunState.DONE
+    assert run_recovery(stage.process("one"), "restart").state is RunState.DONE
     assert service(stage) == {"node": "pve03", "state": "started", "uid": "vm:100", "running": 1}
 
 
-def test_a_guest_that_nobody_sees_is_not_started_by_ha_a_second_time(tmp_path: Path) -> None:
+def test_ha_recover_offers_no_restart_for_a_guest_in_error_on_an_unreachable_node(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.die("pve02")
 
-    known, _ = looked_at(stage)
+    methods, _ = diagnose(stage)
 
-    assert list(known) == ["fab node.evidence pve02", "fab guest.failover pve02 --guests 100 --start all", "remove"]
+    assert list(methods) == ["fab node.evidence pve02", "fab guest.failover pve02 --guests 100 --start all", "remove"]
 
 
 @pytest.mark.parametrize(
-    ("apart", "why", "order"),
+    ("apart", "why", "command"),
     [
         (
             False,
@@ -159,50 +161,52 @@ def test_a_guest_that_nobody_sees_is_not_started_by_ha_a_second_time(tmp_path: P
         ),
     ],
 )
-def test_the_rule_that_keeps_it_off_is_widened(tmp_path: Path, apart: bool, why: str, order: str) -> None:
-    stage = homeless(tmp_path, apart=apart)
+def test_ha_recover_widen_relaxes_the_rule_that_leaves_the_guest_no_recovery_node(
+    tmp_path: Path, apart: bool, why: str, command: str
+) -> None:
+    stage = without_recovery_node(tmp_path, apart=apart)
 
-    known, reason = looked_at(stage)
+    methods, reason = diagnose(stage)
 
     assert reason == ["pve02 was fenced", f"no recovery node is available: {why}"]
-    assert known["widen"].costs.startswith("vm:100 starts on pve0")
-    assert [step.commands for step in plan(stage, "widen").steps] == [(f"pve01: {order}",), ()]
+    assert methods["widen"].costs.startswith("vm:100 starts on pve0")
+    assert [step.commands for step in plan(stage, "widen").steps] == [(f"pve01: {command}",), ()]
 
 
-def test_the_node_that_has_its_copy_is_the_one_that_comes_to_the_rule(tmp_path: Path) -> None:
-    """Without the rule HA would take pve01, and the guest end in error there."""
-    stage = homeless(tmp_path, disk="local-zfs:vm-100-disk-0")
+def test_ha_recover_widen_adds_the_replica_node_to_the_strict_rule(tmp_path: Path) -> None:
+    """Without the rule, HA would choose pve01, where the guest would end in error state."""
+    stage = without_recovery_node(tmp_path, disk="local-zfs:vm-100-disk-0")
     assert isinstance(stage.world, Cluster)
     stage.world.job("100-0", "pve03", on="pve02")
 
-    known, _ = looked_at(stage)
+    methods, _ = diagnose(stage)
 
-    assert known["widen"].costs == (
+    assert methods["widen"].costs == (
         "vm:100 starts on pve03 from its replica and loses the unreplicated data on pve02; "
         "the rule change stays until you revert it"
     )
-    order = "pve01: ha-manager rules set node-affinity license --nodes=pve02,pve03"
-    assert [step.commands for step in plan(stage, "widen").steps] == [(order,), ()]
+    command = "pve01: ha-manager rules set node-affinity license --nodes=pve02,pve03"
+    assert [step.commands for step in plan(stage, "widen").steps] == [(command,), ()]
 
 
-def test_no_rule_is_widened_for_a_guest_that_would_not_run_elsewhere(tmp_path: Path) -> None:
-    known, _ = looked_at(homeless(tmp_path, disk="local:100/vm-100-disk-0.qcow2"))
+def test_ha_recover_does_not_offer_widen_for_a_guest_with_an_unreplicated_local_disk(tmp_path: Path) -> None:
+    methods, _ = diagnose(without_recovery_node(tmp_path, disk="local:100/vm-100-disk-0.qcow2"))
 
-    assert "widen" not in known
+    assert "widen" not in methods
 
 
-def test_a_guest_that_still_runs_on_its_fenced_node_is_not_started_again(tmp_path: Path) -> None:
-    stage = homeless(tmp_path)
+def test_ha_recover_does_not_offer_widen_while_the_guest_still_runs_on_its_fenced_node(tmp_path: Path) -> None:
+    stage = without_recovery_node(tmp_path)
     stage.world["pve02"].unreachable = None
 
-    assert "widen" not in looked_at(stage)[0]
+    assert "widen" not in diagnose(stage)[0]
     assert (
         is_not_running_anywhere(stage.process("gate").site().observe(READS), vmid=100).why
         == "guest 100 is running on pve02"
     )
 
 
-def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
+def test_ha_recover_has_nothing_to_do_for_a_resource_not_in_error_or_recovery_state(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
 
     procedure = RecoverGuest("101", "keep")
@@ -212,13 +216,13 @@ def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
+def test_ha_recover_lists_every_method_and_runs_only_a_valid_chosen_one(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
     fleet = fleet_on(stage, tmp_path / "state")
 
     shown = recover_resource(fleet, "100", way="", options=ChangeOptions(plan=True))
     assert isinstance(shown, RecoverReport)
-    assert [way.name for way in shown.ways] == ["keep", "restart", "stop", "remove"]
+    assert [method.name for method in shown.ways] == ["keep", "restart", "stop", "remove"]
     out = io.StringIO()
     present(shown, out=out, width=80)
     assert "fab ha.recover 100 --way keep" in out.getvalue()
@@ -233,7 +237,7 @@ def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_on_a_terminal_it_asks_and_enter_changes_nothing(
+def test_ha_recover_prompts_for_a_method_on_a_terminal_and_enter_cancels(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stage = given_up(tmp_path)
@@ -251,41 +255,46 @@ def test_on_a_terminal_it_asks_and_enter_changes_nothing(
     assert (done.state, done.procedure) == (RunState.DONE, "ha.recover")
 
 
-def test_the_journals_tell_what_went_wrong_and_no_more() -> None:
-    said = {
+def test_recent_ha_errors_contain_only_the_failure_lines_of_the_node_journals() -> None:
+    journals = {
         "pve02": "1795230010.5 pve02 pve-ha-lrm[9]: <root@pam> end task UPID:pve02:1:2:3:qmstart:100:root@pam: "
         "VM is locked (backup)\n1795230001.0 pve02 pve-ha-lrm[9]: <root@pam> end task UPID:x:qmstart:100:r: OK\n",
         "pve01": "1795230020.5 pve01 pve-ha-crm[7]: service 'vm:100': state changed from 'started' to 'error'\n"
         "1795230000.0 pve01 pve-ha-crm[7]: adding new service 'vm:100' on node 'pve02'\n-- No entries --\n",
     }
 
-    assert guest_journal.recent_errors(said) == (
+    assert guest_journal.recent_errors(journals) == (
         "2026-11-21T03:00:10Z pve02 <root@pam> end task UPID:pve02:1:2:3:qmstart:100:root@pam: VM is locked (backup)",
         "2026-11-21T03:00:20Z pve01 service 'vm:100': state changed from 'started' to 'error'",
     )
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("way", ["keep", "restart"])
-@pytest.mark.parametrize("how", [runs.resume, runs.undo, runs.clean])
-def test_killed_at_any_moment_it_is_under_ha_again_and_runs(tmp_path: Path, way: str, how: Any) -> None:
-    """Nobody wants the error back: to take it back, or to clean up, is to have HA look after the guest."""
+@pytest.mark.parametrize("method", ["keep", "restart"])
+@pytest.mark.parametrize("action", [runs.resume, runs.undo, runs.clean])
+def test_a_killed_ha_recover_ends_with_the_guest_running_under_ha_after_resume_undo_or_clean(
+    tmp_path: Path, method: str, action: Any
+) -> None:
+    """Undo and clean do not restore the error state. They return the guest to HA management."""
 
-    def check(stage: Stage, moment: int) -> None:
-        report = take_up(stage.process("two"), RecoverGuest, how, sweep=how.__name__)
-        assert report is None or report.state in (RunState.DONE, RunState.UNDONE, RunState.CLEANED), (moment, report)
+    def check(stage: Stage, kill_point: int) -> None:
+        report = take_up(stage.process("two"), RecoverGuest, action, sweep=action.__name__)
+        assert report is None or report.state in (RunState.DONE, RunState.UNDONE, RunState.CLEANED), (
+            kill_point,
+            report,
+        )
         if report is None or not asked(stage):
             return
-        assert (service(stage) or {}).get("state") == "started", moment
-        assert stage.world["pve02"].vms[100] == "running", moment
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
+        assert (service(stage) or {}).get("state") == "started", kill_point
+        assert stage.world["pve02"].vms[100] == "running", kill_point
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
 
-    branches.sweep(tmp_path, given_up, lambda process: go(process, way), check)
+    branches.sweep(tmp_path, given_up, lambda process: run_recovery(process, method), check)
 
 
-def test_each_gate_of_it_is_needed(tmp_path: Path) -> None:
-    """While HA is disarmed, or nobody manages it, the orders succeed and nothing comes of them."""
-    for at, (spoil, why) in enumerate(
+def test_ha_recover_is_refused_while_ha_is_disarmed_or_no_crm_is_active(tmp_path: Path) -> None:
+    """In both cases the ha-manager commands would succeed but have no effect."""
+    for index, (inject_fault, why) in enumerate(
         (
             (
                 lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "disarmed"}),
@@ -294,7 +303,7 @@ def test_each_gate_of_it_is_needed(tmp_path: Path) -> None:
             (lambda world: setattr(world.ha, "manager_age", 90), "no CRM master is active"),
         )
     ):
-        for way in ("keep", "restart", "stop"):
-            stage = given_up(tmp_path / f"{at}-{way}")
-            spoil(stage.world)
-            assert why in plan(stage, way).refusals[0]
+        for method in ("keep", "restart", "stop"):
+            stage = given_up(tmp_path / f"{index}-{method}")
+            inject_fault(stage.world)
+            assert why in plan(stage, method).refusals[0]

@@ -1,4 +1,4 @@
-"""``ha.status GUESTS``."""
+"""Tests for ``ha.status`` with a guest selector."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.fleets import fleet_of
 from tests.support.ha_world import HaWorld
 
 
-def test_selector_limits_resources_rules_and_their_findings() -> None:
+def test_an_ha_status_selector_limits_resources_rules_and_their_findings() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world.add("vm:101", "pve02", state="error", running=False)

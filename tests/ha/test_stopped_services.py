@@ -1,4 +1,4 @@
-"""If the HA services are down, plans say so, and the advice starts them or takes the guest out of HA."""
+"""Tests for plans while the HA services are down. The advice is to start the services or to bypass HA for the guest."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error
 
 
 def findings(stage: DrainStage) -> tuple[Finding, ...]:
-    found = ha_report(stage.cluster.ha_facts(UNIT_JOURNALS)).findings
-    assert [objection(finding) for finding in found] == [""] * len(found)
-    return found
+    ha_findings = ha_report(stage.cluster.ha_facts(UNIT_JOURNALS)).findings
+    assert [objection(finding) for finding in ha_findings] == [""] * len(ha_findings)
+    return ha_findings
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def findings(stage: DrainStage) -> tuple[Finding, ...]:
     ],
 )
 @pytest.mark.parametrize(("build", "procedure"), [(stopped_guests, StartGuests("103")), (guests, StopGuests("103"))])
-def test_a_request_that_ha_cannot_carry_out_is_refused(
+def test_starting_or_stopping_an_ha_guest_is_refused_while_a_required_ha_service_is_down(
     build: Any, procedure: Procedure[Any], nodes: tuple[str, ...], unit: str, reason: str, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)
@@ -73,7 +73,7 @@ def test_a_request_that_ha_cannot_carry_out_is_refused(
     assert report.advice[-1].task in ("ha.status", "ha.disable")
 
 
-def test_a_start_waits_for_a_crm_that_can_take_over_and_says_so(tmp_path: Path) -> None:
+def test_starting_an_ha_guest_is_allowed_with_a_note_if_another_crm_can_take_over(tmp_path: Path) -> None:
     stage = stopped_guests(tmp_path)
     fail_units(stage, ("pve01",), "crm")
 
@@ -90,7 +90,7 @@ def test_a_non_ha_guest_starts_although_the_ha_services_are_down(tmp_path: Path)
     assert plan(stage, StartGuests("100")).refusals == ()
 
 
-def test_a_queued_resource_starts_after_the_advised_bypass(tmp_path: Path) -> None:
+def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(tmp_path: Path) -> None:
     stage = stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")
     stage.manager["service_status"].clear()
@@ -104,7 +104,7 @@ def test_a_queued_resource_starts_after_the_advised_bypass(tmp_path: Path) -> No
     assert stage.asked[-1] == ("pve02", "qm start 103")
 
 
-def test_no_bypass_is_advised_while_no_crm_can_release_the_resource(tmp_path: Path) -> None:
+def test_ha_disable_is_not_advised_while_no_crm_can_release_the_resource(tmp_path: Path) -> None:
     stage = stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")
 
@@ -130,18 +130,18 @@ def test_all_findings_start_watchdog_mux_before_the_services_that_need_it(tmp_pa
     }
 
 
-def test_a_busy_watchdog_device_leads_to_its_holder(tmp_path: Path) -> None:
+def test_the_fix_for_a_busy_watchdog_device_shows_how_to_find_the_process_that_holds_it(tmp_path: Path) -> None:
     stage = guests(tmp_path)
     fail_units(stage, NODES, "mux", "crm", "lrm", mux_error="watchdog open: Device or resource busy")
 
-    found = findings(stage)
+    ha_findings = findings(stage)
 
-    assert found[0].code == "HAV-E-0001"
-    assert all(finding.commands[0].endswith("grep /dev/watchdog") for finding in found)
-    assert all("RuntimeWatchdogSec" in finding.fix for finding in found)
+    assert ha_findings[0].code == "HAV-E-0001"
+    assert all(finding.commands[0].endswith("grep /dev/watchdog") for finding in ha_findings)
+    assert all("RuntimeWatchdogSec" in finding.fix for finding in ha_findings)
 
 
-def test_the_crm_is_started_on_a_node_whose_watchdog_works(tmp_path: Path) -> None:
+def test_the_fix_advises_starting_the_crm_on_a_node_whose_watchdog_works(tmp_path: Path) -> None:
     stage = guests(tmp_path)
     fail_units(stage, NODES, "crm")
     fail_units(stage, ("pve01",), "mux", "crm", mux_error="watchdog open: Device or resource busy")

@@ -1,4 +1,4 @@
-"""What an operator reads of HA: the dashboard at 80 columns, every width, one line for the cluster's report."""
+"""Tests for the terminal output of HA reports: the dashboard, other widths, and the one-line summary."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from tests.support.operations import count_operations
 from tests.support.presented import before_next, fitting, present
 
 
-def text(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
+def render(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
     monkeypatch.setenv("COLUMNS", str(width))
     out = io.StringIO()
     present(report, as_json=False, out=out)
     return out.getvalue()
 
 
-def troubled() -> HaWorld:
+def world_with_problems() -> HaWorld:
     world = HaWorld(3)
     world.add("vm:100", "pve01", comment="Web server principal")
     world.add("vm:104", "pve01", max_restart=3, max_relocate=3)
@@ -43,8 +43,8 @@ def troubled() -> HaWorld:
     return world
 
 
-def test_the_dashboard_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert before_next(text(ha_report(troubled().ha_facts()), monkeypatch)) == (
+def test_ha_status_prints_the_expected_dashboard_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert before_next(render(ha_report(world_with_problems().ha_facts()), monkeypatch)) == (
         """\
 CRITICAL  lab: HA resource vm:200 is in error state on pve02, and 1 more
 
@@ -95,18 +95,20 @@ WARNING   pve03 is in maintenance mode, but is not drained yet  [HAV-W-0009]
 
 @pytest.mark.parametrize("width", [40, 60, 80, 120, 200])
 @pytest.mark.parametrize("build", [ha_report, ha_rules_report, ha_groups_report])
-def test_no_line_is_wider_than_the_terminal(build: object, width: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    world = troubled()
+def test_ha_reports_have_no_line_wider_than_the_terminal(
+    build: object, width: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = world_with_problems()
     world.group("production", "pve01:2,pve02:1")
     world.add("vm:300", "pve03", group="production")
-    lines = fitting(text(build(world.ha_facts()), monkeypatch, width))  # type: ignore[operator]
+    lines = fitting(render(build(world.ha_facts()), monkeypatch, width))  # type: ignore[operator]
 
     assert max(len(line) for line in lines) <= width
     assert not [line for line in lines if line != line.rstrip()]
 
 
-def test_a_wide_terminal_shows_the_rest(monkeypatch: pytest.MonkeyPatch) -> None:
-    printed = text(ha_report(troubled().ha_facts()), monkeypatch, 200)
+def test_ha_status_shows_the_hidden_columns_on_a_wide_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    printed = render(ha_report(world_with_problems().ha_facts()), monkeypatch, 200)
 
     assert "Web server principal" in printed
     assert "Software Watchdog" in printed
@@ -114,24 +116,24 @@ def test_a_wide_terminal_shows_the_rest(monkeypatch: pytest.MonkeyPatch) -> None
     assert "MAX RESTART  MAX RELOCATE" in printed
 
 
-def test_rules_say_for_each_guest_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = troubled()
+def test_ha_rules_shows_why_a_resource_violates_its_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = world_with_problems()
     world.node_affinity("license", "vm:105", "pve01", strict=True)
 
-    printed = text(ha_rules_report(world.ha_facts()), monkeypatch)
+    printed = render(ha_rules_report(world.ha_facts()), monkeypatch)
 
     assert "license       vm:105 only on pve01" in printed
     assert "vm:105    pve02           license       violated     is restricted to pve01" in printed
 
 
-def test_groups_of_an_older_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ha_groups_prints_the_groups_and_placements_of_a_version_8_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     world = HaWorld(3)
     for node in world.nodes.values():
         node.version = "8.4.1"
     world.add("vm:104", "pve02", group="database")
     world.group("database", "pve03:2,pve02:1", more="\trestricted 1\n\tnofailback 1\n")
 
-    printed = text(ha_groups_report(world.ha_facts()), monkeypatch)
+    printed = render(ha_groups_report(world.ha_facts()), monkeypatch)
 
     assert printed == (
         """\
@@ -149,25 +151,27 @@ No problems found.
     )
 
 
-def test_no_groups_points_to_rules_where_there_are_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ha_groups_distinguishes_migrated_groups_no_groups_and_unreadable_groups(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world = HaWorld(3)
-    assert "ha.rules" in text(ha_groups_report(world.ha_facts()), monkeypatch)
+    assert "ha.rules" in render(ha_groups_report(world.ha_facts()), monkeypatch)
 
     for node in world.nodes.values():
         node.version = "8.4.1"
-    assert "There are no HA groups.\n" in text(ha_groups_report(world.ha_facts()), monkeypatch)
+    assert "There are no HA groups.\n" in render(ha_groups_report(world.ha_facts()), monkeypatch)
 
     for node in world.nodes.values():
         node.pmxcfs = "stopped"
-    assert "The HA groups could not be read on any node." in text(ha_groups_report(world.ha_facts()), monkeypatch)
-    assert "The HA rules could not be read on any node." in text(ha_rules_report(world.ha_facts()), monkeypatch)
+    assert "The HA groups could not be read on any node." in render(ha_groups_report(world.ha_facts()), monkeypatch)
+    assert "The HA rules could not be read on any node." in render(ha_rules_report(world.ha_facts()), monkeypatch)
 
 
-def test_values_that_could_not_be_read_are_shown_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = troubled()
+def test_ha_status_shows_values_that_could_not_be_read_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = world_with_problems()
     for name in world.nodes:
         world[name].overrides["ha-journal"] = (124, "", "")
-    printed = text(ha_report(world.ha_facts(here="pve01")), monkeypatch)
+    printed = render(ha_report(world.ha_facts(here="pve01")), monkeypatch)
 
     assert "Last failover  unknown" in printed
     assert "pve02  online       active            3s ago   no                   3  ?" in printed
@@ -175,29 +179,32 @@ def test_values_that_could_not_be_read_are_shown_as_unknown(monkeypatch: pytest.
 
     for node in world.nodes.values():
         node.pmxcfs = "stopped"
-    unseen = text(ha_report(world.ha_facts()), monkeypatch)
-    assert "HA             unknown (could not be read on any node)" in unseen
-    assert "Resources      unknown" in unseen
+    unreadable = render(ha_report(world.ha_facts()), monkeypatch)
+    assert "HA             unknown (could not be read on any node)" in unreadable
+    assert "Resources      unknown" in unreadable
 
 
-def line(world: HaWorld) -> str:
+def summary_line(world: HaWorld) -> str:
     facts = world.facts(HA)
     return ha_summary_text(ha_summary(facts, membership(facts))).plain
 
 
-def test_ha_in_one_line() -> None:
-    assert line(HaWorld(3)) == "never used"
-    assert line(troubled()) == "armed, master pve01 (active, 4s ago), 6 resources: 4 started, 1 error, 1 migrate"
+def test_the_one_line_ha_summary_shows_state_master_resource_counts_and_violations() -> None:
+    assert summary_line(HaWorld(3)) == "never used"
+    assert (
+        summary_line(world_with_problems())
+        == "armed, master pve01 (active, 4s ago), 6 resources: 4 started, 1 error, 1 migrate"
+    )
 
-    world = troubled()
+    world = world_with_problems()
     world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
     world.node_affinity("license", "vm:105", "pve01", strict=True)
-    assert line(world).startswith("DISARMED (resource mode: freeze), master pve01 (active")
-    assert line(world).endswith(", 1 violating a rule")
+    assert summary_line(world).startswith("DISARMED (resource mode: freeze), master pve01 (active")
+    assert summary_line(world).endswith(", 1 violating a rule")
 
 
-def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
-    world = troubled()
+def test_ha_status_json_has_placements_and_null_for_the_values_of_a_dead_node() -> None:
+    world = world_with_problems()
     world.kill("pve02")
     out = io.StringIO()
     present(ha_report(world.ha_facts()), as_json=True, out=out)
@@ -217,26 +224,26 @@ def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
     ]
 
 
-def crowded(guests: int) -> HaWorld:
-    """Many guests on sixteen nodes, each in a rule or two."""
+def large_world(guests: int) -> HaWorld:
+    """Return a cluster model with many HA resources on sixteen nodes, each in one or two rules."""
     world = HaWorld(16)
     names = list(world.nodes)
-    for at in range(guests):
-        world.add(f"vm:{1000 + at}", names[at % 16], comment="one of many")
-    for at in range(0, guests, 2):
-        world.resource_affinity(f"apart{at}", "negative", f"vm:{1000 + at},vm:{1001 + at}")
-        world.node_affinity(f"on{at}", f"vm:{1000 + at}", "pve01,pve02")
+    for index in range(guests):
+        world.add(f"vm:{1000 + index}", names[index % 16], comment="one of many")
+    for index in range(0, guests, 2):
+        world.resource_affinity(f"apart{index}", "negative", f"vm:{1000 + index},vm:{1001 + index}")
+        world.node_affinity(f"on{index}", f"vm:{1000 + index}", "pve01,pve02")
     return world
 
 
 @pytest.mark.slow
-def test_the_ha_report_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cost_of_the_ha_report_grows_linearly_with_the_number_of_guests(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(guests: int) -> int:
-        look = crowded(guests).look(HA, HA_HISTORY)
+        poll = large_world(guests).look(HA, HA_HISTORY)
 
         def show() -> None:
-            report = ha_report(assemble(look))
-            text(report, monkeypatch)
+            report = ha_report(assemble(poll))
+            render(report, monkeypatch)
             present(report, as_json=True, out=io.StringIO())
             assert len(report.services) == guests
 
@@ -245,14 +252,14 @@ def test_the_ha_report_grows_linearly_with_the_guests(monkeypatch: pytest.Monkey
     assert operations(500) <= 12 * operations(50)
 
 
-def test_a_rule_that_conflicts_with_every_other_rule_stays_readable_and_grows_linearly() -> None:
+def test_a_rule_that_conflicts_with_all_others_gives_short_reasons_at_linear_cost() -> None:
     def operations(guests: int) -> int:
-        world = crowded(guests)
-        world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + at}" for at in range(guests)))
-        look = world.look(HA, HA_HISTORY)
-        report = ha_report(assemble(look))
+        world = large_world(guests)
+        world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + index}" for index in range(guests)))
+        poll = world.look(HA, HA_HISTORY)
+        report = ha_report(assemble(poll))
         assert {row.verdict.value for row in report.rules} == {"ignored"}
         assert max(len(reason) for row in report.rules for reason in row.reasons) < 200
-        return count_operations(lambda: ha_report(assemble(look)))
+        return count_operations(lambda: ha_report(assemble(poll)))
 
     assert operations(500) <= 12 * operations(50)

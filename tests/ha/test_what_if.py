@@ -1,4 +1,4 @@
-"""What would become of guests: those under HA, those beside it, and the nodes that would take them."""
+"""Tests for ha.what-if: the predicted outcome for HA guests, non-HA guests and the target nodes."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.support.presented import present
 from tests.support.scenarios.ha_what_if import SHARED, Cluster, cluster, facts, fates
 
 
-def asked(world: Cluster, lost: str = "", drained: str = "", **words: Any) -> WhatIfReport:
-    wish = rules_command.parse_rule_options(**words)
+def what_if(world: Cluster, lost: str = "", drained: str = "", **rule_options: Any) -> WhatIfReport:
+    request = rules_command.parse_rule_options(**rule_options)
     return simulate_scenario(
-        facts(world), Scenario(tuple(lost.split()), tuple(drained.split()), "new" if words else "", wish)
+        facts(world), Scenario(tuple(lost.split()), tuple(drained.split()), "new" if rule_options else "", request)
     )
 
 
-def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> None:
-    report = asked(cluster(), lost="pve01")
+def test_what_if_a_node_is_lost_recovers_ha_guests_but_not_non_ha_guests() -> None:
+    report = what_if(cluster(), lost="pve01")
 
     assert fates(report) == {
         100: (OutcomeKind.RECOVERED, "pve03"),
@@ -34,32 +34,32 @@ def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> 
         102: (OutcomeKind.LEFT, None),
         103: (OutcomeKind.STAYS, "pve02"),
     }
-    assert next(one.why for one in report.guests if one.vmid == 102) == "fail over with fab guest.failover pve01"
+    assert next(guest.why for guest in report.guests if guest.vmid == 102) == "fail over with fab guest.failover pve01"
     assert report.exit_code is ExitCode.OK
     assert "ignores memory" in report.estimate[1]
 
 
-def test_from_a_drained_node_they_move_and_those_beside_ha_stay() -> None:
-    report = asked(cluster(), drained="pve01")
+def test_what_if_a_node_is_drained_moves_ha_guests_and_leaves_non_ha_guests() -> None:
+    report = what_if(cluster(), drained="pve01")
 
     assert fates(report)[100] == (OutcomeKind.MOVES, "pve03")
     assert fates(report)[102] == (OutcomeKind.LEFT, "pve01")
 
 
-def test_a_rule_moves_those_that_it_is_about() -> None:
-    report = asked(cluster(), guests="100", prefer="pve02")
+def test_what_if_with_a_new_rule_moves_only_the_guests_of_that_rule() -> None:
+    report = what_if(cluster(), guests="100", prefer="pve02")
 
     assert report.rule == "run vm:100 preferably on pve02"
-    assert {vmid for vmid, (fate, _) in fates(report).items() if fate is OutcomeKind.MOVES} == {100}
+    assert {vmid for vmid, (outcome, _) in fates(report).items() if outcome is OutcomeKind.MOVES} == {100}
 
 
-def test_a_rule_that_would_not_be_followed_is_critical() -> None:
+def test_what_if_reports_a_conflicting_new_rule_as_critical() -> None:
     world = cluster()
     world.node_affinity("pin", "vm:100", "pve01:2,pve02:1")
 
-    report = asked(world, guests="100,101", together=True)
+    report = what_if(world, guests="100,101", together=True)
 
-    assert ([one.code for one in report.findings], report.exit_code) == (["HAV-E-0036"], ExitCode.CRITICAL)
+    assert ([finding.code for finding in report.findings], report.exit_code) == (["HAV-E-0036"], ExitCode.CRITICAL)
 
 
 @pytest.mark.parametrize(
@@ -69,91 +69,93 @@ def test_a_rule_that_would_not_be_followed_is_critical() -> None:
         ("scsi1: local-zfs:vm-100-disk-1,size=4G\n", "pve03 has no replica of the guest's disks"),
     ],
 )
-def test_what_a_guest_needs_of_its_own_node_keeps_it_down(disk: str, why: str) -> None:
+def test_what_if_predicts_that_a_guest_with_a_host_device_or_unreplicated_disk_stays_down(disk: str, why: str) -> None:
     world = cluster()
     world.vm(100, "pve01", SHARED.format(100) + disk, status="running")
 
-    report = asked(world, lost="pve01")
+    report = what_if(world, lost="pve01")
 
-    (stuck,) = [one for one in report.guests if one.fate is OutcomeKind.STUCK]
+    (stuck,) = [guest for guest in report.guests if guest.fate is OutcomeKind.STUCK]
     assert (stuck.vmid, stuck.target, stuck.why) == (100, None, why)
-    assert [one.message for one in report.findings] == ["HA would find no suitable node for vm:100"]
+    assert [finding.message for finding in report.findings] == ["HA would find no suitable node for vm:100"]
 
 
-def test_a_copy_on_the_node_that_ha_chooses_will_do() -> None:
+def test_what_if_predicts_recovery_when_the_node_that_ha_chooses_has_a_replica() -> None:
     world = cluster()
     world.vm(100, "pve01", "scsi1: local-zfs:vm-100-disk-1,size=4G\n", status="running")
     world.job("100-0", "pve03")
 
-    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
+    assert fates(what_if(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
 
 
-def test_a_node_that_would_get_more_than_it_has_is_named() -> None:
+def test_what_if_reports_a_node_whose_memory_would_be_overcommitted() -> None:
     world = cluster()
     world.vm(100, "pve01", f"memory: {60 * 1024}\n", status="running")
 
-    report = asked(world, lost="pve01")
+    report = what_if(world, lost="pve01")
 
-    (row,) = [one for one in report.nodes if not one.fits]
+    (row,) = [node for node in report.nodes if not node.fits]
     assert (row.name, row.guests_before, row.guests_after) == ("pve03", 0, 1)
-    assert [one.code for one in report.findings] == ["HAV-W-0039"]
+    assert [finding.code for finding in report.findings] == ["HAV-W-0039"]
 
 
-def test_without_quorum_nothing_is_started() -> None:
-    report = asked(cluster(), lost="pve01 pve02")
+def test_what_if_predicts_no_recovery_when_the_node_loss_breaks_quorum() -> None:
+    report = what_if(cluster(), lost="pve01 pve02")
 
-    assert {one.fate for one in report.guests if one.under_ha} == {OutcomeKind.STUCK}
-    assert ([one.code for one in report.findings], report.exit_code) == (["HAV-E-0040"], ExitCode.CRITICAL)
+    assert {guest.fate for guest in report.guests if guest.under_ha} == {OutcomeKind.STUCK}
+    assert ([finding.code for finding in report.findings], report.exit_code) == (["HAV-E-0040"], ExitCode.CRITICAL)
 
 
-def test_without_quorum_now_no_node_is_drained() -> None:
+def test_what_if_for_a_drain_reports_that_the_cluster_is_not_quorate() -> None:
     world = cluster()
     world.kill("pve02")
     world.kill("pve03")
 
-    assert "the cluster is not quorate" in [one.message for one in asked(world, drained="pve01").findings]
+    assert "the cluster is not quorate" in [finding.message for finding in what_if(world, drained="pve01").findings]
 
 
-def test_where_ha_was_not_read_nothing_is_foretold() -> None:
+def test_what_if_is_refused_when_the_ha_files_cannot_be_read() -> None:
     world = cluster()
     for node in world.nodes.values():
         node.overrides["ha-files"] = (3, "", "cannot be read")
 
     with pytest.raises(Refused, match="could not be read"):
-        asked(world, lost="pve01")
+        what_if(world, lost="pve01")
 
 
 @pytest.mark.parametrize(
-    ("scheduling", "said"),
+    ("scheduling", "explanation"),
     [("static", "compares the configured memory and CPUs"), ("dynamic", "which cannot be predicted")],
 )
-def test_how_nodes_are_compared_is_said(scheduling: str, said: str) -> None:
+def test_what_if_explains_how_the_static_and_dynamic_schedulers_compare_nodes(
+    scheduling: str, explanation: str
+) -> None:
     world = cluster()
     world.ha.datacenter = f"crs: ha={scheduling}\n"
 
-    assert said in asked(world, lost="pve01").estimate[1]
+    assert explanation in what_if(world, lost="pve01").estimate[1]
 
 
-def test_by_memory_a_guest_goes_where_there_is_more_of_it() -> None:
+def test_what_if_with_the_static_scheduler_picks_the_node_with_less_allocated_memory() -> None:
     world = cluster()
     for vmid in (200, 201, 202):
         world.vm(vmid, "pve02", "memory: 512\n", status="running")
     world.vm(203, "pve03", "memory: 32768\n", status="running")
 
-    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
+    assert fates(what_if(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
     world.ha.datacenter = "crs: ha=static\n"
-    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve02")
+    assert fates(what_if(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve02")
 
 
-def test_a_node_that_there_is_not() -> None:
+def test_what_if_rejects_a_node_that_is_not_in_the_cluster() -> None:
     with pytest.raises(UsageError, match="the cluster has no node pve09"):
-        asked(cluster(), lost="pve09")
+        what_if(cluster(), lost="pve09")
 
 
-def test_its_text_fits_and_tells_the_others_in_a_line() -> None:
+def test_what_if_output_fits_80_columns_and_summarizes_unmoved_resources_in_one_line() -> None:
     out = io.StringIO()
 
-    present(asked(cluster(), lost="pve01"), out=out, width=80)
+    present(what_if(cluster(), lost="pve01"), out=out, width=80)
 
     lines = out.getvalue().splitlines()
     assert max(map(len, lines)) <= 80
@@ -162,7 +164,7 @@ def test_its_text_fits_and_tells_the_others_in_a_line() -> None:
     assert "fab guest.failover pve01" in " ".join(out.getvalue().split()), "a long outcome is wrapped, not cut"
 
 
-def test_the_forecast_grows_linearly_with_the_guests() -> None:
+def test_the_cost_of_what_if_grows_linearly_with_the_number_of_guests() -> None:
     def operations(guests: int) -> int:
         world = Cluster(4)
         names = list(world.nodes)
@@ -171,19 +173,19 @@ def test_the_forecast_grows_linearly_with_the_guests() -> None:
             world.add(f"vm:{vmid}", names[vmid % 4])
             if vmid % 10 == 0:
                 world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
-        seen, supposed = facts(world), Scenario(lost=("pve02",))
+        cluster_facts, scenario = facts(world), Scenario(lost=("pve02",))
         assert (
-            sum(guest.fate is OutcomeKind.RECOVERED for guest in simulate_scenario(seen, supposed).guests)
+            sum(guest.fate is OutcomeKind.RECOVERED for guest in simulate_scenario(cluster_facts, scenario).guests)
             == guests // 4
         )
-        return count_operations(lambda: simulate_scenario(replace(seen), supposed))
+        return count_operations(lambda: simulate_scenario(replace(cluster_facts), scenario))
 
     assert operations(400) <= 12 * operations(40)
 
 
-@pytest.mark.parametrize(("other_runs", "fate"), [(False, OutcomeKind.LEFT), (True, OutcomeKind.RECOVERED)])
+@pytest.mark.parametrize(("other_runs", "outcome"), [(False, OutcomeKind.LEFT), (True, OutcomeKind.RECOVERED)])
 def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced(
-    other_runs: bool, fate: OutcomeKind
+    other_runs: bool, outcome: OutcomeKind
 ) -> None:
     world = Cluster(3)
     world.vm(100, "pve01", SHARED.format(100))
@@ -194,4 +196,4 @@ def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced
         world.node_affinity("home", "vm:101", "pve01", strict=1)
     world.maintenance("pve01")
 
-    assert fates(asked(world, lost="pve01"))[100][0] is fate
+    assert fates(what_if(world, lost="pve01"))[100][0] is outcome
