@@ -1,4 +1,4 @@
-"""What the wizard makes of a preflight and of answers."""
+"""Tests for the stages that the cluster wizard derives from a preflight report and the operator's answers."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ GROWING = replace(NEW, founder="", nodes=(row("pve01", Standing.MEMBER), row("pv
 
 
 def kinds(answers: Answers, report: PreflightReport) -> list[tuple[StageKind, tuple[str, ...]]]:
-    return [(one.kind, one.nodes) for one in wizard.stages(answers, report)]
+    return [(stage.kind, stage.nodes) for stage in wizard.stages(answers, report)]
 
 
-def test_the_node_with_guests_should_begin() -> None:
+def test_the_cluster_wizard_suggests_the_node_with_guests_as_the_first_node() -> None:
     assert wizard.suggested_first_node(NEW) == "pve02"
     assert wizard.suggested_first_node(replace(NEW, nodes=(row("pve01"), row("pve03")))) == "pve01"
 
 
-def test_a_new_cluster_is_begun_then_joined_then_given_its_odd_vote() -> None:
+def test_the_cluster_wizard_plans_create_then_join_then_qdevice_for_a_new_cluster() -> None:
     answers = Answers(("pve01", "pve02"), "pve02", "192.0.2.9")
 
     assert kinds(answers, NEW) == [
@@ -53,28 +53,30 @@ def test_a_new_cluster_is_begun_then_joined_then_given_its_odd_vote() -> None:
     assert wizard.stages(answers, NEW)[0].command == "fab -H pve02 cluster.create prod"
 
 
-def test_started_again_it_does_what_is_left() -> None:
+def test_the_cluster_wizard_plans_only_the_remaining_joins_when_run_again() -> None:
     assert kinds(Answers(("pve01", "pve02", "pve03"), "pve01"), GROWING) == [(StageKind.JOIN, ("pve02", "pve03"))]
     assert kinds(Answers(("pve01",)), GROWING) == []
 
 
 @pytest.mark.parametrize(("nodes", "wanted"), [(("pve02",), True), (("pve02", "pve03"), False)])
-def test_an_even_number_of_nodes_wants_a_qdevice(nodes: tuple[str, ...], wanted: bool) -> None:
+def test_the_cluster_wizard_suggests_a_qdevice_for_an_even_number_of_nodes(
+    nodes: tuple[str, ...], wanted: bool
+) -> None:
     assert wizard.wants_qdevice(Answers(nodes), GROWING) is wanted
 
 
-def test_a_qdevice_makes_way_for_those_who_join_and_is_not_asked_for_again() -> None:
-    there = replace(GROWING, findings=(kind_by_code("PFL-E-0021").finding("prod", "prod has a QDevice"),))
+def test_the_cluster_wizard_joins_with_redo_qdevice_and_does_not_ask_for_an_existing_qdevice() -> None:
+    with_qdevice = replace(GROWING, findings=(kind_by_code("PFL-E-0021").finding("prod", "prod has a QDevice"),))
 
-    (join,) = wizard.stages(Answers(("pve02",)), there)
+    (join,) = wizard.stages(Answers(("pve02",)), with_qdevice)
 
     assert join.command == "fab -H pve02 cluster.join --redo-qdevice"
-    assert not wizard.blocking_findings(there.findings)
-    assert not wizard.wants_qdevice(Answers(("pve02",)), there)
+    assert not wizard.blocking_findings(with_qdevice.findings)
+    assert not wizard.wants_qdevice(Answers(("pve02",)), with_qdevice)
 
 
 @pytest.mark.parametrize(
-    ("answers", "said"),
+    ("answers", "message"),
     [
         (Answers(("pve09",), "pve09"), "pve09 is not a member of cluster prod"),
         (Answers(()), "no nodes were specified"),
@@ -82,13 +84,14 @@ def test_a_qdevice_makes_way_for_those_who_join_and_is_not_asked_for_again() -> 
         (Answers(("pve01",)), "no node was chosen to create it on"),
     ],
 )
-def test_answers_that_do_not_fit(answers: Answers, said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_the_cluster_wizard_rejects_answers_with_unknown_or_missing_nodes(answers: Answers, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         wizard.validate_answers(answers, NEW)
 
 
-def test_the_checklist_follows_the_findings() -> None:
+def test_the_cluster_wizard_checklist_fails_only_the_topic_that_has_a_finding() -> None:
     points = {
-        one.topic: one.well for one in wizard.checklist([kind_by_code("PFL-W-0018").finding("pve02", "clocks differ")])
+        point.topic: point.well
+        for point in wizard.checklist([kind_by_code("PFL-W-0018").finding("pve02", "clocks differ")])
     }
     assert points == {topic: topic is not Topic.CLOCKS for topic in Topic}

@@ -1,4 +1,4 @@
-"""The wizard begins nothing that it could not end: risks are taken first, and what became of each stage is told."""
+"""Tests for the cluster wizard: risks are accepted before the first stage, and each stage's outcome is reported."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from tests.support.network import Network
 from tests.support.world import World
 
 RISK = "PFL-W-0028:pve02/link0"
-"""Packets between the two nodes do not arrive in one piece: cluster.join refuses until that is accepted."""
+"""The finding that full-size packets do not pass between the two nodes. cluster.join refuses until it is accepted."""
 
 
 @pytest.fixture
-def lead(tmp_path: Path) -> Callable[..., WizardReport]:
-    """Two nodes on their own that are to be a cluster."""
+def run_wizard(tmp_path: Path) -> Callable[..., WizardReport]:
+    """Return a function that runs the wizard with an answers file on two standalone nodes."""
     answers = tmp_path / "answers.toml"
     answers.write_text('nodes = ["pve01", "pve02"]\nfirst = "pve01"\n')
 
@@ -47,8 +47,8 @@ def lead(tmp_path: Path) -> Callable[..., WizardReport]:
     return run
 
 
-class Ending:
-    """Lets each stage end at once, as if all had been done already, or with an error; notes what it was asked."""
+class StageRunnerStub:
+    """Records the options of each stage, and either completes the stage immediately or raises the next error."""
 
     def __init__(self, *errors: PvefleetError | None) -> None:
         self.errors = iter(errors)
@@ -64,32 +64,32 @@ class Ending:
 YES = ChangeOptions(yes=True, as_json=True)
 
 
-def test_a_risk_that_a_later_stage_would_refuse_for_stops_it_before_the_first(
-    lead: Callable[..., WizardReport],
+def test_the_cluster_wizard_refuses_before_the_first_stage_if_a_later_stage_would_refuse(
+    run_wizard: Callable[..., WizardReport],
 ) -> None:
-    report = lead()
+    report = run_wizard()
 
     assert report.exit_code is ExitCode.REFUSED
     assert report.refusals == (RISK,)
-    assert [one.outcome for one in report.stages] == [StageOutcome.WOULD] * 2
+    assert [result.outcome for result in report.stages] == [StageOutcome.WOULD] * 2
     shown = io.StringIO()
     print_wizard(report, Console(file=shown, width=200))
     assert f"To accept the risk, add: --accept {RISK}=REASON" in shown.getvalue()
 
 
-def test_one_that_is_accepted_does_not_and_every_stage_takes_what_is_about_it(
-    lead: Callable[..., WizardReport],
+def test_the_cluster_wizard_runs_with_an_accepted_risk_and_shares_the_accept_with_each_stage(
+    run_wizard: Callable[..., WizardReport],
 ) -> None:
-    stages = Ending(None, None)
+    stages = StageRunnerStub(None, None)
 
-    report = confirm_and_run(lead(f"{RISK}=a test", plan=True), YES, stages)
+    report = confirm_and_run(run_wizard(f"{RISK}=a test", plan=True), YES, stages)
 
-    assert (report.exit_code, [one.outcome for one in report.stages]) == (ExitCode.OK, [StageOutcome.DONE] * 2)
-    assert [one.shared_accepts for one in stages.asked] == [True, True]
+    assert (report.exit_code, [result.outcome for result in report.stages]) == (ExitCode.OK, [StageOutcome.DONE] * 2)
+    assert [options.shared_accepts for options in stages.asked] == [True, True]
 
 
 @pytest.mark.parametrize(
-    ("language", "links", "told"),
+    ("language", "links", "expected_texts"),
     [
         ("en", 2, ["[x] corosync has a redundant link", "NODE   LINKS", "pve01  0: 10.77.0.1, 1: 10.78.0.1"]),
         (
@@ -100,23 +100,25 @@ def test_one_that_is_accepted_does_not_and_every_stage_takes_what_is_about_it(
         ("fr", 1, ["[ ] corosync dispose", "NŒUD   LIENS", "pve01  0: 10.77.0.1", "un seul lien corosync", "solution"]),
     ],
 )
-def test_the_plan_has_each_nodes_links_and_warns_of_a_single_one(
-    lead: Callable[..., WizardReport], language: str, links: int, told: list[str]
+def test_the_cluster_wizard_plan_lists_the_links_of_each_node_and_warns_of_a_single_link(
+    run_wizard: Callable[..., WizardReport], language: str, links: int, expected_texts: list[str]
 ) -> None:
-    report = lead(narrow=False, plan=True, links=links, language=language)
+    report = run_wizard(narrow=False, plan=True, links=links, language=language)
 
     assert (report.exit_code, report.refusals) == (ExitCode.OK, ())
-    assert [one.code for one in report.findings if one.code.startswith("ARC")] == ["ARC-W-0003"] * (links == 1)
+    assert [finding.code for finding in report.findings if finding.code.startswith("ARC")] == ["ARC-W-0003"] * (
+        links == 1
+    )
     shown = io.StringIO()
     print_wizard(report, Console(file=shown, width=80))
-    places = [shown.getvalue().find(text) for text in told]
-    assert -1 not in places
-    assert places == sorted(places)
+    positions = [shown.getvalue().find(text) for text in expected_texts]
+    assert -1 not in positions
+    assert positions == sorted(positions)
 
 
 @pytest.fixture
-def asked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., list[str]]:
-    """Two nodes on their own, and somebody who types; the commands that it comes to."""
+def answer_prompts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., list[str]]:
+    """Return a function that answers the wizard's prompts for two standalone nodes and returns the planned commands."""
 
     def run(*lines: str, links: int = 2) -> list[str]:
         world = World(0, links=links)
@@ -125,71 +127,76 @@ def asked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., list
         fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(tmp_path)}, True))
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
         report = wizard(fleet, answers="", language="en", options=ChangeOptions(plan=True))
-        return [one.stage.command for one in report.stages]
+        return [result.stage.command for result in report.stages]
 
     return run
 
 
-ALL = ""
-"""Enter: what is proposed."""
+ENTER = ""
+"""An empty answer, which accepts the default."""
 
 
-def test_the_networks_and_addresses_of_the_inventory_are_proposed(
-    asked: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
+def test_the_cluster_wizard_proposes_the_networks_and_addresses_of_the_inventory(
+    answer_prompts: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert asked(ALL, ALL, ALL, ALL, ALL) == ["fab -H pve01 cluster.create lab", "fab -H pve02 cluster.join"]
-    said = capsys.readouterr().err
-    assert "How many corosync links (networks) should the cluster use? [2]" in said
-    assert "pve02:1=10.78.0.2" in said
+    assert answer_prompts(ENTER, ENTER, ENTER, ENTER, ENTER) == [
+        "fab -H pve01 cluster.create lab",
+        "fab -H pve02 cluster.join",
+    ]
+    stderr = capsys.readouterr().err
+    assert "How many corosync links (networks) should the cluster use? [2]" in stderr
+    assert "pve02:1=10.78.0.2" in stderr
 
 
-def test_one_network_leaves_out_the_second_link(asked: Callable[..., list[str]]) -> None:
-    assert asked(ALL, ALL, "1", ALL, ALL) == [
+def test_the_cluster_wizard_omits_the_second_link_when_one_network_is_chosen(
+    answer_prompts: Callable[..., list[str]],
+) -> None:
+    assert answer_prompts(ENTER, ENTER, "1", ENTER, ENTER) == [
         "fab -H pve01 cluster.create lab --address pve01:0=10.77.0.1 --address pve01:1=none",
         "fab -H pve02 cluster.join --address pve02:0=10.77.0.2 --address pve02:1=none",
     ]
 
 
-def test_a_second_network_that_the_inventory_does_not_have_is_asked_for(
-    asked: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
+def test_the_cluster_wizard_asks_for_the_addresses_of_a_link_that_the_inventory_lacks(
+    answer_prompts: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert asked(ALL, ALL, "2", "10.78.0.1", "10.78.0.2", "pve02:0=10.79.0.2", ALL, links=1) == [
+    assert answer_prompts(ENTER, ENTER, "2", "10.78.0.1", "10.78.0.2", "pve02:0=10.79.0.2", ENTER, links=1) == [
         "fab -H pve01 cluster.create lab --address pve01:0=10.77.0.1 --address pve01:1=10.78.0.1",
         "fab -H pve02 cluster.join --address pve02:0=10.79.0.2 --address pve02:1=10.78.0.2",
     ]
     assert "IP address of pve02 on link 1?" in capsys.readouterr().err
 
 
-def test_each_question_is_explained_when_asked_and_a_wrong_answer_is_asked_again(
-    asked: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
+def test_the_cluster_wizard_explains_each_question_on_request_and_repeats_it_after_bad_input(
+    answer_prompts: Callable[..., list[str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     typed = (
         *("?", "pve07", "pve01 pve02"),
         *("?", "pve07", "pve02"),
         *("?", "many", "9", "2"),
-        *("?", "10.78", "10.78.0.1", ALL),
+        *("?", "10.78", "10.78.0.1", ENTER),
         *("?", "pve02", "pve07:0=10.79.0.2", "pve02:0=10.79", "pve02:0=10.79.0.2"),
-        *("?", "a-name", ALL),
+        *("?", "a-name", ENTER),
     )
 
-    assert asked(*typed, links=1) == [
+    assert answer_prompts(*typed, links=1) == [
         "fab -H pve02 cluster.create lab --address pve02:0=10.79.0.2",
         "fab -H pve01 cluster.join --address pve01:0=10.77.0.1 --address pve01:1=10.78.0.1",
     ]
-    said = capsys.readouterr().err
-    assert (said.count("Recommended: "), said.count("\nExample: ")) == (6, 6)
-    for wrong in (
+    stderr = capsys.readouterr().err
+    assert (stderr.count("Recommended: "), stderr.count("\nExample: ")) == (6, 6)
+    for error in (
         "pve07 is not a valid choice. Choose from: pve01, pve02.",
         "a number from 1 to 8",
         "10.78 is not a valid IP address",
         "pve02 is not in the format NODE:LINK=IP",
         "a-name is not a valid IP address",
     ):
-        assert wrong in said
+        assert error in stderr
 
 
 @pytest.mark.parametrize(("language", "yes"), [("en", "y"), ("fr", "OUI")])
-def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
+def test_the_wizard_confirmation_accepts_only_yes_and_asks_again_after_an_invalid_answer(
     language: str, yes: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def agrees(*lines: str) -> bool:
@@ -204,7 +211,7 @@ def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
 
 
 @pytest.mark.parametrize(
-    ("line", "says"),
+    ("line", "hint"),
     [
         ('node = ["a"]', 'change line 2 to: nodes = ["a"]'),
         ('nodes = "pve01, pve02"', 'change line 2 to: nodes = ["pve01", "pve02"]'),
@@ -212,16 +219,18 @@ def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
         ("links = 2.0", "change line 2 to: links = 2"),
     ],
 )
-def test_a_mistake_in_a_file_of_answers_is_shown_with_the_right_line(tmp_path: Path, line: str, says: str) -> None:
+def test_a_mistake_in_a_wizard_answers_file_is_reported_with_the_corrected_line(
+    tmp_path: Path, line: str, hint: str
+) -> None:
     answers = tmp_path / "answers.toml"
     answers.write_text(f"# answers\n{line}\n")
 
     with pytest.raises(UsageError) as caught:
         wizard(fleet_of(World(1)), answers=str(answers), language="en", options=ChangeOptions(plan=True))
-    assert caught.value.hint.endswith(says)
+    assert caught.value.hint.endswith(hint)
 
 
-def test_so_they_can_be_said_by_a_file(tmp_path: Path) -> None:
+def test_the_cluster_wizard_reads_links_and_addresses_from_an_answers_file(tmp_path: Path) -> None:
     world, answers = World(0), tmp_path / "answers.toml"
     world.newcomer("pve01")
     answers.write_text('nodes = ["pve01"]\nfirst = "pve01"\nlinks = 1\naddresses = ["pve01:0=10.79.0.1"]\n')
@@ -229,14 +238,16 @@ def test_so_they_can_be_said_by_a_file(tmp_path: Path) -> None:
     report = wizard(fleet_of(world), answers=str(answers), language="en", options=ChangeOptions(plan=True))
 
     given = "--address pve01:0=10.79.0.1 --address pve01:1=none"
-    assert [one.stage.command for one in report.stages] == [f"fab -H pve01 cluster.create lab {given}"]
+    assert [result.stage.command for result in report.stages] == [f"fab -H pve01 cluster.create lab {given}"]
     assert "PFL-E-0011:pve01/link0" in report.refusals
 
 
 @pytest.mark.parametrize(
     "line", ['links = "two"', "links = 9", 'addresses = ["pve07:0=10.79.0.1"]', 'addresses = ["pve01:0"]']
 )
-def test_what_no_link_can_be_is_refused(tmp_path: Path, line: str) -> None:
+def test_the_cluster_wizard_rejects_invalid_link_counts_and_addresses_in_an_answers_file(
+    tmp_path: Path, line: str
+) -> None:
     world, answers = World(0), tmp_path / "answers.toml"
     world.newcomer("pve01")
     answers.write_text(f'nodes = ["pve01"]\nfirst = "pve01"\n{line}\n')
@@ -245,11 +256,11 @@ def test_what_no_link_can_be_is_refused(tmp_path: Path, line: str) -> None:
         wizard(fleet_of(world), answers=str(answers), language="en", options=ChangeOptions(plan=True))
 
 
-def test_an_accept_that_is_about_nothing_is_an_error(lead: Callable[..., WizardReport]) -> None:
+def test_the_cluster_wizard_rejects_an_accept_that_matches_no_finding(run_wizard: Callable[..., WizardReport]) -> None:
     with pytest.raises(UsageError, match="does not match any finding"):
-        lead(f"{RISK}=a test", narrow=False, plan=True)
-    # Only the join itself can find this one.
-    assert lead("JOI-W-0002:pve01=a test", narrow=False, plan=True).exit_code is ExitCode.OK
+        run_wizard(f"{RISK}=a test", narrow=False, plan=True)
+    # Only cluster.join can produce this finding, so the wizard cannot reject the accept in advance.
+    assert run_wizard("JOI-W-0002:pve01=a test", narrow=False, plan=True).exit_code is ExitCode.OK
 
 
 @pytest.mark.parametrize(
@@ -259,12 +270,12 @@ def test_an_accept_that_is_about_nothing_is_an_error(lead: Callable[..., WizardR
         (Interrupted("interrupted in the middle"), StageOutcome.BROKEN_OFF, ExitCode.INTERRUPTED),
     ],
 )
-def test_an_error_in_a_stage_does_not_hide_what_was_done(
-    lead: Callable[..., WizardReport], error: PvefleetError, outcome: StageOutcome, code: ExitCode
+def test_the_cluster_wizard_still_reports_completed_stages_when_a_later_stage_raises(
+    run_wizard: Callable[..., WizardReport], error: PvefleetError, outcome: StageOutcome, code: ExitCode
 ) -> None:
-    report = confirm_and_run(lead(narrow=False, plan=True), YES, Ending(None, error))
+    report = confirm_and_run(run_wizard(narrow=False, plan=True), YES, StageRunnerStub(None, error))
 
-    assert [(one.outcome, one.why) for one in report.stages] == [
+    assert [(result.outcome, result.why) for result in report.stages] == [
         (StageOutcome.DONE, ""),
         (outcome, error.message),
     ]

@@ -1,4 +1,4 @@
-"""The HA wizard asks, tells what would happen, and does by the usual commands what it has shown."""
+"""Tests for the HA wizard, which asks questions, shows a forecast, and runs its plan with the regular HA commands."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ LOCAL = "memory: 2048\nscsi0: local:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests with disks and jobs, some of them under HA."""
+    """A cluster model with guest disks, replication jobs and HA resources."""
 
 
-def inhabited(world: HaWorld) -> None:
-    """104 and 105 run, 106 is off; 107 is under HA."""
+def add_guests(world: HaWorld) -> None:
+    """Add the non-HA VMs 104 and 105 (running) and 106 (stopped), and the HA resource vm:107."""
     assert isinstance(world, Cluster | HaCluster)
     for vmid, node, status in ((104, "pve01", "running"), (105, "pve02", "running"), (106, "pve03", "stopped")):
         world.vm(vmid, node, SHARED.format(vmid), status=status)
@@ -43,24 +43,24 @@ def inhabited(world: HaWorld) -> None:
 
 def cluster() -> Cluster:
     world = Cluster(3)
-    inhabited(world)
+    add_guests(world)
     return world
 
 
-def planned(world: Cluster, folder: Path, text: str, language: str = "en") -> HaWizardReport:
-    answers = folder / "answers.toml"
+def planned(world: Cluster, directory: Path, text: str, language: str = "en") -> HaWizardReport:
+    answers = directory / "answers.toml"
     answers.write_text(text)
     return wizard(fleet_of(world), answers=str(answers), language=language, options=ChangeOptions(plan=True))
 
 
 def commands(report: HaWizardReport) -> list[str]:
-    return [one.stage.command for one in report.stages]
+    return [result.stage.command for result in report.stages]
 
 
 PAIR = 'guests = "104,105"\nrestarts = 2\napart = ["104,105"]\nprefer = ["104=pve03,pve01"]\n'
 
 
-def test_answers_become_the_usual_commands(tmp_path: Path) -> None:
+def test_the_ha_wizard_turns_answers_into_ha_add_and_ha_add_rule_commands(tmp_path: Path) -> None:
     report = planned(cluster(), tmp_path, PAIR)
 
     assert commands(report) == [
@@ -71,7 +71,7 @@ def test_answers_become_the_usual_commands(tmp_path: Path) -> None:
     assert (report.exit_code, report.refusals) == (ExitCode.OK, ())
 
 
-def test_the_file_of_answers_in_the_documents_works(tmp_path: Path) -> None:
+def test_the_ha_wizard_accepts_the_example_answers_file_in_the_manual(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/ha.md").read_text()
     (example,) = re.findall(r"```toml\n(# pvefleet ha\.wizard --answers .*?)```", page, re.DOTALL)
     world = cluster()
@@ -87,26 +87,32 @@ def test_the_file_of_answers_in_the_documents_works(tmp_path: Path) -> None:
     assert (report.exit_code, len(report.by_hand)) == (ExitCode.OK, 1)
 
 
-def test_what_happens_if_a_node_is_lost_is_told_with_the_new_guests(tmp_path: Path) -> None:
-    losses = {one.node: one for one in planned(cluster(), tmp_path, PAIR).losses}
+def test_the_ha_wizard_forecast_for_a_node_loss_includes_the_new_resources_and_rules(tmp_path: Path) -> None:
+    losses = {loss.node: loss for loss in planned(cluster(), tmp_path, PAIR).losses}
 
-    assert losses["pve02"].restarted == ("vm:105 -> pve03",), "pve01 has 104, from which it is kept apart"
-    assert [one.down for one in losses.values()] == [(), (), ()]
+    assert losses["pve02"].restarted == ("vm:105 -> pve03",), "105 is kept apart from 104, which runs on pve01"
+    assert [loss.down for loss in losses.values()] == [(), (), ()]
 
 
-def test_a_guest_that_no_other_node_can_run_is_told_of(tmp_path: Path) -> None:
+def test_the_ha_wizard_warns_about_a_guest_that_no_other_node_can_run(tmp_path: Path) -> None:
     world = cluster()
     world.vm(104, "pve01", LOCAL.format(104), status="running")
 
     report = planned(world, tmp_path, 'guests = "104"')
 
-    assert [(one.code, one.subject) for one in report.findings] == [("HAV-W-0034", "104"), ("HAV-W-0038", "lab")]
-    assert {one.practice: one.well for one in report.practices if not one.well} == {"disks": False, "room": False}
-    lost = next(one for one in report.losses if one.node == "pve01")
+    assert [(finding.code, finding.subject) for finding in report.findings] == [
+        ("HAV-W-0034", "104"),
+        ("HAV-W-0038", "lab"),
+    ]
+    assert {point.practice: point.well for point in report.practices if not point.well} == {
+        "disks": False,
+        "room": False,
+    }
+    lost = next(loss for loss in report.losses if loss.node == "pve01")
     assert lost.down == ("vm:104: disk scsi0 is on local storage local, which is not ZFS",)
 
 
-def test_rules_that_contradict_one_another_are_refused_before_anything_is_done(tmp_path: Path) -> None:
+def test_the_ha_wizard_refuses_conflicting_rules_before_it_changes_anything(tmp_path: Path) -> None:
     report = planned(cluster(), tmp_path, 'guests = "104,105"\napart = ["104,105"]\ntogether = ["104,105"]\n')
 
     assert (report.exit_code, report.refusals) == (ExitCode.REFUSED, ("HAV-E-0036:together-104-105",))
@@ -123,12 +129,14 @@ def test_rules_that_contradict_one_another_are_refused_before_anything_is_done(t
         ('guest = "104"', "unknown key"),
     ],
 )
-def test_answers_that_do_not_fit(tmp_path: Path, text: str, error: str) -> None:
+def test_the_ha_wizard_rejects_invalid_keys_and_values_in_an_answers_file(
+    tmp_path: Path, text: str, error: str
+) -> None:
     with pytest.raises(UsageError, match=error):
         planned(cluster(), tmp_path, text)
 
 
-def test_version_8_has_groups_and_keeps_no_guests_apart(tmp_path: Path) -> None:
+def test_the_ha_wizard_on_version_8_creates_groups_and_refuses_resource_affinity(tmp_path: Path) -> None:
     world = cluster()
     for node in world.nodes.values():
         node.version = "8.4.14"
@@ -141,16 +149,16 @@ def test_version_8_has_groups_and_keeps_no_guests_apart(tmp_path: Path) -> None:
         planned(world, tmp_path, PAIR)
 
 
-def test_what_no_task_does_is_left_to_the_operator(tmp_path: Path) -> None:
+def test_the_ha_wizard_leaves_the_shutdown_policy_to_the_operator_as_a_manual_command(tmp_path: Path) -> None:
     report = planned(cluster(), tmp_path, 'guests = "104"\nshutdown = "migrate"')
 
     assert report.by_hand == ("On pve01: pvesh set /cluster/options --ha shutdown_policy=migrate",)
 
 
 @pytest.mark.slow
-def test_it_does_all_that_it_has_shown_and_nothing_when_started_again(tmp_path: Path) -> None:
+def test_the_ha_wizard_runs_all_planned_stages_and_has_nothing_to_do_on_a_second_run(tmp_path: Path) -> None:
     world = HaCluster(3)
-    inhabited(world)
+    add_guests(world)
     stage = ha_stage.staged(tmp_path / "stage", world)
     answers = tmp_path / "answers.toml"
     answers.write_text('guests = "104,105"\napart = ["104,105"]\nprefer = ["104=pve01"]\n')
@@ -158,7 +166,7 @@ def test_it_does_all_that_it_has_shown_and_nothing_when_started_again(tmp_path: 
 
     report = wizard(fleet, answers=str(answers), language="en", options=options)
 
-    assert [(one.outcome, one.why) for one in report.stages] == [(StageOutcome.DONE, "")] * 3
+    assert [(result.outcome, result.why) for result in report.stages] == [(StageOutcome.DONE, "")] * 3
     assert asked(stage) == [
         "ha-manager add vm:104 --state started",
         "ha-manager add vm:105 --state started",
@@ -172,13 +180,13 @@ def test_it_does_all_that_it_has_shown_and_nothing_when_started_again(tmp_path: 
     assert "Estimated outcome" not in summary.getvalue(), "the plan has already shown the forecast"
 
 
-ALL = ""
-"""Enter: what is proposed."""
+ENTER = ""
+"""An empty answer, which accepts the default."""
 
 
 @pytest.fixture
-def typed(monkeypatch: pytest.MonkeyPatch) -> Callable[..., HaWizardReport]:
-    """Somebody at a terminal."""
+def answer_prompts(monkeypatch: pytest.MonkeyPatch) -> Callable[..., HaWizardReport]:
+    """Return a function that runs the wizard on a terminal with the given input lines."""
 
     def run(*lines: str, language: str = "en") -> HaWizardReport:
         fleet = replace(fleet_of(cluster()), environment=WorldEnvironment({}, True))
@@ -188,15 +196,17 @@ def typed(monkeypatch: pytest.MonkeyPatch) -> Callable[..., HaWizardReport]:
     return run
 
 
-def test_enter_takes_those_that_run(typed: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]) -> None:
-    assert commands(typed(ALL, ALL, ALL, ALL, ALL, ALL)) == ["fab ha.add 104,105"]
-    said = capsys.readouterr().err
-    assert "Which guests should HA manage? [104,105]" in said
-    assert "107 vm107 (pve03, running, HA)" in said
+def test_the_ha_wizard_defaults_to_the_running_non_ha_guests(
+    answer_prompts: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert commands(answer_prompts(ENTER, ENTER, ENTER, ENTER, ENTER, ENTER)) == ["fab ha.add 104,105"]
+    stderr = capsys.readouterr().err
+    assert "Which guests should HA manage? [104,105]" in stderr
+    assert "107 vm107 (pve03, running, HA)" in stderr
 
 
-def test_each_question_is_explained_and_a_wrong_answer_asked_again(
-    typed: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]
+def test_the_ha_wizard_explains_each_question_on_request_and_repeats_it_after_bad_input(
+    answer_prompts: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]
 ) -> None:
     lines = (
         *("?", "999", "104,105,106"),
@@ -208,7 +218,7 @@ def test_each_question_is_explained_and_a_wrong_answer_asked_again(
         *("?", "later", "migrate"),
     )
 
-    report = typed(*lines)
+    report = answer_prompts(*lines)
 
     assert commands(report) == [
         "fab ha.add 104,105,106 --state started --max-restart 2",
@@ -216,9 +226,9 @@ def test_each_question_is_explained_and_a_wrong_answer_asked_again(
         "fab ha.add-rule apart-104-105 --guests 104,105 --apart",
         "fab ha.add-rule prefer-104 --guests 104 --prefer pve03",
     ]
-    said = capsys.readouterr().err
-    assert (said.count("Recommended: "), said.count("Default: "), said.count("Example: ")) == (6, 1, 7)
-    for wrong in (
+    stderr = capsys.readouterr().err
+    assert (stderr.count("Recommended: "), stderr.count("Default: "), stderr.count("Example: ")) == (6, 1, 7)
+    for error in (
         "guest 999 does not exist",
         "Type y for yes",
         "a number from 0 to 10",
@@ -227,13 +237,13 @@ def test_each_question_is_explained_and_a_wrong_answer_asked_again(
         "no node pve09",
         "later is not a valid choice",
     ):
-        assert wrong in said
+        assert error in stderr
 
 
-def test_in_french_everything_but_commands_is_french(
-    typed: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]
+def test_the_ha_wizard_in_french_translates_everything_except_commands(
+    answer_prompts: Callable[..., HaWizardReport], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    report = typed(ALL, ALL, ALL, ALL, ALL, ALL, language="fr")
+    report = answer_prompts(ENTER, ENTER, ENTER, ENTER, ENTER, ENTER, language="fr")
 
     assert "Quels invités la HA doit-elle gérer ? [104,105]" in capsys.readouterr().err
     out = io.StringIO()

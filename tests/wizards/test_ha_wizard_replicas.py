@@ -64,14 +64,14 @@ def staying_down(report: HaWizardReport) -> list[str]:
     return [guest for loss in report.losses for guest in loss.down]
 
 
-def test_disks_check_fails_for_a_guest_with_replicas_on_only_some_nodes(tmp_path: Path) -> None:
+def test_ha_wizard_disks_check_fails_for_a_guest_with_replicas_on_only_some_nodes(tmp_path: Path) -> None:
     report = planned(cluster(), tmp_path, ADD_101)
 
     assert not disks_check_passes(report)
     assert ("REP-W-0020", "vm:101") in {(finding.code, finding.subject) for finding in report.findings}
 
 
-def test_disks_check_fails_for_an_existing_resource_without_replicas(tmp_path: Path) -> None:
+def test_ha_wizard_disks_check_fails_for_an_existing_resource_without_replicas(tmp_path: Path) -> None:
     world = Cluster(3)
     add_vm(world, 101, "pve01", "pve02", "pve03")
     assert disks_check_passes(planned(world, tmp_path, ADD_101))
@@ -82,7 +82,7 @@ def test_disks_check_fails_for_an_existing_resource_without_replicas(tmp_path: P
     assert not disks_check_passes(planned(world, tmp_path, ADD_101))
 
 
-def test_forecast_names_the_replica_of_a_guest_that_stays_down(tmp_path: Path) -> None:
+def test_ha_wizard_forecast_names_the_replica_node_of_a_guest_that_stays_down(tmp_path: Path) -> None:
     (line,) = staying_down(planned(cluster(), tmp_path, ADD_101))
 
     assert line.startswith("vm:101: ")
@@ -90,7 +90,7 @@ def test_forecast_names_the_replica_of_a_guest_that_stays_down(tmp_path: Path) -
     assert line.endswith("(the guest is replicated to pve03)")
 
 
-def test_warning_names_the_guests_of_every_node(tmp_path: Path) -> None:
+def test_ha_wizard_warning_names_the_unrecoverable_guests_of_every_node(tmp_path: Path) -> None:
     world = cluster()
     add_vm(world, 102, "pve02")
     add_vm(world, 103, "pve03")
@@ -101,7 +101,7 @@ def test_warning_names_the_guests_of_every_node(tmp_path: Path) -> None:
     assert warning.message.endswith("vm:101, vm:102, vm:103")
 
 
-def test_answers_file_without_the_new_key_creates_no_rule(tmp_path: Path) -> None:
+def test_ha_wizard_creates_no_rule_if_the_answers_file_omits_restrict_to_replicas(tmp_path: Path) -> None:
     report = planned(cluster(), tmp_path, ADD_101)
 
     assert (commands(report), report.exit_code) == (["fab ha.add 101"], ExitCode.OK)
@@ -116,7 +116,7 @@ def test_strict_rule_makes_ha_recover_the_guest_on_its_replica_node(tmp_path: Pa
     assert (disks_check_passes(report), report.findings, report.moves) == (True, (), ())
 
 
-def test_strict_rule_takes_over_the_preference_of_its_guest(tmp_path: Path) -> None:
+def test_ha_wizard_merges_the_node_preference_of_a_guest_into_its_strict_replica_rule(tmp_path: Path) -> None:
     world = cluster()
     add_vm(world, 102, "pve02", "pve01", "pve03")
 
@@ -132,7 +132,7 @@ def test_strict_rule_takes_over_the_preference_of_its_guest(tmp_path: Path) -> N
     assert screen.getvalue().splitlines()[-1].startswith("Impact: HA moves vm:101 -> pve03")
 
 
-def test_guests_that_are_kept_together_share_one_strict_rule(tmp_path: Path) -> None:
+def test_ha_wizard_gives_guests_that_are_kept_together_one_strict_replica_rule(tmp_path: Path) -> None:
     world = cluster()
     add_vm(world, 102, "pve01", "pve02", "pve03")
 
@@ -142,7 +142,7 @@ def test_guests_that_are_kept_together_share_one_strict_rule(tmp_path: Path) -> 
     assert (report.refusals, staying_down(report)) == ((), [])
 
 
-def test_second_run_finds_its_own_rule_and_has_nothing_to_do(tmp_path: Path) -> None:
+def test_ha_wizard_recognizes_its_existing_replica_rule_and_has_nothing_to_do(tmp_path: Path) -> None:
     world = cluster()
     world.add("vm:101", "pve01")
     world.ha.rules = "node-affinity: replicas-101\n\tnodes pve01:2,pve03:1\n\tresources vm:101\n\tstrict 1\n"
@@ -152,7 +152,7 @@ def test_second_run_finds_its_own_rule_and_has_nothing_to_do(tmp_path: Path) -> 
     assert (commands(report), report.exit_code) == ([], ExitCode.OK)
 
 
-def test_guest_with_another_node_affinity_rule_keeps_it_and_its_warning(tmp_path: Path) -> None:
+def test_ha_wizard_keeps_an_existing_node_affinity_rule_and_still_fails_the_disks_check(tmp_path: Path) -> None:
     world = cluster()
     world.add("vm:101", "pve01")
     world.ha.rules = "node-affinity: home\n\tnodes pve01\n\tresources vm:101\n"
@@ -162,7 +162,7 @@ def test_guest_with_another_node_affinity_rule_keeps_it_and_its_warning(tmp_path
     assert (commands(report), report.exit_code, disks_check_passes(report)) == ([], ExitCode.OK, False)
 
 
-def test_version_8_gets_a_restricted_group(tmp_path: Path) -> None:
+def test_ha_wizard_restricts_a_guest_to_its_replica_nodes_with_a_group_on_version_8(tmp_path: Path) -> None:
     world = cluster()
     for node in world.nodes.values():
         node.version = "8.4.14"
@@ -174,7 +174,7 @@ def test_version_8_gets_a_restricted_group(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("answer", "restricted"), [("", "101,102"), ("n", "")])
-def test_wizard_offers_the_rule_for_new_and_existing_resources(
+def test_ha_wizard_offers_the_strict_replica_rule_for_new_and_existing_resources(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], answer: str, restricted: str
 ) -> None:
     world = cluster()
@@ -188,7 +188,7 @@ def test_wizard_offers_the_rule_for_new_and_existing_resources(
     assert disks_check_passes(report) is bool(restricted)
 
 
-def test_help_for_the_shutdown_policy_names_the_default_that_enter_takes(
+def test_ha_wizard_help_for_the_shutdown_policy_names_the_default_answer(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     report = answered(cluster(), monkeypatch, "101", "", "", "", "?", "")
