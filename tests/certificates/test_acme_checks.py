@@ -1,4 +1,4 @@
-"""What the nodes order at an ACME authority, and with whose accounts."""
+"""Tests for the report of ACME accounts and certificate orders."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pvefleet.facts.certificates import CERTIFICATES
 from tests.support.world import World
 
 
-def test_accounts_are_the_clusters_not_those_of_a_node_that_is_still_to_join() -> None:
+def test_the_acme_report_lists_the_cluster_accounts_and_not_those_of_an_unjoined_node() -> None:
     world = World(2)
     world.newcomer("pve03").overrides["acme"] = (0, f"account own {STAGING}\n", "")
     for name in ("pve01", "pve02"):
@@ -17,4 +17,4 @@ def test_accounts_are_the_clusters_not_those_of_a_node_that_is_still_to_join() -
 
     report = acme_report(world.facts(ACME, CERTIFICATES))
 
-    assert [one.name for one in report.accounts] == ["shared"]
+    assert [account.name for account in report.accounts] == ["shared"]

@@ -1,4 +1,4 @@
-"""What is wrong with a command line about certificates is said before anything is looked at."""
+"""Tests that the certificate commands reject invalid arguments before they read any node."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.support.world import World
 
 
 class NextWeek(Environment):
-    """By then the certificate has ended."""
+    """An environment whose clock is past the expiry of the test certificate."""
 
     def clock(self) -> float:
         """Return a time that is a week ahead."""
         return Environment.clock(self) + 7 * 86400
 
 
-def test_a_certificate_that_has_ended_is_not_set(tmp_path: Path) -> None:
+def test_cert_set_rejects_an_expired_certificate(tmp_path: Path) -> None:
     pem, fleet = str(write_self_signed(tmp_path / "pve01.pem")), fleet_of(World(2), "pve01")
 
     assert certificates.set_certificate(fleet, pem, pem).node == "pve01"
@@ -31,7 +31,7 @@ def test_a_certificate_that_has_ended_is_not_set(tmp_path: Path) -> None:
         certificates.set_certificate(replace(fleet, environment=NextWeek({}, False)), pem, pem)
 
 
-def test_a_new_authority_is_for_all_nodes() -> None:
+def test_renew_certs_rejects_a_new_ca_when_only_some_nodes_are_selected() -> None:
     assert certificates.renew_certificates(fleet_of(World(2)), authority=True).authority
     with pytest.raises(UsageError, match="cannot use --authority with -H"):
         certificates.renew_certificates(fleet_of(World(2), "pve01"), authority=True)

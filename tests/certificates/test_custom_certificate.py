@@ -1,4 +1,7 @@
-"""cluster.cert-set and cert-delete in memory: the key is proven, served, and nowhere but where it belongs."""
+"""Tests for cluster.cert-set and cluster.cert-delete on an in-memory cluster.
+
+The private key is verified, the certificate is served, and the key is stored only in its proper file.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +24,16 @@ from tests.support.takeover import take_up
 from tests.support.tls import write_self_signed
 
 RUN = "20261121-032104-0001"
-OWN = DeleteCertificate("pve02")
+DELETE_ON_PVE02 = DeleteCertificate("pve02")
 
 
 @pytest.fixture
 def pem(tmp_path: Path) -> str:
-    """A private key and its certificate."""
+    """Return a private key and its certificate in PEM format."""
     return write_self_signed(tmp_path / "both.pem").read_text()
 
 
-def meant(pem: str) -> SetCertificate:
+def set_on_pve02(pem: str) -> SetCertificate:
     chain = pem[pem.index("-----BEGIN CERTIFICATE") :]
     return SetCertificate(node="pve02", chain=chain, fingerprint=fingerprint(pem), about="BMC", key="own.key")
 
@@ -46,50 +49,52 @@ def with_key(process: Process, key: str) -> RunContext:
     return replace(process.site(), read_secret=lambda _name: key.encode())
 
 
-def kept(stage: CertificateStage, text: str) -> list[str]:
-    """Every file of the nodes and of this machine that holds a text."""
+def files_containing(stage: CertificateStage, text: str) -> list[str]:
+    """Return every file on the nodes and on the workstation that contains *text*."""
     files = (path for path in stage.root.rglob("*") if path.is_file())
     return sorted(str(path.relative_to(stage.root)) for path in files if text.encode() in path.read_bytes())
 
 
-def test_it_is_served_and_its_key_is_in_one_place(tmp_path: Path, pem: str) -> None:
+def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp_path: Path, pem: str) -> None:
     stage = staged(tmp_path / "stage")
 
-    report = run(stage.process("one"), meant(pem), pem)
+    report = run(stage.process("one"), set_on_pve02(pem), pem)
 
     assert report.state is RunState.DONE, report.steps
     assert stage.served["pve02"] == fingerprint(pem)
-    assert kept(stage, pem.splitlines()[1]) == ["pve/nodes/pve02/pveproxy-ssl.key"]
+    assert files_containing(stage, pem.splitlines()[1]) == ["pve/nodes/pve02/pveproxy-ssl.key"]
 
 
-def test_a_key_of_another_certificate_changes_nothing(tmp_path: Path, pem: str) -> None:
+def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Path, pem: str) -> None:
     stage = staged(tmp_path / "stage")
     other = write_self_signed(tmp_path / "other.pem").read_text()
 
-    report = run(stage.process("one"), meant(pem), other)
+    report = run(stage.process("one"), set_on_pve02(pem), other)
 
     assert report.state is RunState.REFUSED
     assert "the private key does not match the certificate" in report.steps[0].why
     assert stage.served["pve02"] == stage.mark("pve02", NODE)
-    assert kept(stage, other.splitlines()[1]) == []
+    assert files_containing(stage, other.splitlines()[1]) == []
 
 
-def test_a_key_with_a_passphrase_changes_nothing(tmp_path: Path, pem: str) -> None:
+def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path, pem: str) -> None:
     stage = staged(tmp_path / "stage")
     key = serialization.load_pem_private_key(pem.encode(), password=None)
     kind, locked = serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"hunter2")
 
-    report = run(stage.process("one"), meant(pem), key.private_bytes(serialization.Encoding.PEM, kind, locked).decode())
+    report = run(
+        stage.process("one"), set_on_pve02(pem), key.private_bytes(serialization.Encoding.PEM, kind, locked).decode()
+    )
 
     assert report.state is RunState.REFUSED
     assert "or is protected by a passphrase" in report.steps[0].why
     assert stage.served["pve02"] == stage.mark("pve02", NODE)
 
 
-def test_undone_the_nodes_own_is_served_again(tmp_path: Path, pem: str) -> None:
+def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem: str) -> None:
     stage = staged(tmp_path / "stage")
     stage.deaf = ("pve02",)
-    assert run(stage.process("one"), meant(pem), pem).state is RunState.STUCK
+    assert run(stage.process("one"), set_on_pve02(pem), pem).state is RunState.STUCK
     stage.deaf = ()
 
     report = take_up(stage.process("two"), SetCertificate, runs.undo, sweep="undone")
@@ -99,16 +104,18 @@ def test_undone_the_nodes_own_is_served_again(tmp_path: Path, pem: str) -> None:
     assert stage.served["pve02"] == stage.mark("pve02", NODE)
 
 
-def test_one_that_was_deleted_comes_back_out_of_the_nodes_backup(tmp_path: Path, pem: str) -> None:
+def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_the_node(
+    tmp_path: Path, pem: str
+) -> None:
     stage = staged(tmp_path / "stage")
-    run(stage.process("one"), meant(pem), pem)
+    run(stage.process("one"), set_on_pve02(pem), pem)
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}/etc/pve/nodes/{os.uname().nodename}"
     backup.mkdir(parents=True)
     for kind in ("pem", "key"):
         (backup / f"pveproxy-ssl.{kind}").write_text((stage.pve / f"nodes/pve02/pveproxy-ssl.{kind}").read_text())
     stage.deaf = ("pve02",)
     site = stage.process("two").site()
-    plan = planning.plan(OWN, site.observe(OWN.reads), ())
+    plan = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ())
     assert runs.start(plan, site, "20261121-032204-0002").state is RunState.STUCK
     stage.deaf = ()
 
@@ -119,9 +126,9 @@ def test_one_that_was_deleted_comes_back_out_of_the_nodes_backup(tmp_path: Path,
     assert stage.mark("pve02", CUSTOM) == stage.served["pve02"] == fingerprint(pem)
 
 
-def test_without_one_there_is_nothing_to_delete(tmp_path: Path) -> None:
+def test_cert_delete_has_nothing_to_do_on_a_node_without_a_custom_certificate(tmp_path: Path) -> None:
     site = staged(tmp_path / "stage").process("one").site()
 
-    report = planning.plan(OWN, site.observe(OWN.reads), ()).report
+    report = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ()).report
     assert (report.steps, report.refusals, report.exit_code) == ((), (), 0)
     assert report.idle == "pve02 has no custom certificate"

@@ -1,4 +1,4 @@
-"""Both halves of each key pair are checked, and a renewal never replaces the CA unasked."""
+"""Tests that private keys are checked against their public keys, and that a renewal replaces the CA only on request."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ def states_after(script: str, root: Path) -> list[str]:
     subprocess.run(["/bin/sh", "-ec", script], cwd=root, check=True, capture_output=True, timeout=HANGS)
     shell = key_pairs.SOURCE.shell.replace("/root/", "/ROOT/").replace("/etc/", f"{root}/etc/")
     source = replace(key_pairs.SOURCE, shell=shell.replace("/ROOT/", f"{root}/root/"), seconds=HANGS)
-    seen = key_pairs.parse_key_pairs(run(source))
-    assert seen is not None
-    return [pair.state for pair in seen.value or ()]
+    reading = key_pairs.parse_key_pairs(run(source))
+    assert reading is not None
+    return [pair.state for pair in reading.value or ()]
 
 
-def test_real_keys_are_compared_with_their_public_halves(tmp_path: Path) -> None:
+def test_the_key_pair_script_detects_matching_missing_mismatched_and_unreadable_keys(tmp_path: Path) -> None:
     assert states_after(FILES, tmp_path) == ["matches"] * 6
     assert states_after(DAMAGE, tmp_path) == ["missing", "differs", "missing", "unreadable", "unreadable", "differs"]
 

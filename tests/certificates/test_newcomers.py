@@ -1,4 +1,4 @@
-"""What is the cluster's is not done to nodes that hosts.toml lists and that are still to join."""
+"""Tests that certificate procedures skip nodes that are listed in hosts.toml but have not joined the cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.world import World
         (AddAcmePlugin(plugin="new", api="cf", data="cf.env"), {"pve01"}),
     ],
 )
-def test_it_is_done_to_members_alone(procedure: Any, nodes: set[str]) -> None:
+def test_certificate_and_acme_procedures_run_only_on_cluster_members(procedure: Any, nodes: set[str]) -> None:
     world = World(2)
     world.newcomer("pve03")
     world.listed = ["pve03", "pve01", "pve02"]
@@ -36,7 +36,7 @@ def test_it_is_done_to_members_alone(procedure: Any, nodes: set[str]) -> None:
     assert {line.partition(":")[0] for step in report.steps for line in step.commands} == nodes
 
 
-def test_one_that_is_named_is_told_why_not() -> None:
+def test_renew_certs_refuses_a_named_node_that_has_not_joined_the_cluster() -> None:
     world = World(2)
     world.newcomer("pve03")
 

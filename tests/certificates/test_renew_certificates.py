@@ -1,4 +1,7 @@
-"""cluster.renew-certs in memory: one node after another, proven by what is served; a new authority signs for all."""
+"""Tests for cluster.renew-certs on an in-memory cluster.
+
+Nodes are renewed one at a time and verified by the certificate that they serve. A new CA signs for all nodes.
+"""
 
 from __future__ import annotations
 
@@ -28,37 +31,37 @@ def start(process: Process, procedure: RenewCertificates = ALL) -> RunReport:
     return runs.start(planned(process, procedure), process.site(), RUN)
 
 
-def marks(stage: CertificateStage) -> dict[str, str]:
+def fingerprints(stage: CertificateStage) -> dict[str, str]:
     return {name: stage.mark(name, NODE) for name in NODES}
 
 
-def test_every_node_gets_one_and_serves_it(tmp_path: Path) -> None:
+def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    before, authority = marks(stage), stage.mark("pve01", AUTHORITY)
+    before, authority = fingerprints(stage), stage.mark("pve01", AUTHORITY)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert all(marks(stage)[name] != before[name] for name in NODES)
-    assert stage.served == marks(stage)
+    assert all(fingerprints(stage)[name] != before[name] for name in NODES)
+    assert stage.served == fingerprints(stage)
     assert stage.mark("pve01", AUTHORITY) == authority
 
 
-def test_a_pveproxy_that_goes_on_with_the_old_one_stops_the_rest(tmp_path: Path) -> None:
+def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certificate(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", deaf=("pve02",))
-    before = marks(stage)
+    before = fingerprints(stage)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert [(one.phase, "still serves a different certificate" in one.why) for one in report.steps][1] == (
+    assert [(step.phase, "still serves a different certificate" in step.why) for step in report.steps][1] == (
         "stuck",
         True,
     )
-    assert marks(stage)["pve03"] == before["pve03"]
+    assert fingerprints(stage)["pve03"] == before["pve03"]
 
 
-def test_a_custom_certificate_stays_and_is_served(tmp_path: Path) -> None:
+def test_renew_certs_keeps_a_custom_certificate_in_place_and_served(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.file("pve02", CUSTOM).write_text("FE")
     stage.reload("pve02")
@@ -68,7 +71,7 @@ def test_a_custom_certificate_stays_and_is_served(tmp_path: Path) -> None:
     assert (stage.mark("pve02", CUSTOM), stage.served["pve02"]) == ("FE", "FE")
 
 
-def test_a_new_authority_signs_for_everybody(tmp_path: Path) -> None:
+def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that_ca(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     old = stage.mark("pve01", AUTHORITY)
 
@@ -81,7 +84,7 @@ def test_a_new_authority_signs_for_everybody(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("spoil", "why"),
+    ("overrides", "why"),
     [
         (
             {"certificates": (0, shown(NODE) + shown(AUTHORITY, ends="Nov 30 00:00:00 2026 GMT"), "")},
@@ -91,29 +94,31 @@ def test_a_new_authority_signs_for_everybody(tmp_path: Path) -> None:
         ({"certificates": (1, "", "unable to load certificate")}, "could not be read"),
     ],
 )
-def test_it_is_refused_where_it_could_not_end_well(tmp_path: Path, spoil: dict[str, object], why: str) -> None:
+def test_renew_certs_is_refused_for_an_expiring_ca_read_only_pmxcfs_or_unreadable_certificates(
+    tmp_path: Path, overrides: dict[str, object], why: str
+) -> None:
     stage = staged(tmp_path / "stage")
-    stage.world["pve01"].overrides |= spoil  # type: ignore[arg-type]
+    stage.world["pve01"].overrides |= overrides  # type: ignore[arg-type]
 
     refusals = planned(stage.process("one"), ALL).report.refusals
 
-    assert [why in one for one in refusals] == [True]
+    assert [why in refusal for refusal in refusals] == [True]
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("authority", [False, True])
-def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, authority: bool) -> None:
+def test_renew_certs_can_be_resumed_from_every_kill_point(tmp_path: Path, authority: bool) -> None:
     procedure = RenewCertificates(authority=authority)
     points = KillPoints(staged(tmp_path / "calm"))
     start(points.process, procedure)
 
-    for moment in points.each(5):
-        stage = staged(tmp_path / f"killed-{moment}")
-        before = marks(stage)
+    for kill_point in points.each(5):
+        stage = staged(tmp_path / f"killed-{kill_point}")
+        before = fingerprints(stage)
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment), procedure)
+            start(stage.process("one", kill_at=kill_point), procedure)
         report = take_up(stage.process("two"), RenewCertificates)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert all(marks(stage)[name] != before[name] for name in NODES), moment
-            assert stage.served == marks(stage), moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert all(fingerprints(stage)[name] != before[name] for name in NODES), kill_point
+            assert stage.served == fingerprints(stage), kill_point

@@ -1,4 +1,4 @@
-"""``cluster.certs`` as text: whose each certificate is, on the narrowest terminal too."""
+"""Tests for the text output of ``cluster.certs``, which shows subject and issuer and fits narrow terminals."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.world import World
 
 
 def table(width: int) -> list[str]:
-    """The second node has a certificate of another authority as well."""
+    """Return the certificate table of a cluster whose second node also has a custom certificate from another CA."""
     world = World(2)
     own = shown(NODE, name="pve02.lab.test").replace("DNS:localhost", "DNS:localhost, DNS:pve02, IP Address:10.77.0.2")
     custom = shown(CUSTOM, mark="CD", name="cluster.example.com", issuer="C=US,O=Let's Encrypt,CN=R11")
@@ -22,11 +22,11 @@ def table(width: int) -> list[str]:
     out = io.StringIO()
     present(certificates_report(world.facts(CERTIFICATES)), as_json=False, out=out, width=width)
     lines = out.getvalue().splitlines()
-    start = next(at for at, line in enumerate(lines) if line.startswith("NODE"))
+    start = next(index for index, line in enumerate(lines) if line.startswith("NODE"))
     return lines[start : start + 4]
 
 
-def test_eighty_columns_have_subject_and_issuer() -> None:
+def test_cluster_certs_shows_subject_and_issuer_at_80_columns() -> None:
     assert table(80) == [
         "NODE   FILE              SERVED  DAYS LEFT  SUBJECT              ISSUER",
         "pve01  pve-ssl.pem       yes           733  pve01.lab.test       cluster CA",
@@ -35,12 +35,12 @@ def test_eighty_columns_have_subject_and_issuer() -> None:
     ]
 
 
-def test_a_wider_terminal_has_the_other_names_as_well() -> None:
+def test_cluster_certs_also_shows_the_alternative_names_at_120_columns() -> None:
     heading, _, own, _ = table(120)
     assert heading.endswith("ISSUER      ALT NAMES")
     assert own.endswith("cluster CA  pve02 10.77.0.2")
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 100])
-def test_no_line_is_wider_than_the_terminal(width: int) -> None:
+def test_the_cluster_certs_table_is_never_wider_than_the_terminal(width: int) -> None:
     assert max(map(len, table(width))) <= width
