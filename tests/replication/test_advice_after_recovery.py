@@ -16,8 +16,11 @@ DISABLE = f"{PROGRAM} replication.disable 105-0"
 LOST_NODE = f"{PROGRAM} runbook.run lost-node --set node=pve03"
 
 
-def recovered(*, jobs_reversed: bool) -> ClusterWithHa:
-    """HA has recovered VM 105 of the dead pve03 on pve01. It was replicated to both other nodes."""
+def cluster_after_recovery(*, jobs_reversed: bool) -> ClusterWithHa:
+    """Return a cluster in which HA has recovered VM 105 from the dead pve03 on pve01.
+
+    The VM was replicated from pve03 to both other nodes.
+    """
     world = ClusterWithHa(3)
     world.vm(105, "pve01", "scsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
     copied(world, 105, "pve01", "pve02", "pve03")
@@ -29,14 +32,14 @@ def recovered(*, jobs_reversed: bool) -> ClusterWithHa:
     return world
 
 
-def test_status_gives_one_piece_of_advice_before_the_jobs_are_reversed() -> None:
-    findings = cluster_status(fleet_of(recovered(jobs_reversed=False))).findings
+def test_status_gives_one_piece_of_replication_advice_before_the_jobs_are_reversed() -> None:
+    findings = cluster_status(fleet_of(cluster_after_recovery(jobs_reversed=False))).findings
 
     assert [finding.commands for finding in findings if finding.code.startswith("REP")] == [(DISABLE, LOST_NODE)]
 
 
-def test_only_the_job_to_the_surviving_node_is_to_be_run_after_the_reversal() -> None:
-    findings = cluster_status(fleet_of(recovered(jobs_reversed=True))).findings
+def test_status_advises_running_only_the_job_to_the_surviving_node_after_job_reversal() -> None:
+    findings = cluster_status(fleet_of(cluster_after_recovery(jobs_reversed=True))).findings
 
     assert [finding.commands for finding in findings if finding.code.startswith("REP")] == [
         (DISABLE, LOST_NODE),
@@ -44,8 +47,8 @@ def test_only_the_job_to_the_surviving_node_is_to_be_run_after_the_reversal() ->
     ]
 
 
-def test_disabling_the_job_is_not_advised_if_ha_would_move_the_guest_back() -> None:
-    world = recovered(jobs_reversed=True)
+def test_disabling_replication_is_not_advised_first_if_ha_would_move_the_guest_back() -> None:
+    world = cluster_after_recovery(jobs_reversed=True)
     world.node_affinity("home", "vm:105", "pve03:2,pve01:1")
 
     down, *_ = cluster_status(fleet_of(world)).findings
@@ -54,8 +57,8 @@ def test_disabling_the_job_is_not_advised_if_ha_would_move_the_guest_back() -> N
     assert "power it on" not in down.fix
 
 
-def test_replication_status_does_not_advise_bringing_the_node_back_online() -> None:
-    world = recovered(jobs_reversed=True)
+def test_replication_status_does_not_advise_powering_on_a_node_with_unreplicated_data() -> None:
+    world = cluster_after_recovery(jobs_reversed=True)
     world.job("100-0", "pve03", fails=1, error="no route to host")
 
     codes = [finding.code for finding in replication_report(world.replication()).findings]
@@ -65,14 +68,14 @@ def test_replication_status_does_not_advise_bringing_the_node_back_online() -> N
 
 
 def test_ha_status_counts_the_replica_of_a_job_that_is_not_reversed_yet() -> None:
-    findings = ha_status(fleet_of(recovered(jobs_reversed=False))).findings
+    findings = ha_status(fleet_of(cluster_after_recovery(jobs_reversed=False))).findings
 
     assert "REP-W-0020" not in [finding.code for finding in findings]
 
 
 @pytest.mark.parametrize(("jobs_reversed", "first"), [(False, LOST_NODE), (True, f"{PROGRAM} cluster.status")])
 def test_a_fix_that_needs_the_dead_node_does_not_advise_powering_it_on(first: str, *, jobs_reversed: bool) -> None:
-    world = recovered(jobs_reversed=jobs_reversed)
+    world = cluster_after_recovery(jobs_reversed=jobs_reversed)
     world.job("100-0", "pve02")
     world.add("vm:100", "pve01")
 
@@ -82,8 +85,8 @@ def test_a_fix_that_needs_the_dead_node_does_not_advise_powering_it_on(first: st
     assert finding.commands[0] == first
 
 
-def test_a_job_that_would_overwrite_an_online_node_is_only_to_be_disabled() -> None:
-    world = recovered(jobs_reversed=False)
+def test_status_advises_disabling_a_job_that_would_overwrite_data_on_an_online_node() -> None:
+    world = cluster_after_recovery(jobs_reversed=False)
     world.cfg = None
     world.job("105-0", "pve01", source="pve02", synced=None)
     world.job("105-1", "pve03", source="pve02", synced=None)

@@ -1,4 +1,4 @@
-"""replication.status: what each job is said to be: age of its copy, next run, why it failed; and never a guess."""
+"""Tests for the job rows and findings of replication.status: replica age, next run and failure reason."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.replication_reading import codes, report_of, rows
 from tests.support.replication_world import DAY, HOUR, MINUTE, PREFIX, ReplicationWorld
 
 
-def test_jobs_that_are_well_have_every_value_and_no_finding() -> None:
+def test_healthy_replication_jobs_report_all_fields_and_no_findings() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", rate=50, comment="base de donn%C3%A9es")
     world.job("100-1", "pve03", schedule="mon..fri 22:30", synced=12 * HOUR)
@@ -38,14 +38,14 @@ def test_jobs_that_are_well_have_every_value_and_no_finding() -> None:
     assert (report.summary.jobs, report.summary.oldest_job, report.summary.oldest_seconds) == (3, "100-1", 12 * HOUR)
 
 
-def test_without_replication_cfg_there_are_no_jobs() -> None:
+def test_replication_status_reports_no_jobs_without_replication_cfg() -> None:
     report = report_of(ReplicationWorld(3))
 
     assert (report.jobs, report.findings, report.exit_code) == ((), (), ExitCode.OK)
     assert (report.summary.jobs, report.summary.seen_by) == (0, "pve01")
 
 
-def test_the_age_is_by_the_sources_own_clock_and_its_times_are_in_its_own_zone() -> None:
+def test_replica_age_and_run_times_use_the_clock_and_time_zone_of_the_source_node() -> None:
     world = ReplicationWorld(3)
     world["pve02"].clock = 7200
     world.zones["pve02"] = "Asia/Tokyo"
@@ -58,14 +58,14 @@ def test_the_age_is_by_the_sources_own_clock_and_its_times_are_in_its_own_zone()
     assert row.next_run == "2026-11-19T22:00:00+09:00"
 
 
-def test_a_schedule_in_utc_is_reckoned_in_utc_and_shown_in_the_sources_zone() -> None:
+def test_a_utc_schedule_is_evaluated_in_utc_and_reported_in_the_source_time_zone() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", schedule="22:00 UTC", synced=60)
 
     assert report_of(world).jobs[0].next_run == "2026-11-18T23:00:00+01:00"
 
 
-def test_where_the_zone_is_not_known_neither_the_next_run_nor_lateness_is() -> None:
+def test_next_run_and_lateness_are_unknown_when_the_source_time_zone_is_unreadable() -> None:
     world = ReplicationWorld(3)
     world["pve01"].overrides["replication-zone"] = (1, "", "base64: /etc/localtime: Input/output error")
     world.job("100-0", "pve02", synced=9 * DAY)
@@ -77,7 +77,7 @@ def test_where_the_zone_is_not_known_neither_the_next_run_nor_lateness_is() -> N
     assert codes(report) == [("OUT-W-0002", "pve01")]
 
 
-def test_a_run_that_is_due_waits_for_the_scheduler() -> None:
+def test_a_replication_job_just_past_its_scheduled_time_is_due_but_still_ok() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=20 * MINUTE)
 
@@ -86,7 +86,7 @@ def test_a_run_that_is_due_waits_for_the_scheduler() -> None:
     assert (row.state, row.next, row.next_run) == (JobState.OK, NextRun.DUE, "2026-11-18T12:00:00+01:00")
 
 
-def test_a_running_job_is_told_by_its_process_and_start_time() -> None:
+def test_a_replication_job_counts_as_running_only_if_pid_and_start_time_match() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", pid=4711)
     world.job("101-0", "pve02", pid=4712)
@@ -98,7 +98,7 @@ def test_a_running_job_is_told_by_its_process_and_start_time() -> None:
     assert (found["101-0"].running, found["101-0"].next) == (False, NextRun.AT), "another process of the same number"
 
 
-def test_late_is_overdue_by_a_period_and_the_time_a_run_takes() -> None:
+def test_a_replication_job_is_late_when_overdue_by_more_than_a_period_plus_run_time() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=20 * MINUTE)
     world.job("101-0", "pve02", synced=60 * MINUTE)
@@ -113,7 +113,7 @@ def test_late_is_overdue_by_a_period_and_the_time_a_run_takes() -> None:
     assert report.exit_code is ExitCode.WARNING
 
 
-def test_a_nightly_job_may_be_overdue_by_half_a_day_and_no_more() -> None:
+def test_a_nightly_replication_job_is_late_when_overdue_by_more_than_half_a_day() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", schedule="1:00", synced=DAY + HOUR)
     world.job("101-0", "pve02", schedule="20:00", synced=DAY + 16 * HOUR)
@@ -124,7 +124,7 @@ def test_a_nightly_job_may_be_overdue_by_half_a_day_and_no_more() -> None:
     assert states == {"100-0": JobState.OK, "101-0": JobState.LATE, "102-0": JobState.OK}
 
 
-def test_a_node_all_of_whose_jobs_are_late_is_one_finding() -> None:
+def test_one_finding_covers_a_node_whose_replication_jobs_are_all_late() -> None:
     world = ReplicationWorld(3)
     for n in range(4):
         world.job(f"10{n}-0", "pve02", synced=2 * HOUR)
@@ -140,7 +140,9 @@ def test_a_node_all_of_whose_jobs_are_late_is_one_finding() -> None:
     ("fails", "minutes", "code"),
     [(1, 5, "REP-W-0002"), (2, 10, "REP-W-0002"), (3, 15, "REP-E-0001"), (4, 30, "REP-E-0001"), (40, 30, "REP-E-0001")],
 )
-def test_a_failed_job_is_tried_again_after_a_growing_time(fails: int, minutes: int, code: str) -> None:
+def test_the_retry_delay_of_a_failed_replication_job_grows_with_its_failure_count(
+    fails: int, minutes: int, code: str
+) -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=2 * HOUR, tried=60, fails=fails, error="No common base snapshot on volume(s) x")
 
@@ -153,13 +155,13 @@ def test_a_failed_job_is_tried_again_after_a_growing_time(fails: int, minutes: i
     assert "No common base snapshot on volume(s) x" in report.findings[0].message
 
 
-def test_the_reason_comes_from_the_log_where_the_error_only_names_a_command() -> None:
+def test_the_failure_reason_comes_from_the_job_log_if_the_error_only_names_a_command() -> None:
     world = ReplicationWorld(3)
     error = f"{PREFIX} 100-0 local-zfs:vm-100-disk-0 --last_sync 0' failed: exit code 255"
-    said = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
+    ssh_error = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
     log = (
         "start replication job\nguest => VM 100, running => 0\nvolumes => local-zfs:vm-100-disk-0\n"
-        f"{said}\nend replication job with error: {error}"
+        f"{ssh_error}\nend replication job with error: {error}"
     )
     world.job("100-0", "pve02", synced=None, tried=60, fails=1, error=error, log=log)
 
@@ -167,13 +169,13 @@ def test_the_reason_comes_from_the_log_where_the_error_only_names_a_command() ->
 
     row = report.jobs[0]
     assert row.reason == "ssh: connect to host 10.77.0.2 port 22: Connection timed out"
-    assert row.log == (said,)
+    assert row.log == (ssh_error,)
     assert row.error == error
     assert report.findings[0].message.endswith("has failed once: " + row.reason)
-    assert report.findings[0].evidence == (error, said, "no replica exists")
+    assert report.findings[0].evidence == (error, ssh_error, "no replica exists")
 
 
-def test_a_log_of_a_run_that_went_well_gives_no_reason_to_an_older_failure() -> None:
+def test_the_log_of_a_successful_replication_run_is_not_used_as_a_failure_reason() -> None:
     world = ReplicationWorld(3)
     error = f"{PREFIX} 100-0' failed: exit code 255"
     log = "start replication job\nsome warning\nend replication job"
@@ -184,7 +186,7 @@ def test_a_log_of_a_run_that_went_well_gives_no_reason_to_an_older_failure() -> 
     assert (row.log, row.reason) == ((), error)
 
 
-def test_an_error_of_several_lines_is_one_line_in_the_table_and_whole_in_the_report() -> None:
+def test_a_multiline_job_error_is_kept_in_full_and_its_first_line_is_the_reason() -> None:
     world = ReplicationWorld(3)
     error = "No common base snapshot on volume(s) a,b\nPlease remove the problematic volume(s) from the target"
     world.job("100-0", "pve02", tried=60, synced=HOUR, fails=3, error=error)
@@ -196,7 +198,7 @@ def test_an_error_of_several_lines_is_one_line_in_the_table_and_whole_in_the_rep
     assert report.findings[0].evidence == (error.splitlines()[1], "the replica is 1h old")
 
 
-def test_jobs_to_a_dead_node_wait_for_it_and_are_no_findings_of_their_own() -> None:
+def test_jobs_to_a_dead_node_wait_for_the_target_and_share_one_info_finding() -> None:
     world = ReplicationWorld(3)
     world.kill("pve02")
     for n in range(3):
@@ -212,7 +214,7 @@ def test_jobs_to_a_dead_node_wait_for_it_and_are_no_findings_of_their_own() -> N
     assert report.exit_code is ExitCode.CRITICAL
 
 
-def test_jobs_of_a_dead_source_are_listed_as_not_seen_never_as_well() -> None:
+def test_replication_jobs_of_a_dead_source_node_are_reported_as_not_seen() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve03")
     world.job("101-0", "pve02", on="pve01")
@@ -233,7 +235,7 @@ def test_jobs_of_a_dead_source_are_listed_as_not_seen_never_as_well() -> None:
     assert rows(report)["101-0"].state is JobState.OK
 
 
-def test_a_source_that_hosts_toml_does_not_list_is_a_finding() -> None:
+def test_replication_status_warns_about_a_source_node_missing_from_hosts_toml() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve03")
     world.listed = ["pve01", "pve02"]
@@ -244,7 +246,7 @@ def test_a_source_that_hosts_toml_does_not_list_is_a_finding() -> None:
     assert report.jobs[0].note == "pve03 is not in hosts.toml"
 
 
-def test_on_a_node_the_others_jobs_are_not_seen_and_no_fault() -> None:
+def test_replication_status_run_on_one_node_does_not_warn_about_jobs_of_other_nodes() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve03")
 
@@ -263,7 +265,7 @@ def test_on_a_node_the_others_jobs_are_not_seen_and_no_fault() -> None:
         ((124, "", ""), "OUT-W-0002", ExitCode.WARNING),
     ],
 )
-def test_a_state_that_cannot_be_read_is_not_seen_and_never_an_empty_one(
+def test_an_unreadable_replication_state_is_reported_as_not_seen_instead_of_empty(
     answer: tuple[int, str, str], code: str, exit_code: ExitCode
 ) -> None:
     world = ReplicationWorld(3)
@@ -280,7 +282,7 @@ def test_a_state_that_cannot_be_read_is_not_seen_and_never_an_empty_one(
     assert report.exit_code is exit_code
 
 
-def test_a_job_that_has_never_succeeded_has_no_copy() -> None:
+def test_a_replication_job_that_never_succeeded_has_no_replica_age_and_is_a_warning() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=None)
 
@@ -291,7 +293,7 @@ def test_a_job_that_has_never_succeeded_has_no_copy() -> None:
     assert codes(report) == [("REP-W-0004", "100-0")]
 
 
-def test_a_disabled_job_says_how_old_its_copy_is_and_runs_never() -> None:
+def test_a_disabled_replication_job_reports_its_replica_age_and_no_next_run() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=2 * DAY, disable=True)
 
@@ -302,7 +304,7 @@ def test_a_disabled_job_says_how_old_its_copy_is_and_runs_never() -> None:
     assert codes(report) == [("REP-W-0005", "100-0")]
 
 
-def test_a_removal_is_a_note_at_first_and_a_warning_when_it_does_not_come_about() -> None:
+def test_a_pending_job_removal_is_info_at_first_and_a_warning_after_twenty_minutes() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", remove_job="full", disable=True)
     world.cfg_age = 2 * MINUTE
@@ -317,7 +319,7 @@ def test_a_removal_is_a_note_at_first_and_a_warning_when_it_does_not_come_about(
 
 
 @pytest.mark.slow
-def test_the_replication_report_grows_linearly_with_the_jobs() -> None:
+def test_the_cost_of_the_replication_report_grows_linearly_with_the_job_count() -> None:
     kinds = ("*/15", "mon..fri 8..17:0/15", "22:00", "hourly", "*/5", "sat 3:00", "monthly")
     log = "\n".join(f"line {n}" for n in range(30)) + "\nend replication job"
 
@@ -341,11 +343,11 @@ def test_the_replication_report_grows_linearly_with_the_jobs() -> None:
                 log=log,
             )
 
-        def judge() -> None:
+        def build_report() -> None:
             report = report_of(world)
             assert len(report.jobs) == jobs
             assert sum(row.state is JobState.FAILING for row in report.jobs) == jobs // 10
 
-        return count_operations(judge)
+        return count_operations(build_report)
 
     assert operations(500) <= 12 * operations(50)

@@ -1,4 +1,7 @@
-"""Whatever is asked for and accepted, a guest that had its data somewhere still has it: clusters drawn at random."""
+"""A property test on random clusters: no procedure destroys the last copy of a guest's data.
+
+The property must hold even if the operator accepts every finding that can be accepted.
+"""
 
 from __future__ import annotations
 
@@ -29,40 +32,44 @@ from tests.support.world import NOW
 
 DAY = 86400
 AGES = (10 * DAY, 2 * DAY, 3600, 300)
-"""When replication ran, in seconds before now."""
+"""The ages of the replication runs in seconds, oldest first."""
 GUEST = 100
 NODES = ("pve01", "pve02", "pve03")
 
 
 @dataclass(frozen=True)
 class Disk:
-    """What a disk holds: the guest's data up to the run of that number, or something else of the same name."""
+    """A disk that holds the guest's data as of replication run *run*, or unrelated data under the same name."""
 
     run: int
     stranger: bool = False
 
 
-Held = dict[str, dict[int, Disk]]
-"""Node, number of the disk, and what it holds."""
+DisksByNode = dict[str, dict[int, Disk]]
+"""The disks on each node, by node name and disk number."""
 
 
 @dataclass
 class Cluster:
-    """One guest, its jobs, and every disk of it that there is."""
+    """A model of one guest, its replication jobs and its disks on all nodes."""
 
     owner: str
     disks: int
     jobs: dict[str, tuple[str, bool]]
-    """Id to target, and whether it is off."""
-    held: Held
+    """The target node and the disabled flag of each job, by job ID."""
+    held: DisksByNode
     away: frozenset[str]
     gone: set[str] = field(default_factory=set)
 
     def newest(self) -> int | None:
-        """The last run up to which all of the guest's disks are together on any node."""
-        whole = [disks for node, disks in self.held.items() if node not in self.gone and len(disks) == self.disks]
+        """Return the newest replication run for which any remaining node holds all disks of the guest."""
+        complete_sets = [
+            disks for node, disks in self.held.items() if node not in self.gone and len(disks) == self.disks
+        ]
         runs = [
-            min(disk.run for disk in disks.values()) for disks in whole if not any(d.stranger for d in disks.values())
+            min(disk.run for disk in disks.values())
+            for disks in complete_sets
+            if not any(d.stranger for d in disks.values())
         ]
         return max(runs, default=None)
 
@@ -71,8 +78,8 @@ class Cluster:
         world["pve02"].unreachable, world["pve02"].corosync = None, "running"
         text = "".join(f"scsi{disk}: local-zfs:vm-{GUEST}-disk-{disk},size=4G\n" for disk in range(self.disks))
         world.vm(GUEST, self.owner, text)
-        for id, (target, off) in self.jobs.items():
-            world.job(id, target, on=self.owner, exists=False, **({"disable": True} if off else {}))
+        for id, (target, disabled) in self.jobs.items():
+            world.job(id, target, on=self.owner, exists=False, **({"disable": True} if disabled else {}))
         for node, disks in self.held.items():
             for number, disk in disks.items():
                 name = f"vm-{GUEST}-disk-{number}"
@@ -84,8 +91,8 @@ class Cluster:
             world.kill(node)
         return world
 
-    def play(self, argv: tuple[str, ...], node: str) -> None:
-        """Do to the disks what a native command does."""
+    def apply_command(self, argv: tuple[str, ...], node: str) -> None:
+        """Apply the effect of a native command to the modelled disks."""
         match argv:
             case ("pvesr", "delete", job):
                 self.held[self.jobs.pop(job)[0]].clear()
@@ -104,28 +111,32 @@ class Cluster:
             case ("zfs", "destroy", *_):
                 raise AssertionError(argv)
             case ("ssh", *rest) if "poweroff" in rest:
-                self.gone.add(next(word.partition("=")[2] for word in rest if word.startswith("HostKeyAlias=")))
+                self.gone.add(
+                    next(argument.partition("=")[2] for argument in rest if argument.startswith("HostKeyAlias="))
+                )
             case ("/bin/sh", "-c", _, "pvefleet-rename", _, *triples):
-                # Under its new name nothing takes it away any more.
+                # A renamed volume is safe, because no later command deletes or overwrites it.
                 numbers = [int(old.rpartition("-")[2]) for old in triples[::3]]
                 self.held[f"aside on {node}"] = {number: self.held[node].pop(number) for number in numbers}
             case ("/bin/sh", "-c", _, "pvefleet-move", _, new):
                 self.owner = new.partition("/")[0]
 
     def run(self, target: str) -> None:
-        """Make the target's disks exact copies, as far as replication can."""
-        ours, theirs = self.held[self.owner], self.held[target]
-        if len(ours) < self.disks or any(ours[number].stranger != disk.stranger for number, disk in theirs.items()):
+        """Replicate the owner's disks to *target*, unless a real replication run would fail."""
+        source_disks, target_disks = self.held[self.owner], self.held[target]
+        if len(source_disks) < self.disks or any(
+            source_disks[number].stranger != disk.stranger for number, disk in target_disks.items()
+        ):
             return
-        if all(abs(ours[number].run - disk.run) <= 1 for number, disk in theirs.items()):
-            self.held[target] = dict(ours)
+        if all(abs(source_disks[number].run - disk.run) <= 1 for number, disk in target_disks.items()):
+            self.held[target] = dict(source_disks)
 
 
 @st.composite
 def clusters(draw: st.DrawFn) -> Cluster:
     disks = draw(st.integers(1, 2))
     disk = st.builds(Disk, st.integers(0, 3), st.sampled_from([False, False, False, True]))
-    some = st.one_of(
+    node_disks = st.one_of(
         st.just({}),
         st.integers(0, 3).map(lambda run: dict.fromkeys(range(disks), Disk(run))),
         st.dictionaries(st.integers(0, disks - 1), disk),
@@ -135,13 +146,13 @@ def clusters(draw: st.DrawFn) -> Cluster:
         owner="pve01",
         disks=disks,
         jobs={f"{GUEST}-{number}": (target, draw(st.booleans())) for number, target in enumerate(targets)},
-        held={node: draw(some) for node in NODES},
+        held={node: draw(node_disks) for node in NODES},
         away=frozenset(draw(st.lists(st.sampled_from(NODES[1:]), max_size=1))),
     )
 
 
-def commands(cluster: Cluster) -> Iterator[Procedure[Any]]:
-    """Everything that could cost a copy."""
+def risky_procedures(cluster: Cluster) -> Iterator[Procedure[Any]]:
+    """Yield every procedure that could destroy a copy of the guest's data."""
     for job in cluster.jobs:
         yield DeleteJob(job)
         yield EnableJob(job)
@@ -156,32 +167,34 @@ def commands(cluster: Cluster) -> Iterator[Procedure[Any]]:
         yield RemoveNode((node,), provable=True)
 
 
-def planned(procedure: Procedure[Any], cluster: Cluster) -> planning.Planned | None:
-    """The plan with every risk taken that may be; None where it is refused all the same."""
+def plan_accepting_all_risks(procedure: Procedure[Any], cluster: Cluster) -> planning.Planned | None:
+    """Return the plan with all acceptable findings accepted, or None if the procedure is still refused."""
     facts = cluster.world().facts(*procedure.reads)
     try:
         first = planning.plan(procedure, facts, ())
-        accepts = [Accept(one.code, one.subject, "why not") for one in first.report.findings if one.acceptable]
-        made = planning.plan(procedure, facts, accepts)
+        accepts = [
+            Accept(finding.code, finding.subject, "why not") for finding in first.report.findings if finding.acceptable
+        ]
+        planned = planning.plan(procedure, facts, accepts)
     except PvefleetError:
         return None
-    return None if made.report.refusals else made
+    return None if planned.report.refusals else planned
 
 
 @pytest.mark.slow
 @settings(max_examples=40)
 @given(clusters(), st.data())
-def test_a_guest_that_had_its_data_still_has_it(cluster: Cluster, data: st.DataObject) -> None:
-    procedure = data.draw(st.sampled_from(list(commands(cluster))))
+def test_no_procedure_destroys_the_last_copy_of_a_guests_data(cluster: Cluster, data: st.DataObject) -> None:
+    procedure = data.draw(st.sampled_from(list(risky_procedures(cluster))))
     before = cluster.newest()
-    made = planned(procedure, cluster)
-    if made is None or before is None:
+    planned = plan_accepting_all_risks(procedure, cluster)
+    if planned is None or before is None:
         return
 
-    for lane in made.lanes:
+    for lane in planned.lanes:
         for step in lane.steps:
             for command in step.act:
-                cluster.play(command.argv, command.node)
+                cluster.apply_command(command.argv, command.node)
 
     after = cluster.newest()
     assert after is not None, "the last copy is gone"

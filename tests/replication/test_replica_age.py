@@ -1,4 +1,4 @@
-"""With the source dead, the snapshots on the target tell how old its copy is."""
+"""Tests that the age of a replica is taken from the snapshots on the target when the source node is dead."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.replication_world import HOUR, MINUTE, ReplicationWorld
 
 @pytest.fixture
 def world() -> ReplicationWorld:
-    """Guest 100 of two disks, copied from pve01 to pve02, at last seven minutes ago; pve01 is dead."""
+    """Return a cluster in which pve01 is dead and last replicated both disks of VM 100 to pve02 seven minutes ago."""
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=7 * MINUTE)
     world.shared.confs[("pve01", "qemu", 100)] += "scsi1: local-zfs:vm-100-disk-1,size=4G\n"
@@ -24,47 +24,47 @@ def world() -> ReplicationWorld:
     return world
 
 
-def row(world: ReplicationWorld) -> JobRow:
+def job_row(world: ReplicationWorld) -> JobRow:
     return report_of(world).jobs[0]
 
 
-def test_the_age_is_known_though_nobody_can_be_asked(world: ReplicationWorld) -> None:
-    seen = row(world)
+def test_replica_age_comes_from_the_target_snapshots_when_the_source_is_dead(world: ReplicationWorld) -> None:
+    row = job_row(world)
 
-    assert (seen.state, seen.lag_seconds) == (JobState.NOT_SEEN, 7 * MINUTE)
-    assert seen.note == "pve01 could not be read; age taken from the snapshots on pve02"
-    (hidden,) = [one for one in report_of(world).findings if one.code == "REP-I-0015"]
+    assert (row.state, row.lag_seconds) == (JobState.NOT_SEEN, 7 * MINUTE)
+    assert row.note == "pve01 could not be read; age taken from the snapshots on pve02"
+    (hidden,) = [finding for finding in report_of(world).findings if finding.code == "REP-I-0015"]
     assert hidden.evidence == ("100-0 to pve02: the replica is 7m old",)
 
 
-def test_a_run_that_was_cut_counts_from_the_last_moment_of_all_disks(world: ReplicationWorld) -> None:
+def test_replica_age_after_an_interrupted_run_uses_the_last_snapshot_on_all_disks(world: ReplicationWorld) -> None:
     copied(world, 100, "pve02", age=1 * MINUTE)
 
-    assert row(world).lag_seconds == 7 * MINUTE
+    assert job_row(world).lag_seconds == 7 * MINUTE
 
 
-def test_a_copy_without_one_of_the_disks_has_no_age(world: ReplicationWorld) -> None:
+def test_replica_age_is_unknown_when_the_replica_lacks_a_disk(world: ReplicationWorld) -> None:
     del world.pools.volumes["pve02"]["rpool/data/vm-100-disk-1"]
 
-    assert row(world).lag_seconds is None
+    assert job_row(world).lag_seconds is None
 
 
-def test_with_its_target_dead_too_nobody_knows(world: ReplicationWorld) -> None:
+def test_replica_age_is_unknown_when_source_and_target_are_both_dead(world: ReplicationWorld) -> None:
     world.kill("pve02")
 
-    seen = row(world)
+    row = job_row(world)
 
-    assert (seen.lag_seconds, seen.note) == (None, "pve01 could not be read")
+    assert (row.lag_seconds, row.note) == (None, "pve01 could not be read")
 
 
-def test_the_policy_holds_for_such_a_copy(world: ReplicationWorld) -> None:
+def test_the_rpo_limit_applies_to_a_replica_whose_source_node_is_dead(world: ReplicationWorld) -> None:
     facts = world.replication()
 
     assert ("REP-W-0012", "100-0") in codes(replication_report(facts, rpo_seconds=5 * MINUTE))
     assert ("REP-W-0012", "100-0") not in codes(replication_report(facts, rpo_seconds=HOUR))
 
 
-def test_a_node_without_zfs_is_no_finding() -> None:
+def test_replication_status_reports_no_finding_for_an_unused_node_without_zfs() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.pools.without.add("pve03")

@@ -1,4 +1,4 @@
-"""New replicas show the resulting pool usage, and keep the reserve that a migration keeps."""
+"""Tests that plans for new replicas show the resulting pool usage and keep the same reserve as a migration."""
 
 from __future__ import annotations
 
@@ -53,12 +53,12 @@ def plan(change: Procedure[Any], free_gib: float, *accepts: Accept) -> PlanRepor
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.name)
-def test_the_plan_shows_the_resulting_usage(change: Procedure[Any]) -> None:
+def test_the_plan_for_a_new_replica_shows_the_resulting_zfs_pool_usage(change: Procedure[Any]) -> None:
     assert plan(change, 50).impact == ("ZFS pool usage rises: rpool on pve03 from 50% to 54% (+4.0 GiB)",)
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.name)
-def test_a_replica_that_needs_the_reserve_is_refused_unless_accepted(change: Procedure[Any]) -> None:
+def test_a_replica_that_would_use_the_pool_reserve_is_refused_unless_accepted(change: Procedure[Any]) -> None:
     refused, accepted = plan(change, 6), plan(change, 6, Accept("JOB-E-0003", "", "the pool grows tomorrow"))
 
     assert refused.refusals == ("JOB-E-0003:pve03",)
@@ -68,7 +68,7 @@ def test_a_replica_that_needs_the_reserve_is_refused_unless_accepted(change: Pro
 
 
 @pytest.mark.parametrize(("free_gib", "fits"), [(9.1, False), (9.3, True)])
-def test_replication_and_migration_have_the_same_limit(free_gib: float, *, fits: bool) -> None:
+def test_replication_and_migration_apply_the_same_free_space_limit(free_gib: float, *, fits: bool) -> None:
     facts = cluster(free_gib).replication(ZFS)
     view = cached_replication_view(facts)
     needs = needs_from_config(100, "qemu", view.configs[100], view.storages or {})

@@ -1,4 +1,4 @@
-"""replication.status: jobs that cannot run, that nobody wants any more, or that run otherwise than they seem to."""
+"""Tests for replication.status on misconfigured jobs, orphaned jobs, misleading schedules and the RPO limit."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.world import NOW
         ({"schedule": "2015-10-21"}, "the schedule '2015-10-21' has no future runs"),
     ],
 )
-def test_a_job_that_can_never_run_is_critical(options: dict[str, str], why: str) -> None:
+def test_a_replication_job_with_an_invalid_target_or_schedule_is_critical(options: dict[str, str], why: str) -> None:
     world = ReplicationWorld(3)
     world.job("100-0", options.pop("target", "pve02"), **options)  # type: ignore[arg-type]
 
@@ -33,7 +33,7 @@ def test_a_job_that_can_never_run_is_critical(options: dict[str, str], why: str)
     assert report.exit_code is ExitCode.CRITICAL
 
 
-def test_a_job_of_a_guest_that_does_not_exist_is_an_orphan() -> None:
+def test_a_replication_job_whose_guest_does_not_exist_is_reported_as_an_orphan() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", exists=False)
 
@@ -44,7 +44,7 @@ def test_a_job_of_a_guest_that_does_not_exist_is_an_orphan() -> None:
     assert codes(report) == [("REP-W-0008", "100-0")]
 
 
-def test_a_guest_that_was_moved_by_hand_is_a_warning_before_its_old_source_is_overwritten() -> None:
+def test_replication_status_warns_when_a_guest_was_moved_manually_to_its_target() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve02", source="pve01", synced=None)
 
@@ -54,14 +54,14 @@ def test_a_guest_that_was_moved_by_hand_is_a_warning_before_its_old_source_is_ov
     assert "REP-E-0007" not in {code for code, _ in codes(report)}, "the scheduler turns it round within a minute"
 
 
-def test_a_job_without_a_source_is_an_old_one() -> None:
+def test_replication_status_warns_about_a_job_without_a_source_property() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", source=None)
 
     assert codes(report_of(world)) == [("REP-W-0010", "100-0")]
 
 
-def test_an_odd_schedule_is_a_note_that_names_the_first_job_and_counts_the_others() -> None:
+def test_jobs_with_the_same_misleading_schedule_share_one_info_finding() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", schedule="mon..fri 22")
     world.job("101-0", "pve02", schedule="mon..fri 22")
@@ -76,7 +76,7 @@ def test_an_odd_schedule_is_a_note_that_names_the_first_job_and_counts_the_other
     assert report.exit_code is ExitCode.OK
 
 
-def test_a_run_in_the_future_is_a_clock_that_was_set_back() -> None:
+def test_replication_status_warns_when_the_last_sync_time_is_in_the_future() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=-HOUR)
 
@@ -86,7 +86,7 @@ def test_a_run_in_the_future_is_a_clock_that_was_set_back() -> None:
     assert report.jobs[0].lag_seconds == -HOUR
 
 
-def test_a_time_that_is_in_no_calendar_does_not_break_the_report() -> None:
+def test_replication_status_shows_an_out_of_range_sync_time_as_a_raw_timestamp() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=-(10**15))
 
@@ -97,8 +97,10 @@ def test_a_time_that_is_in_no_calendar_does_not_break_the_report() -> None:
 
 
 @pytest.mark.parametrize(("hours", "found", "code"), [(2, [], 0), (1, ["REP-W-0012"], 4), (0.9, ["REP-E-0025"], 5)])
-def test_the_policy_says_how_old_a_copy_may_be(hours: float, found: list[str], code: int) -> None:
-    """The copy is two hours old, as its schedule has it."""
+def test_the_severity_of_an_old_replica_depends_on_how_far_it_exceeds_the_rpo(
+    hours: float, found: list[str], code: int
+) -> None:
+    """The replica is two hours old, which is normal for its schedule."""
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
     facts = world.replication()
@@ -106,13 +108,13 @@ def test_the_policy_says_how_old_a_copy_may_be(hours: float, found: list[str], c
     assert replication_report(facts).findings == ()
     report = replication_report(facts, rpo_seconds=hours * HOUR)
 
-    assert ([one.code for one in report.findings], report.exit_code) == (found, code)
+    assert ([finding.code for finding in report.findings], report.exit_code) == (found, code)
 
 
-def test_a_copy_that_is_too_old_is_told_with_both_ages() -> None:
+def test_the_rpo_finding_states_the_replica_age_and_the_rpo() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
 
-    (found,) = replication_report(world.replication(), rpo_seconds=HOUR).findings
+    (finding,) = replication_report(world.replication(), rpo_seconds=HOUR).findings
 
-    assert found.message == "replication job 100-0: the replica on pve02 is 2h old, which exceeds the RPO of 1h"
+    assert finding.message == "replication job 100-0: the replica on pve02 is 2h old, which exceeds the RPO of 1h"

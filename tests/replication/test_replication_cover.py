@@ -1,4 +1,4 @@
-"""Would the copies serve? What is left out, what is in the way, who has none, and where HA would look in vain."""
+"""Tests for replication coverage: excluded and non-replicable volumes, guests without a job, and HA placement."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from pvefleet.replication.status_and_list import replication_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import STORAGES, ReplicationWorld
 
-STORAGE = {one.id: one for one in storage_cfg.read(STORAGES)}
+STORAGE = {storage.id: storage for storage in storage_cfg.read(STORAGES)}
 
 
 class CoverWorld(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
 def codes(world: ReplicationWorld, *sections: Section) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in replication_report(world.replication(*sections)).findings]
+    return [(finding.code, finding.subject) for finding in replication_report(world.replication(*sections)).findings]
 
 
 @pytest.mark.parametrize(
@@ -51,27 +51,29 @@ def codes(world: ReplicationWorld, *sections: Section) -> list[tuple[str, str]]:
         ("scsihw: virtio-scsi-single", None),
     ],
 )
-def test_what_replication_looks_at(line: str, found: tuple[bool, bool] | None) -> None:
+def test_replicated_volumes_classifies_config_lines_as_replicable_excluded_or_ignored(
+    line: str, found: tuple[bool, bool] | None
+) -> None:
     volumes = replicated_volumes(100, guest_conf.read(line + "\n"), STORAGE)
 
-    assert [(one.replicable, one.excluded) for one in volumes] == ([found] if found else [])
+    assert [(volume.replicable, volume.excluded) for volume in volumes] == ([found] if found else [])
 
 
-def test_the_memory_of_a_snapshot_is_a_volume_too() -> None:
+def test_replicated_volumes_includes_the_vmstate_volume_of_a_snapshot() -> None:
     conf = guest_conf.read("name: x\n\n[before]\nvmstate: local-lvm:vm-100-state-before\nsnaptime: 1\n")
 
-    assert [(one.key, one.replicable) for one in replicated_volumes(100, conf, STORAGE)] == [
+    assert [(volume.key, volume.replicable) for volume in replicated_volumes(100, conf, STORAGE)] == [
         ("vmstate of before", False)
     ]
 
 
-def test_what_snapshots_and_pending_changes_name_is_copied_too() -> None:
+def test_replicated_volumes_includes_disks_of_snapshots_and_pending_vm_changes() -> None:
     conf = guest_conf.read(
         "scsi0: local-zfs:vm-100-disk-0\n\n[PENDING]\nscsi2: local-zfs:vm-100-disk-2\n\n"
         "[before]\nscsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1\nsnaptime: 1\n"
     )
 
-    found = {one.key: one.name for one in replicated_volumes(100, conf, STORAGE)}
+    found = {volume.key: volume.name for volume in replicated_volumes(100, conf, STORAGE)}
 
     assert found == {
         "scsi0": "local-zfs:vm-100-disk-0",
@@ -80,10 +82,10 @@ def test_what_snapshots_and_pending_changes_name_is_copied_too() -> None:
     }
 
 
-def test_what_waits_for_a_containers_restart_is_not() -> None:
+def test_replicated_volumes_ignores_the_pending_mount_points_of_a_container() -> None:
     conf = guest_conf.read("rootfs: local-zfs:subvol-100-disk-0\n\n[pve:pending]\nmp0: local-lvm:vm-100-disk-1,mp=/a\n")
 
-    assert [one.key for one in replicated_volumes(100, conf, STORAGE)] == ["rootfs"]
+    assert [volume.key for volume in replicated_volumes(100, conf, STORAGE)] == ["rootfs"]
 
 
 @pytest.mark.parametrize(
@@ -100,7 +102,9 @@ def test_what_waits_for_a_containers_restart_is_not() -> None:
         ("scsi0: local-zfs:vm-100-disk-0\nscsi1: old-nas:vm-100-disk-0\n", "", ["REP-E-0024"]),
     ],
 )
-def test_a_volume_is_judged_by_every_line_that_names_it(now: str, then: str, found: list[str]) -> None:
+def test_replication_coverage_considers_the_current_config_and_all_snapshot_sections(
+    now: str, then: str, found: list[str]
+) -> None:
     world = ReplicationWorld(3)
     world.vm(100, "pve01", f"{now}parent: before\n\n[before]\n{then}snaptime: 1795232569\n")
     world.job("100-0", "pve02")
@@ -108,19 +112,19 @@ def test_a_volume_is_judged_by_every_line_that_names_it(now: str, then: str, fou
     assert [code for code, _ in codes(world)] == found
 
 
-def test_a_volume_that_cannot_be_replicated_is_in_the_way_of_every_run() -> None:
+def test_a_non_replicable_volume_of_a_replicated_guest_is_an_error() -> None:
     world = ReplicationWorld(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-lvm:vm-100-disk-0\n")
     world.job("100-0", "pve02")
 
     report = replication_report(world.replication())
 
-    assert [(one.code, one.subject, one.evidence) for one in report.findings] == [
+    assert [(finding.code, finding.subject, finding.evidence) for finding in report.findings] == [
         ("REP-E-0024", "100", ("scsi1: local-lvm:vm-100-disk-0",))
     ]
 
 
-def test_a_volume_that_is_left_out_is_missing_in_the_copy() -> None:
+def test_replication_status_warns_about_a_volume_excluded_from_replication() -> None:
     world = ReplicationWorld(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1,replicate=0\n")
     world.job("100-0", "pve02")
@@ -128,7 +132,7 @@ def test_a_volume_that_is_left_out_is_missing_in_the_copy() -> None:
     assert codes(world) == [("REP-W-0018", "100")]
 
 
-def test_guests_that_could_be_copied_and_are_not_are_one_note() -> None:
+def test_replicable_guests_without_a_job_share_one_info_finding() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n", name="db")
@@ -138,19 +142,19 @@ def test_guests_that_could_be_copied_and_are_not_are_one_note() -> None:
 
     report = replication_report(world.replication())
 
-    assert [(one.code, one.evidence) for one in report.findings] == [
+    assert [(finding.code, finding.evidence) for finding in report.findings] == [
         ("REP-I-0019", ("101 db on pve02", "102 ct102 on pve03"))
     ]
 
 
-def test_where_nothing_is_replicated_nobody_is_missed() -> None:
+def test_guests_without_a_job_are_not_reported_if_the_cluster_has_no_replication_jobs() -> None:
     world = ReplicationWorld(3)
     world.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n")
 
     assert codes(world) == []
 
 
-def test_without_the_guests_configurations_nothing_is_concluded() -> None:
+def test_replication_coverage_is_not_checked_without_the_guest_configs() -> None:
     world = ReplicationWorld(3)
     world.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
     world.job("100-0", "pve02")
@@ -165,16 +169,16 @@ def ha_world() -> CoverWorld:
     return world
 
 
-def test_ha_without_a_rule_may_pick_a_node_without_a_copy() -> None:
+def test_replication_status_warns_that_ha_without_a_rule_may_pick_a_node_without_a_replica() -> None:
     world = ha_world()
 
     report = replication_report(world.replication(HA))
 
-    assert [(one.code, one.subject) for one in report.findings] == [("REP-W-0020", "vm:100")]
+    assert [(finding.code, finding.subject) for finding in report.findings] == [("REP-W-0020", "vm:100")]
     assert report.findings[0].message == "HA may move vm:100 to a node that has no replica of its disks: pve03"
 
 
-def test_a_strict_rule_over_source_and_target_keeps_ha_to_where_copies_are() -> None:
+def test_a_strict_ha_rule_for_source_and_target_prevents_the_missing_replica_warning() -> None:
     world = ha_world()
     world.node_affinity("near", "vm:100", "pve01,pve02", strict=True)
 
@@ -184,14 +188,16 @@ def test_a_strict_rule_over_source_and_target_keeps_ha_to_where_copies_are() -> 
 @pytest.mark.parametrize(
     ("nodes", "found"), [("pve03", []), ("pve02", [("REP-W-0020", "vm:100")]), ("pve02,pve03", [])]
 )
-def test_a_strict_rule_to_keep_away_leaves_ha_the_other_nodes(nodes: str, found: list[tuple[str, str]]) -> None:
+def test_a_strict_negative_ha_rule_must_exclude_every_node_without_a_replica(
+    nodes: str, found: list[tuple[str, str]]
+) -> None:
     world = ha_world()
     world.node_affinity("away", "vm:100", nodes, strict=True, more="\taffinity negative\n")
 
     assert codes(world, HA) == found
 
 
-def test_a_strict_rule_for_a_guest_that_it_is_kept_with_holds_it_too() -> None:
+def test_the_ha_replica_check_honours_a_strict_rule_inherited_through_positive_affinity() -> None:
     world = ha_world()
     world.add("vm:101", "pve01")
     world.node_affinity("near", "vm:101", "pve01,pve02", strict=True)
@@ -200,28 +206,28 @@ def test_a_strict_rule_for_a_guest_that_it_is_kept_with_holds_it_too() -> None:
     assert codes(world, HA) == []
 
 
-def test_a_rule_that_only_prefers_does_not() -> None:
+def test_a_non_strict_ha_rule_does_not_prevent_the_missing_replica_warning() -> None:
     world = ha_world()
     world.node_affinity("near", "vm:100", "pve01,pve02")
 
     assert codes(world, HA) == [("REP-W-0020", "vm:100")]
 
 
-def test_a_strict_rule_that_allows_a_node_without_a_copy_does_not_either() -> None:
+def test_replication_status_warns_if_a_strict_ha_rule_allows_a_node_without_a_replica() -> None:
     world = ha_world()
     world.node_affinity("wrong", "vm:100", "pve01,pve03", strict=True)
 
     assert codes(world, HA) == [("REP-W-0020", "vm:100")]
 
 
-def test_copies_everywhere_satisfy_any_choice() -> None:
+def test_an_ha_guest_with_replicas_on_all_nodes_needs_no_affinity_rule() -> None:
     world = ha_world()
     world.job("100-1", "pve03")
 
     assert codes(world, HA) == []
 
 
-def test_a_guest_of_ha_without_a_job_is_not_this_ones_business() -> None:
+def test_the_ha_replica_check_skips_an_ha_guest_without_a_replication_job() -> None:
     world = CoverWorld(3)
     world.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
     world.add("vm:100", "pve01")
@@ -230,7 +236,7 @@ def test_a_guest_of_ha_without_a_job_is_not_this_ones_business() -> None:
     assert codes(world, HA) == []
 
 
-def test_groups_of_older_clusters_count_where_rules_are_not_read() -> None:
+def test_the_ha_replica_check_honours_restricted_ha_groups_on_pve_8() -> None:
     world = ha_world()
     for node in world.nodes.values():
         node.version = "8.4.1"

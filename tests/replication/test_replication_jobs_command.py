@@ -1,4 +1,4 @@
-"""What is typed and what stands in a file becomes a job's settings, or is refused before any node is asked."""
+"""Tests that options and declaration files become job settings, or are rejected before any node is contacted."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def create(guest: str = "100", target: str = "pve02", **options: str) -> CreateJ
     return replication_jobs.create(FLEET, guest, target, **{"schedule": "", "rate": "", "comment": ""} | options)
 
 
-def test_without_options_a_job_has_proxmox_own_defaults() -> None:
+def test_replication_create_uses_the_proxmox_defaults_unless_options_are_given() -> None:
     assert create() == CreateJob(100, "pve02", JobSettings("*/15"))
     assert create(schedule=" 2:00 ", rate="1.5", comment="shop").settings == JobSettings("2:00", 1.5, "shop")
 
 
-def test_a_target_may_be_typed_as_a_host_name() -> None:
+def test_replication_create_accepts_a_fully_qualified_host_name_as_target() -> None:
     assert create(target="PVE02.example.net").target == "pve02"
 
 
@@ -60,13 +60,15 @@ def test_a_target_may_be_typed_as_a_host_name() -> None:
         ({"comment": "two\nlines"}, "single line", ""),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_what_to_write(options: dict[str, str], why: str, hint: str) -> None:
+def test_replication_create_rejects_invalid_arguments_with_a_reason_and_a_hint(
+    options: dict[str, str], why: str, hint: str
+) -> None:
     with pytest.raises(UsageError, match=why) as refused:
         create(**options)
     assert hint in refused.value.hint
 
 
-def test_an_update_changes_what_is_named() -> None:
+def test_replication_update_parses_the_given_settings_and_requires_at_least_one() -> None:
     update = replication_jobs.update
 
     assert update(FLEET, "100-0", schedule="", rate="none", comment=None) == UpdateJob("100-0", rate=0.0)
@@ -75,17 +77,17 @@ def test_an_update_changes_what_is_named() -> None:
         update(FLEET, "100-0", schedule="", rate="", comment=None)
 
 
-def test_a_copy_cannot_be_kept_and_forgotten() -> None:
+def test_replication_delete_rejects_keep_together_with_forget() -> None:
     with pytest.raises(UsageError, match="cannot be used together"):
         replication_jobs.delete("100-0", keep=True, forget=True)
 
 
-def test_a_file_of_copies(tmp_path: Path) -> None:
+def test_replication_apply_parses_a_toml_file_into_declarations(tmp_path: Path) -> None:
     (tmp_path / "copies.toml").write_text(FILE)
 
-    made = replication_jobs.apply(FLEET, str(tmp_path / "copies.toml"), prune=False)
+    procedure = replication_jobs.apply(FLEET, str(tmp_path / "copies.toml"), prune=False)
 
-    assert made.entries == (
+    assert procedure.entries == (
         Declaration("@tag-db", ("pve01", "pve02"), JobSettings("*/5", 50.0, "databases"), comments=True),
         Declaration("200-299,-250", ("pve02",), JobSettings("*/15", disabled=True), comments=False),
     )
@@ -107,7 +109,9 @@ def test_a_file_of_copies(tmp_path: Path) -> None:
         ("[[copies]]", "[[copies", "copies.toml: line 1: invalid TOML: "),
     ],
 )
-def test_a_broken_file_is_refused_with_entry_and_key(tmp_path: Path, old: str, new: str, why: str) -> None:
+def test_replication_apply_rejects_an_invalid_file_and_names_the_entry_and_key(
+    tmp_path: Path, old: str, new: str, why: str
+) -> None:
     file = tmp_path / "copies.toml"
     file.write_text(FILE.replace(old, new, 1))
 
@@ -115,23 +119,23 @@ def test_a_broken_file_is_refused_with_entry_and_key(tmp_path: Path, old: str, n
         replication_jobs.apply(FLEET, str(file), prune=False)
 
 
-def test_a_file_that_is_not_there(tmp_path: Path) -> None:
+def test_replication_apply_raises_a_usage_error_for_a_missing_file(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="no such file"):
         replication_jobs.apply(FLEET, str(tmp_path / "none.toml"), prune=False)
 
 
 @pytest.mark.parametrize("name", ["one-guest", "emoji-comment", "windows-bom"])
-def test_a_file_as_people_type_it_is_taken(name: str) -> None:
+def test_replication_apply_accepts_files_with_a_single_vmid_an_emoji_or_a_bom(name: str) -> None:
     (entry,) = replication_jobs.apply(FLEET, str(TYPED / f"copies-{name}.toml"), prune=False).entries
 
     assert (entry.guests, entry.nodes) == ("100", ("pve01", "pve02"))
     assert entry.settings.comment == ("👨\u200d🔧 shop" if name == "emoji-comment" else "")
 
 
-def test_an_empty_file_does_not_ask_for_no_job_at_all(tmp_path: Path) -> None:
+def test_replication_apply_rejects_an_empty_file_but_accepts_an_explicit_empty_list(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="is empty"):
         replication_jobs.apply(FLEET, str(TYPED / "copies-empty.toml"), prune=True)
 
-    meant = tmp_path / "copies.toml"
-    meant.write_text("copies = []\n")
-    assert replication_jobs.apply(FLEET, str(meant), prune=True).entries == ()
+    explicitly_empty = tmp_path / "copies.toml"
+    explicitly_empty.write_text("copies = []\n")
+    assert replication_jobs.apply(FLEET, str(explicitly_empty), prune=True).entries == ()

@@ -1,4 +1,4 @@
-"""A job run at once, in memory: asked for on its own node, watched until the copy is there, or has failed."""
+"""Tests for replication.run, which starts a job on its source node and waits until the run succeeds or fails."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.replication_stage import PASS, TAKES, cluster, options, run
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Process, Stage
 
-NOW_ON_ITS_OWNER = ("pve01", "pvesr schedule-now 100-0")
+SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
 
 
 @pytest.fixture
@@ -24,32 +24,32 @@ def stage(tmp_path: Path) -> Stage:
     return cluster(tmp_path / "stage")
 
 
-def planned(process: Process) -> planning.Planned:
+def make_plan(process: Process) -> planning.Planned:
     procedure = RunJob("100-0")
     return planning.plan(procedure, process.site().observe(procedure.reads), ())
 
 
 def plan(stage: Stage) -> PlanReport:
-    return planned(stage.process("plan")).report
+    return make_plan(stage.process("plan")).report
 
 
 def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
-    made = planned(process)
-    assert made.report.refusals == ()
-    return runs.start(made, process.site(), run)
+    planned = make_plan(process)
+    assert planned.report.refusals == ()
+    return runs.start(planned, process.site(), run)
 
 
-def test_it_is_done_when_the_copy_is_there(stage: Stage) -> None:
+def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completion(stage: Stage) -> None:
     began = stage.now
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert stage.asked == [NOW_ON_ITS_OWNER]
+    assert stage.asked == [SCHEDULE_NOW_ON_OWNER]
     assert PASS + TAKES < stage.now - began < PASS + TAKES + 10
 
 
-def test_a_run_under_way_copies_what_is_older_than_the_wish_so_another_one_follows(stage: Stage) -> None:
+def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(stage: Stage) -> None:
     run(stage, "100-0")
 
     report = start(stage.process("one"))
@@ -58,7 +58,7 @@ def test_a_run_under_way_copies_what_is_older_than_the_wish_so_another_one_follo
     assert report.state is RunState.DONE
 
 
-def test_a_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
+def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
     stage.world.job("100-1", "pve03")
     run(stage, "100-1")
 
@@ -68,7 +68,7 @@ def test_a_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
     assert report.state is RunState.DONE
 
 
-def test_a_run_that_fails_ends_the_waiting_with_its_reason_and_keeps_nobody_out(stage: Stage) -> None:
+def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_runs(stage: Stage) -> None:
     stage.later(5, partial(run, stage, "100-0", error="No common base snapshot on volume(s) x\nand more"))
     began = stage.now
 
@@ -80,7 +80,7 @@ def test_a_run_that_fails_ends_the_waiting_with_its_reason_and_keeps_nobody_out(
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
 
-def test_whoever_no_longer_waits_for_the_copy_keeps_nobody_out(stage: Stage) -> None:
+def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: Stage) -> None:
     process = stage.process("one")
 
     def interrupt(event: RunEvent) -> None:
@@ -88,24 +88,24 @@ def test_whoever_no_longer_waits_for_the_copy_keeps_nobody_out(stage: Stage) -> 
             raise KeyboardInterrupt
 
     with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
-        runs.start(planned(process), replace(process.site(), on_event=interrupt), "20261121-032104-0001")
+        runs.start(make_plan(process), replace(process.site(), on_event=interrupt), "20261121-032104-0001")
     stage.pass_time(PASS + TAKES)
 
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
 
-def test_a_run_between_plan_and_consent_is_as_good_as_one_that_was_asked_for(stage: Stage) -> None:
+def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(stage: Stage) -> None:
     process = stage.process("one")
-    made = planned(process)
+    planned = make_plan(process)
     run(stage, "100-0")
     stage.pass_time(TAKES + 1)
 
-    report = runs.start(made, process.site(), "20261121-032104-0001")
+    report = runs.start(planned, process.site(), "20261121-032104-0001")
 
     assert (report.state, stage.asked) == (RunState.DONE, [])
 
 
-def test_a_run_never_takes_away_what_only_its_target_has(stage: Stage) -> None:
+def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: Stage) -> None:
     world = stage.world
     assert isinstance(world, ReplicationWorld)
     world.pools.volume("pve02", "vm-100-disk-0", written=1)
@@ -113,13 +113,13 @@ def test_a_run_never_takes_away_what_only_its_target_has(stage: Stage) -> None:
     assert plan(stage).refusals == ("JOB-E-0005:100-0",)
 
 
-def test_what_the_scheduler_would_pass_over_is_refused_with_the_reason(stage: Stage) -> None:
+def test_replication_run_refuses_a_job_that_the_scheduler_would_skip_and_says_why(stage: Stage) -> None:
     world = stage.world
     assert isinstance(world, ReplicationWorld)
     text = world.cfg or ""
     reasons = []
-    for spoilt in (text.replace("\ttarget", "\tdisable\n\ttarget"), f"{text.rstrip()}\n\tremove_job full\n"):
-        world.cfg = spoilt
+    for config in (text.replace("\ttarget", "\tdisable\n\ttarget"), f"{text.rstrip()}\n\tremove_job full\n"):
+        world.cfg = config
         reasons.append(plan(stage).findings[0].message)
     world.cfg = text
     world.kill("pve02")

@@ -1,4 +1,4 @@
-"""Jobs switched off and on by steps of a procedure: for good, or for the time of what is done in between."""
+"""Tests for the steps with which a procedure disables and enables replication jobs."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ OFF, ON = "pvesr disable 100-0", "pvesr enable 100-0"
 
 @dataclass(frozen=True)
 class Premise:
-    """Nothing."""
+    """An empty premise."""
 
 
 @dataclass(frozen=True)
 class Pause(Procedure[Premise]):
-    """A procedure that has a job disabled while it works."""
+    """A procedure that disables a replication job temporarily and then enables it again."""
 
     name: ClassVar[str] = "test.pause"
     reads: ClassVar[frozenset[Section]] = READS
@@ -58,10 +58,10 @@ class Pause(Procedure[Premise]):
         yield Lane((off, enable_step(self.job, through="pve01")))
 
 
-def staged(folder: Path) -> Stage:
+def make_stage(directory: Path) -> Stage:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
-    return Stage(folder, world, pvesr)
+    return Stage(directory, world, pvesr)
 
 
 def start(process: Process) -> RunReport:
@@ -74,8 +74,8 @@ def facts(stage: Stage) -> ClusterFacts:
     return stage.world.facts(REPLICATION)
 
 
-def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+def test_a_temporarily_disabled_replication_job_is_enabled_again(tmp_path: Path) -> None:
+    stage = make_stage(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
@@ -86,20 +86,22 @@ def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> Non
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo, runs.clean], ids=["resumed", "undone", "cleaned"])
-def test_killed_at_any_moment_it_is_enabled_in_the_end(tmp_path: Path, how: object) -> None:
-    points = KillPoints(staged(tmp_path / "calm"))
+def test_a_temporarily_disabled_job_is_enabled_by_resume_undo_or_clean_after_a_kill(
+    tmp_path: Path, how: object
+) -> None:
+    points = KillPoints(make_stage(tmp_path / "calm"))
     start(points.process)
 
-    for moment in points.each(5):
-        stage = staged(tmp_path / str(moment))
+    for kill_point in points.each(5):
+        stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment))
+            start(stage.process("one", kill_at=kill_point))
         take_up(stage.process("two"), Pause, how, sweep="taken up")  # type: ignore[arg-type]
-        assert job_is_enabled(facts(stage), job="100-0").met, moment
+        assert job_is_enabled(facts(stage), job="100-0").met, kill_point
 
 
-def test_a_copy_of_the_jobs_without_quorum_proves_nothing(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+def test_the_job_disabled_check_fails_without_a_quorate_copy_of_replication_cfg(tmp_path: Path) -> None:
+    stage = make_stage(tmp_path / "stage")
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
@@ -107,8 +109,8 @@ def test_a_copy_of_the_jobs_without_quorum_proves_nothing(tmp_path: Path) -> Non
     assert job_is_disabled(facts(stage), job="999-0").met is False
 
 
-def test_a_job_that_is_gone_is_not_run_and_cannot_be_enabled(tmp_path: Path) -> None:
-    seen = facts(staged(tmp_path / "stage"))
+def test_a_nonexistent_replication_job_counts_as_disabled_and_not_as_enabled(tmp_path: Path) -> None:
+    cluster_facts = facts(make_stage(tmp_path / "stage"))
 
-    assert job_is_disabled(seen, job="100-7").met
-    assert job_is_enabled(seen, job="100-7").why == "replication job 100-7 does not exist"
+    assert job_is_disabled(cluster_facts, job="100-7").met
+    assert job_is_enabled(cluster_facts, job="100-7").why == "replication job 100-7 does not exist"

@@ -1,4 +1,4 @@
-"""replication.status: whose copy speaks, what is not seen, and the smaller reports: list, log, summary."""
+"""Tests for replication.status with partial facts or filters, and for the list, log and summary reports."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.replication_reading import codes, report_of
 from tests.support.replication_world import ABSENT, HOUR, ReplicationWorld
 
 
-def test_without_quorum_ages_are_known_and_the_next_run_waits() -> None:
+def test_without_quorum_replica_ages_are_reported_and_the_next_run_waits_for_quorum() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=2 * HOUR)
     world.job("101-0", "pve02", synced=2 * HOUR)
@@ -36,7 +36,7 @@ def test_without_quorum_ages_are_known_and_the_next_run_waits() -> None:
     assert report.exit_code is ExitCode.CRITICAL
 
 
-def test_the_quorate_nodes_copy_of_the_jobs_speaks_for_the_cluster() -> None:
+def test_replication_status_uses_the_job_config_of_a_quorate_node_in_a_split_cluster() -> None:
     world = ReplicationWorld(3)
     world["pve01"].part = 1
     world.job("100-0", "pve03", on="pve02")
@@ -48,7 +48,7 @@ def test_the_quorate_nodes_copy_of_the_jobs_speaks_for_the_cluster() -> None:
     assert "REP-W-0011" not in {code for code, _ in codes(report)}, "a split explains the difference"
 
 
-def test_copies_that_differ_within_one_partition_are_a_finding() -> None:
+def test_replication_status_warns_if_replication_cfg_differs_within_one_partition() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.cfgs["pve03"] = ""
@@ -62,7 +62,7 @@ def test_copies_that_differ_within_one_partition_are_a_finding() -> None:
     )
 
 
-def test_with_every_pmxcfs_dead_the_states_still_tell_the_age_of_each_copy() -> None:
+def test_replica_ages_come_from_the_state_files_when_pmxcfs_is_stopped_on_all_nodes() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=HOUR)
     world.job("101-0", "pve01", on="pve02", synced=HOUR, tried=60, fails=3, error="disk full")
@@ -79,7 +79,7 @@ def test_with_every_pmxcfs_dead_the_states_still_tell_the_age_of_each_copy() -> 
     assert report.summary.jobs is None
 
 
-def test_a_cluster_that_nobody_could_read_is_no_healthy_one() -> None:
+def test_replication_status_exits_with_no_node_read_when_all_nodes_are_dead() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     for name in world.nodes:
@@ -91,7 +91,7 @@ def test_a_cluster_that_nobody_could_read_is_no_healthy_one() -> None:
     assert (report.jobs, report.summary.jobs) == ((), None)
 
 
-def test_one_nodes_own_view_knows_its_own_jobs() -> None:
+def test_replication_status_run_on_one_node_knows_only_that_nodes_job_states() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve01")
     world.job("101-0", "pve01", on="pve02")
@@ -102,21 +102,25 @@ def test_one_nodes_own_view_knows_its_own_jobs() -> None:
     assert report.here == "pve01"
 
 
-def test_problems_leaves_out_the_rows_that_are_well_and_no_finding() -> None:
+def test_the_problems_option_hides_healthy_jobs_but_keeps_findings_and_summary() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", synced=2 * HOUR)
     facts = world.replication()
 
-    few, all_ = replication_report(facts, problems=True), replication_report(facts)
+    filtered, unfiltered = replication_report(facts, problems=True), replication_report(facts)
 
-    assert [row.job for row in few.jobs] == ["101-0"]
-    assert (few.findings, few.exit_code, few.summary) == (all_.findings, all_.exit_code, all_.summary)
+    assert [row.job for row in filtered.jobs] == ["101-0"]
+    assert (filtered.findings, filtered.exit_code, filtered.summary) == (
+        unfiltered.findings,
+        unfiltered.exit_code,
+        unfiltered.summary,
+    )
 
 
 @pytest.fixture
 def three_jobs() -> ReplicationWorld:
-    """100 on pve01 fails, 101 beside it and 104 on pve02 are well."""
+    """Return a cluster in which job 100-0 on pve01 fails, while 101-0 on pve01 and 104-0 on pve02 are healthy."""
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", fails=3, error="no space left on device")
     world.job("101-0", "pve02")
@@ -134,7 +138,7 @@ def three_jobs() -> ReplicationWorld:
         ("@all,-100", ("pve01",), ["101-0"], ExitCode.OK),
     ],
 )
-def test_the_jobs_of_some_guests_or_nodes_come_with_their_own_findings_alone(
+def test_filtering_replication_status_by_guest_or_node_also_filters_the_findings(
     three_jobs: ReplicationWorld, selector: str, on: tuple[str, ...], jobs: list[str], code: ExitCode
 ) -> None:
     report = replication_report(three_jobs.replication(), parse(selector), on)
@@ -143,12 +147,14 @@ def test_the_jobs_of_some_guests_or_nodes_come_with_their_own_findings_alone(
     assert (report.summary.jobs, report.exit_code) == (len(jobs), code)
 
 
-def test_guests_that_do_not_exist_have_no_jobs_to_show(three_jobs: ReplicationWorld) -> None:
+def test_replication_status_rejects_a_selector_for_a_nonexistent_guest(three_jobs: ReplicationWorld) -> None:
     with pytest.raises(SelectorError):
         replication_report(three_jobs.replication(), parse("999"))
 
 
-def test_where_nobody_says_which_guests_there_are_every_job_is_shown(three_jobs: ReplicationWorld) -> None:
+def test_replication_status_ignores_the_selector_when_the_guest_list_is_unreadable(
+    three_jobs: ReplicationWorld,
+) -> None:
     for node in three_jobs.nodes.values():
         node.pmxcfs = "stopped"
 
@@ -157,7 +163,7 @@ def test_where_nobody_says_which_guests_there_are_every_job_is_shown(three_jobs:
     assert sorted(row.guest for row in report.jobs) == [100, 101, 104]
 
 
-def test_names_in_hosts_toml_stand_for_the_names_in_the_cluster() -> None:
+def test_replication_status_shows_nodes_by_their_names_in_hosts_toml() -> None:
     world = ReplicationWorld(2)
     world.job("100-0", "pve02")
     facts = world.replication()
@@ -176,7 +182,7 @@ def test_names_in_hosts_toml_stand_for_the_names_in_the_cluster() -> None:
     assert (row.source, row.target, row.state, row.target_online) == ("x-pve01", "x-pve02", JobState.OK, True)
 
 
-def test_the_summary_is_one_line_for_the_clusters_own_report() -> None:
+def test_the_replication_summary_counts_jobs_by_state_and_names_the_oldest_replica() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", synced=2 * HOUR)
@@ -186,7 +192,7 @@ def test_the_summary_is_one_line_for_the_clusters_own_report() -> None:
     summary = replication_summary(facts, membership(facts))
 
     assert (summary.seen_by, summary.jobs) == ("pve01", 3)
-    assert [(one.state, one.jobs) for one in summary.states] == [
+    assert [(state_count.state, state_count.jobs) for state_count in summary.states] == [
         (JobState.DISABLED, 1),
         (JobState.LATE, 1),
         (JobState.OK, 1),
@@ -194,7 +200,7 @@ def test_the_summary_is_one_line_for_the_clusters_own_report() -> None:
     assert (summary.oldest_job, summary.oldest_seconds) == ("101-0", 2 * HOUR)
 
 
-def test_the_findings_for_the_cluster_leave_out_what_is_the_clusters_own() -> None:
+def test_replication_findings_for_cluster_status_omit_problems_caused_by_a_dead_node() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=2 * HOUR)
     world.job("101-0", "pve03", synced=2 * HOUR, tried=60, fails=1, error="ssh failed")
@@ -202,10 +208,10 @@ def test_the_findings_for_the_cluster_leave_out_what_is_the_clusters_own() -> No
     world.kill("pve03")
     facts = world.replication()
 
-    assert [one.code for one in replication_findings(facts, membership(facts))] == ["REP-W-0003"]
+    assert [finding.code for finding in replication_findings(facts, membership(facts))] == ["REP-W-0003"]
 
 
-def test_dead_pmxcfs_everywhere_is_the_clusters_finding_and_not_one_of_replication() -> None:
+def test_hung_pmxcfs_on_all_nodes_adds_no_replication_findings_to_cluster_status() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     for name in world.nodes:
@@ -216,7 +222,7 @@ def test_dead_pmxcfs_everywhere_is_the_clusters_finding_and_not_one_of_replicati
     assert replication_report(facts).exit_code is ExitCode.CRITICAL
 
 
-def test_the_list_is_the_configuration_alone() -> None:
+def test_replication_list_reports_the_job_configuration_and_ignores_the_job_state() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=2 * HOUR, rate=10, comment="x")
     world.job("101-0", "pve02", schedule="mon..fri 22", disable=True)
@@ -224,21 +230,21 @@ def test_the_list_is_the_configuration_alone() -> None:
 
     report = replication_list(world.replication())
 
-    assert [(one.job, one.node, one.target, one.disabled, one.remove) for one in report.jobs] == [
+    assert [(row.job, row.node, row.target, row.disabled, row.remove) for row in report.jobs] == [
         ("100-0", "pve01", "pve02", False, None),
         ("101-0", "pve01", "pve02", True, None),
         ("102-0", None, "pve03", False, "local"),
     ]
     assert report.jobs[1].meaning == "at :22 of every hour on Monday to Friday"
     assert report.jobs[1].traps
-    assert [(one.code, one.subject) for one in report.findings] == [("REP-W-0008", "102-0")]
+    assert [(finding.code, finding.subject) for finding in report.findings] == [("REP-W-0008", "102-0")]
     assert report.exit_code is ExitCode.WARNING
 
 
-def test_logs_come_from_the_node_that_runs_the_job() -> None:
+def test_replication_log_shows_the_log_tail_and_outcome_from_each_jobs_source_node() -> None:
     world = ReplicationWorld(3)
-    course = "\n".join(f"line {n}" for n in range(20))
-    world.job("100-0", "pve02", log=f"{course}\nend replication job")
+    progress_lines = "\n".join(f"line {n}" for n in range(20))
+    world.job("100-0", "pve02", log=f"{progress_lines}\nend replication job")
     world.job("101-0", "pve02", log="start replication job\nend replication job with error: no space left", fails=1)
     world.job("102-0", "pve02", log="start replication job")
     world.job("103-0", "pve02")
@@ -260,20 +266,20 @@ def test_logs_come_from_the_node_that_runs_the_job() -> None:
     assert logs["104-0"].note == "pve03 could not be read"
 
 
-def test_the_log_of_one_job_is_whole_where_it_was_read() -> None:
+def test_replication_log_of_one_job_is_complete_only_if_the_full_log_was_read() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     facts = world.replication()
 
     assert log_owner(facts, "100-0") == "pve01"
-    whole = [f"2026-11-18 12:00:01 100-0: line {n}" for n in range(50)]
-    log = replication_log(facts, job="100-0", full_log=whole).logs[0]
+    full_log = [f"2026-11-18 12:00:01 100-0: line {n}" for n in range(50)]
+    log = replication_log(facts, job="100-0", full_log=full_log).logs[0]
     assert (len(log.lines), log.whole, log.node, log.end) == (50, True, "pve01", LogEnd.OPEN)
     kept = replication_log(facts, job="100-0").logs[0]
     assert (len(kept.lines), kept.whole) == (2, False)
 
 
-def test_the_log_of_an_unread_source_says_where_an_older_one_is() -> None:
+def test_replication_log_points_to_an_older_log_when_the_source_node_is_dead() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve03")
     world.logs["pve01"] = {"100-0": "2026-11-18 12:00:01 100-0: end replication job\n"}
@@ -285,7 +291,7 @@ def test_the_log_of_an_unread_source_says_where_an_older_one_is() -> None:
     assert report.exit_code is ExitCode.NO_NODE_READ
 
 
-def test_a_job_that_does_not_exist_is_a_wrong_command_line() -> None:
+def test_replication_log_rejects_an_unknown_job_and_lists_the_existing_jobs() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
 
@@ -294,7 +300,7 @@ def test_a_job_that_does_not_exist_is_a_wrong_command_line() -> None:
     assert refused.value.hint == "existing jobs: 100-0"
 
 
-def test_an_answer_that_says_neither_is_no_empty_configuration() -> None:
+def test_a_read_error_on_replication_cfg_is_not_treated_as_an_empty_configuration() -> None:
     world = ReplicationWorld(3)
     for name in world.nodes:
         world[name].overrides["replication-cfg"] = (1, "", "ls: cannot open directory '/etc/pve': Input/output error")
@@ -306,7 +312,7 @@ def test_an_answer_that_says_neither_is_no_empty_configuration() -> None:
     assert ABSENT != 1
 
 
-def test_a_node_that_only_we_cannot_reach_is_not_seen_either() -> None:
+def test_jobs_of_a_cluster_member_unreachable_over_ssh_are_reported_as_not_seen() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve03")
     world["pve03"].unreachable = UnreachableReason.TIMEOUT

@@ -1,4 +1,4 @@
-"""Calendar events: what is one, when it comes, and a second reading of the definition that must agree."""
+"""Tests for parsing calendar events and computing their runs, also against an independent reference model."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def epoch(text: str, zone: ZoneInfo = BERLIN, fold: int = 0) -> int:
     return int(datetime.fromisoformat(text).replace(tzinfo=zone, fold=fold).timestamp())
 
 
-def following(schedule: str, last: str, count: int = 3, zone: ZoneInfo = BERLIN) -> list[str]:
+def next_runs(schedule: str, last: str, count: int = 3, zone: ZoneInfo = BERLIN) -> list[str]:
     runs = parse(schedule).runs(epoch(last, zone), zone, count)
     return [datetime.fromtimestamp(run, zone).strftime("%Y-%m-%d %H:%M") for run in runs]
 
@@ -59,8 +59,8 @@ def following(schedule: str, last: str, count: int = 3, zone: ZoneInfo = BERLIN)
         ("*/20UTC", ["2026-01-15 12:20", "2026-01-15 12:40", "2026-01-15 13:00"]),
     ],
 )
-def test_when_it_comes_after_noon_of_a_thursday_in_january(schedule: str, runs: list[str]) -> None:
-    assert following(schedule, "2026-01-15 12:00") == runs
+def test_a_calendar_event_yields_the_expected_next_runs(schedule: str, runs: list[str]) -> None:
+    assert next_runs(schedule, "2026-01-15 12:00") == runs
 
 
 @pytest.mark.parametrize(
@@ -75,8 +75,8 @@ def test_when_it_comes_after_noon_of_a_thursday_in_january(schedule: str, runs: 
         ("7/0", ["2026-01-15 12:07", "2026-01-15 13:07", "2026-01-15 14:07"]),
     ],
 )
-def test_accepted_but_not_what_one_thinks(schedule: str, runs: list[str]) -> None:
-    assert following(schedule, "2026-01-15 12:00") == runs
+def test_a_misleading_calendar_event_is_evaluated_as_proxmox_evaluates_it(schedule: str, runs: list[str]) -> None:
+    assert next_runs(schedule, "2026-01-15 12:00") == runs
 
 
 @pytest.mark.parametrize(
@@ -90,13 +90,13 @@ def test_accepted_but_not_what_one_thinks(schedule: str, runs: list[str]) -> Non
         ("*/5-1", ["2026-06-01 00:00", "2026-11-01 00:00", "2027-06-01 00:00"]),
     ],
 )
-def test_a_step_that_does_not_divide_its_unit_passes_over_the_first_value(schedule: str, runs: list[str]) -> None:
-    """The scheduler looks for the next value beyond the unit's end and lands in the middle of the next unit."""
-    assert following(schedule, "2026-01-15 12:00") == runs
+def test_a_schedule_step_that_does_not_divide_its_unit_skips_the_first_value(schedule: str, runs: list[str]) -> None:
+    """The scheduler carries the step past the end of the unit and so lands in the middle of the next unit."""
+    assert next_runs(schedule, "2026-01-15 12:00") == runs
 
 
 @pytest.mark.parametrize("schedule", ["2015-10-21", "*-02-30", "0-0", "2-30 12:00", "1-0", "2026-1-1"])
-def test_what_never_comes(schedule: str) -> None:
+def test_a_schedule_with_a_past_or_impossible_date_has_no_next_run(schedule: str) -> None:
     assert parse(schedule).next_after(epoch("2026-01-15 12:00"), BERLIN) is None
 
 
@@ -137,25 +137,25 @@ def test_what_never_comes(schedule: str) -> None:
         ("٣:00", "٣:00"),
     ],
 )
-def test_what_proxmox_refuses_is_refused_at_the_same_place(text: str, at: str) -> None:
+def test_an_invalid_schedule_is_rejected_at_the_same_position_as_in_proxmox(text: str, at: str) -> None:
     with pytest.raises(ScheduleError) as refused:
         parse(text)
     assert refused.value.at == at
 
 
-def test_a_time_that_a_change_of_the_clocks_leaves_out_is_not_made_up_for() -> None:
-    assert following("2:30", "2026-03-28 12:00", 2) == ["2026-03-30 02:30", "2026-03-31 02:30"]
-    assert following("*/15", "2026-03-29 01:40", 3) == ["2026-03-29 01:45", "2026-03-29 03:00", "2026-03-29 03:15"]
-    assert following("daily", "2026-09-05 12:00", 2, SANTIAGO) == ["2026-09-07 00:00", "2026-09-08 00:00"]
+def test_a_scheduled_time_skipped_by_daylight_saving_is_not_run_later() -> None:
+    assert next_runs("2:30", "2026-03-28 12:00", 2) == ["2026-03-30 02:30", "2026-03-31 02:30"]
+    assert next_runs("*/15", "2026-03-29 01:40", 3) == ["2026-03-29 01:45", "2026-03-29 03:00", "2026-03-29 03:15"]
+    assert next_runs("daily", "2026-09-05 12:00", 2, SANTIAGO) == ["2026-09-07 00:00", "2026-09-08 00:00"]
 
 
-def test_a_time_that_a_change_of_the_clocks_repeats_comes_once() -> None:
+def test_a_scheduled_time_repeated_by_daylight_saving_runs_only_once() -> None:
     runs = list(parse("*/30").runs(epoch("2026-10-25 01:45"), BERLIN, 3))
     assert runs == [epoch("2026-10-25 02:00"), epoch("2026-10-25 02:30"), epoch("2026-10-25 03:00")]
     assert runs[2] - runs[1] == 5400
 
 
-def test_in_the_second_pass_of_a_repeated_hour_time_goes_on() -> None:
+def test_the_next_run_during_a_repeated_daylight_saving_hour_stays_in_the_future() -> None:
     last = epoch("2026-10-25 02:10", fold=1)
     assert parse("*/15").next_after(last, BERLIN) == last + 300
 
@@ -164,54 +164,54 @@ NAMES = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
 @dataclass(frozen=True)
-class Written:
-    """A list as it is written, and the values it allows: both made from the same draws, without our parser."""
+class GeneratedField:
+    """The text of a schedule field and the values that it allows, both generated without the parser under test."""
 
     text: str
     values: frozenset[int]
-    even: bool
-    """Does every step without an end divide the unit, so that nothing is passed over?"""
+    divides_evenly: bool
+    """Whether every open-ended step divides the unit, so that the scheduler skips no value."""
 
 
 @st.composite
-def part(draw: st.DrawFn, low: int, high: int) -> Written:
+def part(draw: st.DrawFn, low: int, high: int) -> GeneratedField:
     start = draw(st.integers(low, high))
     kind = draw(st.sampled_from(["one", "range", "open", "closed", "nought"]))
     zeros = "0" * draw(st.integers(0, 1))
     end, step = draw(st.integers(start, high)), draw(st.integers(1, high - 1))
     size = high + 1 - low
     if kind == "one":
-        return Written(f"{zeros}{start}", frozenset({start}), True)
+        return GeneratedField(f"{zeros}{start}", frozenset({start}), True)
     if kind == "nought":
-        return Written(f"{start}/0", frozenset({start}), True)
+        return GeneratedField(f"{start}/0", frozenset({start}), True)
     if kind == "range":
-        return Written(f"{start}..{end}", frozenset(range(start, end + 1)), True)
+        return GeneratedField(f"{start}..{end}", frozenset(range(start, end + 1)), True)
     if kind == "closed":
-        return Written(f"{start}..{end}/{step}", frozenset(range(start, end + 1, step)), True)
+        return GeneratedField(f"{start}..{end}/{step}", frozenset(range(start, end + 1, step)), True)
     even = size % step == 0 and start - low < step and size == high + 1 - low
-    return Written(f"{start}/{step}", frozenset(range(start, high + 1, step)), even)
+    return GeneratedField(f"{start}/{step}", frozenset(range(start, high + 1, step)), even)
 
 
 @st.composite
-def values(draw: st.DrawFn, low: int, high: int) -> Written:
+def values(draw: st.DrawFn, low: int, high: int) -> GeneratedField:
     kind = draw(st.sampled_from(["list", "list", "any", "step"]))
     if kind == "any":
-        return Written("*", frozenset(range(low, high + 1)), True)
+        return GeneratedField("*", frozenset(range(low, high + 1)), True)
     if kind == "step":
         step = draw(st.integers(1, high))
-        return Written(f"*/{step}", frozenset(range(low, high + 1, step)), (high + 1 - low) % step == 0)
+        return GeneratedField(f"*/{step}", frozenset(range(low, high + 1, step)), (high + 1 - low) % step == 0)
     parts = draw(st.lists(part(low, high), min_size=1, max_size=3))
-    joined = frozenset[int]().union(*(one.values for one in parts))
-    return Written(",".join(one.text for one in parts), joined, all(one.even for one in parts))
+    joined = frozenset[int]().union(*(item.values for item in parts))
+    return GeneratedField(",".join(item.text for item in parts), joined, all(item.divides_evenly for item in parts))
 
 
 @st.composite
-def days(draw: st.DrawFn) -> Written:
+def days(draw: st.DrawFn) -> GeneratedField:
     first, length = draw(st.integers(0, 6)), draw(st.integers(1, 7))
     if draw(st.booleans()):
-        return Written(NAMES[first].upper(), frozenset({first}), True)
+        return GeneratedField(NAMES[first].upper(), frozenset({first}), True)
     span = frozenset((first + n) % 7 for n in range(length))
-    return Written(f"{NAMES[first]}..{NAMES[(first + length - 1) % 7]}", span, True)
+    return GeneratedField(f"{NAMES[first]}..{NAMES[(first + length - 1) % 7]}", span, True)
 
 
 @dataclass(frozen=True)
@@ -222,10 +222,10 @@ class Event:
     days: frozenset[int]
     hours: frozenset[int]
     minutes: frozenset[int]
-    even: bool
+    divides_evenly: bool
 
     def matches(self, at: datetime) -> bool:
-        """The definition: every unit of the wall clock's reading is allowed."""
+        """Return whether every field of the event allows the wall-clock time *at*."""
         return (
             at.weekday() in self.weekdays
             and at.month in self.months
@@ -241,14 +241,14 @@ def events(draw: st.DrawFn) -> Event:
     month, day = draw(st.none() | st.tuples(values(1, 12), values(1, 31))) or (None, None)
     hour, minute = draw(st.none() | values(0, 23)), draw(values(0, 59))
     timed = draw(st.booleans()) or (week is None and month is None)
-    # A lone list with an hour left out and a colon behind it would be another event: the generator writes none.
+    # The generator never omits the hour before a colon, because that text would describe a different event.
     pieces = [week.text] if week else []
     if month and day:
         pieces.append(("*-" if draw(st.booleans()) else "") + f"{month.text}-{day.text}")
     if timed:
         pieces.append(f"{hour.text}:{minute.text}" if hour else minute.text)
-    # Days of a month have no one size: any step without an end may pass over some.
-    used = [one for one in (month, hour if timed else None, minute if timed else None) if one]
+    # Months differ in length, so any open-ended step over days can skip a value.
+    used = [field for field in (month, hour if timed else None, minute if timed else None) if field]
     day_is_even = day is None or "/" not in day.text.replace("/0", "")
     return Event(
         " ".join(pieces),
@@ -257,7 +257,7 @@ def events(draw: st.DrawFn) -> Event:
         day.values if day else frozenset(range(1, 32)),
         (hour.values if hour else frozenset(range(24))) if timed else frozenset({0}),
         minute.values if timed else frozenset({0}),
-        all(one.even for one in used) and day_is_even,
+        all(field.divides_evenly for field in used) and day_is_even,
     )
 
 
@@ -270,7 +270,7 @@ STARTS = st.sampled_from(CHANGES) | st.integers(epoch("2026-01-01 00:00"), epoch
 @pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(event=events(), zone=ZONES, start=STARTS, seconds=st.integers(0, 7200))
-def test_the_next_run_is_the_first_minute_that_fits_the_definition(
+def test_the_next_run_of_a_random_schedule_agrees_with_a_brute_force_search(
     event: Event, zone: ZoneInfo, start: int, seconds: int
 ) -> None:
     last = start + seconds
@@ -281,22 +281,22 @@ def test_the_next_run_is_the_first_minute_that_fits_the_definition(
     first = last // 60 * 60 + 60
     minutes = (first + 60 * n for n in range(DAYS * 1440))
     readings = ((minute, datetime.fromtimestamp(minute, zone)) for minute in minutes)
-    fitting = [minute for minute, reading in readings if not reading.fold and event.matches(reading)]
+    matching = [minute for minute, reading in readings if not reading.fold and event.matches(reading)]
 
     if found is not None:
         assert found > last
         assert found % 60 == 0
         assert event.matches(datetime.fromtimestamp(found, zone))
-    within = found if found is not None and found < first + DAYS * 86400 else None
-    if event.even:
-        assert within == (fitting[0] if fitting else None)
+    found_in_window = found if found is not None and found < first + DAYS * 86400 else None
+    if event.divides_evenly:
+        assert found_in_window == (matching[0] if matching else None)
     else:
-        assert within is None or within in fitting
+        assert found_in_window is None or found_in_window in matching
 
 
 @settings(max_examples=300, deadline=None)
 @given(text=st.text(alphabet="0123456789*/.,:- montueUTChrly\t", max_size=20))
-def test_any_text_is_an_event_or_refused_and_never_comes_in_the_past(text: str) -> None:
+def test_random_schedule_text_is_either_rejected_or_yields_only_future_runs(text: str) -> None:
     try:
         schedule = parse(text)
     except ScheduleError:
@@ -305,7 +305,7 @@ def test_any_text_is_an_event_or_refused_and_never_comes_in_the_past(text: str) 
     assert all(run > last for run in schedule.runs(last, BERLIN, 3))
 
 
-def test_a_year_of_a_fine_schedule_is_found_step_by_step() -> None:
+def test_a_year_of_quarter_hourly_runs_is_complete_ordered_and_free_of_duplicates() -> None:
     runs = list(parse("mon..fri 8..17:0/15").runs(epoch("2026-01-01 00:00"), BERLIN, 261 * 40))
     assert len(runs) == 261 * 40
     assert runs == sorted(set(runs))
@@ -314,13 +314,13 @@ def test_a_year_of_a_fine_schedule_is_found_step_by_step() -> None:
 
 @pytest.fixture
 def libc_zone(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], None]]:
-    """Puts the C library, by which the node's scheduler reckons, into a zone."""
+    """Yield a function that sets the time zone of the C library, which the scheduler on a node uses."""
 
-    def put(name: str) -> None:
+    def set_zone(name: str) -> None:
         monkeypatch.setenv("TZ", name)
         time.tzset()
 
-    yield put
+    yield set_zone
     monkeypatch.undo()
     time.tzset()
 
@@ -334,7 +334,7 @@ def libc_zone(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], None]
         ("Australia/Lord_Howe", "2026-10-04 02:00"),
     ],
 )
-def test_a_reading_that_no_clock_shows_is_taken_as_the_c_library_takes_it(
+def test_a_local_time_in_a_daylight_saving_gap_is_resolved_as_mktime_resolves_it(
     libc_zone: Callable[[str], None], name: str, gap: str
 ) -> None:
     libc_zone(name)

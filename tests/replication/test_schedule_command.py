@@ -1,4 +1,4 @@
-"""replication.explain-schedule runs anywhere: without hosts.toml, without nodes, by fab and by inv."""
+"""Tests for replication.explain-schedule, which runs through fab or inv and needs no hosts.toml and no nodes."""
 
 from __future__ import annotations
 
@@ -33,18 +33,18 @@ def run(tool: str, *argv: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tool", ["fab", "inv"])
-def test_it_needs_neither_hosts_toml_nor_a_node(tool: str) -> None:
-    ran = run(tool, "replication.explain-schedule", "mon..fri 22:00", "--count", "3", "--json")
+def test_explain_schedule_needs_neither_hosts_toml_nor_a_node(tool: str) -> None:
+    result = run(tool, "replication.explain-schedule", "mon..fri 22:00", "--count", "3", "--json")
 
-    assert (ran.returncode, ran.stderr) == (0, "")
-    document = json.loads(ran.stdout)
+    assert (result.returncode, result.stderr) == (0, "")
+    document = json.loads(result.stdout)
     assert document["meaning"] == "at 22:00 on Monday to Friday"
     assert document["zone"] == "Europe/Berlin (this workstation)"
     assert len(document["runs"]) == 3
 
 
 @pytest.mark.slow
-def test_a_trap_is_a_warning_and_a_refused_text_a_usage_error_with_what_was_meant() -> None:
+def test_explain_schedule_warns_about_a_pitfall_and_rejects_invalid_text_with_a_hint() -> None:
     odd = run("fab", "replication.explain-schedule", "24:00", "--zone", "UTC")
     wrong = run("fab", "replication.explain-schedule", "--schedule", "*/60")
 
@@ -54,22 +54,22 @@ def test_a_trap_is_a_warning_and_a_refused_text_a_usage_error_with_what_was_mean
     assert "for every hour write *:00 or hourly" in wrong.stderr
 
 
-def test_the_text_may_also_be_given_as_an_option() -> None:
+def test_explain_schedule_accepts_the_schedule_as_a_named_option() -> None:
     assert "every 15 minutes" in run("fab", "replication.explain-schedule", "--schedule=*/15").stdout
 
 
-def test_naming_a_node_for_it_is_refused() -> None:
-    ran = run("fab", "-H", "pve01", "replication.explain-schedule", "--schedule", "*/15")
+def test_explain_schedule_rejects_the_hosts_option() -> None:
+    result = run("fab", "-H", "pve01", "replication.explain-schedule", "--schedule", "*/15")
 
-    assert ran.returncode == 2
-    assert "does not act on nodes" in ran.stderr
+    assert result.returncode == 2
+    assert "does not act on nodes" in result.stderr
 
 
 HERE = Environment({}, interactive=False)
 
 
 @pytest.mark.parametrize(
-    ("text", "zone", "count", "said"),
+    ("text", "zone", "count", "message"),
     [
         (" ", "", "5", "requires a schedule"),
         ("*/15", "", "0", "a number from 1 to 1000"),
@@ -79,12 +79,14 @@ HERE = Environment({}, interactive=False)
         ("every day", "", "5", "invalid schedule: expected a weekday"),
     ],
 )
-def test_a_wrong_command_line_is_told(text: str, zone: str, count: str, said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_explain_schedule_rejects_an_invalid_schedule_count_or_time_zone(
+    text: str, zone: str, count: str, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
         explain(HERE, text, zone, count)
 
 
-def test_a_schedule_in_utc_asks_for_no_zone() -> None:
+def test_explain_schedule_ignores_the_zone_option_for_a_utc_schedule() -> None:
     report = explain(HERE, "22:00 UTC", "Europe/Berlin", "2")
 
     assert report.zone == "UTC (set by the schedule)"
@@ -92,7 +94,7 @@ def test_a_schedule_in_utc_asks_for_no_zone() -> None:
     assert report.exit_code is ExitCode.OK
 
 
-def test_the_zone_is_this_machines_own_where_none_is_named() -> None:
+def test_explain_schedule_defaults_to_the_time_zone_of_the_workstation() -> None:
     assert local_zone(Environment({"TZ": ":Asia/Tokyo"}, interactive=False))[0] == "Asia/Tokyo (this workstation)"
     assert local_zone(Environment({"TZ": "no such zone"}, interactive=False))[0]
     assert named_zone("Europe/Berlin")[0] == "Europe/Berlin"

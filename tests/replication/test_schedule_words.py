@@ -1,4 +1,4 @@
-"""What a calendar event means, its traps, what to write instead, and what a change of the clocks does to it."""
+"""Tests for the description of a calendar event, its pitfalls, suggested corrections and clock changes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ START = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "description"),
     [
         ("*/15", "every 15 minutes"),
         ("*", "every minute"),
@@ -44,12 +44,12 @@ START = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
         ("0-0", "at 00:00 on day that no month has of no month"),
     ],
 )
-def test_meaning(text: str, words: str) -> None:
-    assert describe_schedule(parse(text)) == words
+def test_describe_schedule_explains_a_calendar_event_in_plain_english(text: str, description: str) -> None:
+    assert describe_schedule(parse(text)) == description
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "pitfall"),
     [
         ("mon..fri 22", "22 means minute 22 of every hour"),
         ("8,20", "8,20 means minute 8,20 of every hour"),
@@ -71,15 +71,15 @@ def test_meaning(text: str, words: str) -> None:
         ("*-31 2:00", "the job does not run in months that do not have this day"),
     ],
 )
-def test_traps_are_told(text: str, said: str) -> None:
-    assert said in " / ".join(schedule_pitfalls(parse(text)))
+def test_schedule_pitfalls_explains_misleading_calendar_events(text: str, pitfall: str) -> None:
+    assert pitfall in " / ".join(schedule_pitfalls(parse(text)))
 
 
 @pytest.mark.parametrize(
     "text",
     ["*/15", "0", "30", "22:00", "mon..fri 8..17:0/15", "hourly", "monthly", "12-25 8:00", "0/2:30", "sun 3:00 UTC"],
 )
-def test_a_plain_event_has_no_trap(text: str) -> None:
+def test_an_ordinary_calendar_event_has_no_pitfalls(text: str) -> None:
     assert schedule_pitfalls(parse(text)) == ()
 
 
@@ -105,14 +105,14 @@ def test_a_plain_event_has_no_trap(text: str) -> None:
         ("gibberish", ""),
     ],
 )
-def test_what_was_probably_meant(text: str, hint: str) -> None:
+def test_a_correction_is_suggested_for_common_schedule_mistakes(text: str, hint: str) -> None:
     with pytest.raises(ScheduleError):
         parse(text)
     assert hint in suggest_correction(text)
     assert hint or not suggest_correction(text)
 
 
-def test_what_is_offered_instead_is_an_event() -> None:
+def test_suggested_schedule_corrections_are_valid_calendar_events() -> None:
     for text in ("*:00", "hourly", "0/2:00", "*/15", "mon..fri", "mon,tue 8:00", "mon 3:00", "2:00", "daily"):
         assert parse(text).next_after(START, BERLIN)
 
@@ -125,7 +125,9 @@ def test_what_is_offered_instead_is_an_event() -> None:
     more=st.lists(st.integers(0, 59), max_size=2),
     open_=st.booleans(),
 )
-def test_the_minutes_that_are_told_are_those_that_come(start: int, step: int, more: list[int], open_: bool) -> None:
+def test_the_described_minutes_of_a_schedule_match_its_computed_runs(
+    start: int, step: int, more: list[int], open_: bool
+) -> None:
     first = f"{start}/{step}" if open_ else f"{start}..59/{step}"
     schedule = parse(",".join([first, *map(str, more)]))
     runs = list(schedule.runs(START, UTC, 200))
@@ -133,7 +135,7 @@ def test_the_minutes_that_are_told_are_those_that_come(start: int, step: int, mo
     assert settled == set(effective_values(schedule.minute, 0, 59))
 
 
-def test_a_change_of_the_clocks_is_told_with_the_runs_around_it() -> None:
+def test_a_daylight_saving_change_is_reported_with_the_runs_before_and_after_it() -> None:
     spring, autumn = clock_changes(parse("2:30"), BERLIN, START)
 
     assert (spring.before, spring.after) == (3600, 7200)
@@ -149,11 +151,11 @@ def test_a_change_of_the_clocks_is_told_with_the_runs_around_it() -> None:
     assert (autumn.next_run - autumn.last_run, autumn.usual_seconds) == (75 * 60, 15 * 60)
 
 
-def test_neither_utc_nor_a_zone_without_changes_has_any() -> None:
+def test_no_clock_changes_are_reported_for_utc_or_a_zone_without_daylight_saving() -> None:
     assert clock_changes(parse("2:30 UTC"), BERLIN, START) == ()
     assert clock_changes(parse("2:30"), ZoneInfo("Asia/Kolkata"), START) == ()
 
 
-def test_an_event_that_never_comes_again_has_no_runs_around_a_change() -> None:
+def test_an_expired_schedule_has_no_runs_around_a_daylight_saving_change() -> None:
     change = clock_changes(parse("2015-10-21"), BERLIN, START)[0]
     assert (change.last_run, change.next_run, change.usual_seconds) == (None, None, None)

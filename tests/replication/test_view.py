@@ -1,4 +1,4 @@
-"""What an operator sees of replication: every state in words, no line too wide, JSON that fits its schema."""
+"""Tests for the text and JSON output of the replication reports: state labels, line width and schemas."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ SCHEMAS = Path(__file__).resolve().parents[2] / "docs" / "schemas"
 NOW = int(datetime(2026, 3, 28, 12, tzinfo=UTC).timestamp())
 
 
-def text(report: Any, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
+def render(report: Any, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
     monkeypatch.setenv("COLUMNS", str(width))
     out = io.StringIO()
     present(report, as_json=False, out=out)
     return out.getvalue()
 
 
-def varied() -> ReplicationWorld:
+def cluster_with_every_job_state() -> ReplicationWorld:
     world = ReplicationWorld(4)
     error = f"{PREFIX} 101-0 local-zfs:vm-101-disk-0 --last_sync 0' failed: exit code 255"
-    said = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
-    log = f"start replication job\n{said}\nend replication job with error: {error}"
+    ssh_error = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
+    log = f"start replication job\n{ssh_error}\nend replication job with error: {error}"
     world.job("100-0", "pve02", rate=50, comment="Daten\x1b[2J")
     world.job("101-0", "pve02", synced=None, tried=60, fails=1, error=error, log=log)
     world.job("102-0", "pve02", synced=3 * HOUR)
@@ -67,11 +67,11 @@ REPORTS: list[tuple[str, Callable[[ClusterFacts], Any]]] = [
 ]
 
 
-def test_every_state_has_its_word(monkeypatch: pytest.MonkeyPatch) -> None:
-    printed = text(replication_report(varied().replication()), monkeypatch)
+def test_the_replication_table_shows_a_label_for_every_job_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    printed = render(replication_report(cluster_with_every_job_state().replication()), monkeypatch)
 
     lines = {line.split()[0]: line for line in printed.splitlines() if line[:1] == "1" and "-0 " in line}
-    for job, said in {
+    for job, label in {
         "100-0": "ok",
         "101-0": "failing            none",
         "102-0": "late",
@@ -83,13 +83,13 @@ def test_every_state_has_its_word(monkeypatch: pytest.MonkeyPatch) -> None:
         "108-0": "cannot run",
         "109-0": "no replica",
     }.items():
-        assert said in lines[job]
+        assert label in lines[job]
     assert "10 jobs: " in printed
     assert "due 11-18 08:15" in lines["102-0"], "a late run says since when"
 
 
-def test_the_reason_of_a_failure_is_in_the_table_where_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    printed = text(replication_report(varied().replication()), monkeypatch, 200)
+def test_a_wide_replication_table_shows_the_failure_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    printed = render(replication_report(cluster_with_every_job_state().replication()), monkeypatch, 200)
 
     line = next(line for line in printed.splitlines() if line.startswith("101-0"))
     assert line.endswith("ssh: connect to host 10.77.0.2 port 22: Connection timed out")
@@ -97,13 +97,13 @@ def test_the_reason_of_a_failure_is_in_the_table_where_there_is_room(monkeypatch
 
 @pytest.mark.parametrize("width", [60, 80, 120, 200])
 @pytest.mark.parametrize(("command", "build"), REPORTS)
-def test_no_line_is_wider_than_the_terminal_and_none_ends_in_blanks(
+def test_replication_output_fits_the_terminal_without_trailing_blanks_or_escape_codes(
     monkeypatch: pytest.MonkeyPatch, width: int, command: str, build: Callable[[ClusterFacts], Any]
 ) -> None:
-    report = build(varied().replication())
+    report = build(cluster_with_every_job_state().replication())
     # A command is never wrapped, so that it can be pasted.
     commands = {command for finding in report.findings for command in finding.commands}
-    lines = [line for line in fitting(text(report, monkeypatch, width)) if line.lstrip() not in commands]
+    lines = [line for line in fitting(render(report, monkeypatch, width)) if line.lstrip() not in commands]
 
     if command != "replication.log":
         assert max(len(line) for line in lines) <= width, command
@@ -111,25 +111,27 @@ def test_no_line_is_wider_than_the_terminal_and_none_ends_in_blanks(
     assert not [line for line in lines if "\x1b" in line], "what an operator wrote moves no cursor"
 
 
-def test_a_line_of_a_log_stays_one_line_for_whoever_searches_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replication_log_does_not_wrap_long_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     long = "full send of rpool/data/vm-100-disk-0@" + "x" * 100
     world = ReplicationWorld(2)
     world.job("100-0", "pve02", log=long)
 
-    assert [line for line in text(replication_log(world.replication()), monkeypatch, 80).splitlines() if long in line]
+    assert [line for line in render(replication_log(world.replication()), monkeypatch, 80).splitlines() if long in line]
 
 
 @pytest.mark.parametrize(("command", "build"), REPORTS)
 @pytest.mark.parametrize("dead", [(), ("pve01", "pve02", "pve03")])
-def test_documents_fit_their_schema(command: str, build: Callable[[ClusterFacts], Any], dead: tuple[str, ...]) -> None:
-    world = varied()
+def test_replication_json_documents_match_their_schemas(
+    command: str, build: Callable[[ClusterFacts], Any], dead: tuple[str, ...]
+) -> None:
+    world = cluster_with_every_job_state()
     for name in dead:
         world.kill(name)
 
-    fits(command, build(world.replication()))
+    validated_document(command, build(world.replication()))
 
 
-def fits(command: str, report: Any) -> dict[str, Any]:
+def validated_document(command: str, report: Any) -> dict[str, Any]:
     out = io.StringIO()
     present(report, as_json=True, out=out)
     document: dict[str, Any] = json.loads(out.getvalue())
@@ -138,8 +140,10 @@ def fits(command: str, report: Any) -> dict[str, Any]:
     return document
 
 
-def test_what_was_not_seen_is_null(monkeypatch: pytest.MonkeyPatch) -> None:
-    document = fits("replication.status", replication_report(varied().replication()))
+def test_unknown_job_fields_are_null_in_the_replication_status_json(monkeypatch: pytest.MonkeyPatch) -> None:
+    document = validated_document(
+        "replication.status", replication_report(cluster_with_every_job_state().replication())
+    )
 
     row = next(row for row in document["jobs"] if row["job"] == "104-0")
     unknown = ("running", "last_sync", "lag_seconds", "next_run", "duration_seconds", "fail_count", "target_online")
@@ -147,7 +151,7 @@ def test_what_was_not_seen_is_null(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (row["state"], row["next"]) == ("not-seen", "unknown")
 
 
-def test_replication_in_a_line_for_the_clusters_own_report() -> None:
+def test_the_replication_summary_line_shows_job_counts_and_the_oldest_replica() -> None:
     def line(world: ReplicationWorld) -> str:
         facts = world.replication()
         return summary_line(replication_summary(facts, membership(facts))).plain
@@ -163,25 +167,27 @@ def test_replication_in_a_line_for_the_clusters_own_report() -> None:
     assert line(world) == "unknown: replication.cfg could not be read"
 
 
-def test_one_nodes_view_says_that_it_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replication_status_run_on_one_node_states_that_other_nodes_were_not_checked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
 
-    printed = text(replication_report(world.replication(here="pve01")), monkeypatch)
+    printed = render(replication_report(world.replication(here="pve01")), monkeypatch)
 
     assert "from pve01 only" in printed
     assert "No problems found from pve01; the other nodes were not checked." in printed
 
 
-def test_a_cluster_without_jobs_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replication_reports_state_that_there_are_no_jobs_or_no_problems(monkeypatch: pytest.MonkeyPatch) -> None:
     facts = ReplicationWorld(3).replication()
 
-    assert "\nThere are no replication jobs.\n" in text(replication_list(facts), monkeypatch)
-    assert text(replication_log(facts), monkeypatch) == "There are no replication jobs.\n"
-    assert "No problems found." in text(replication_report(facts), monkeypatch)
+    assert "\nThere are no replication jobs.\n" in render(replication_list(facts), monkeypatch)
+    assert render(replication_log(facts), monkeypatch) == "There are no replication jobs.\n"
+    assert "No problems found." in render(replication_report(facts), monkeypatch)
 
 
-def explained(schedule: str) -> ScheduleReport:
+def explain_schedule(schedule: str) -> ScheduleReport:
     return schedule_report(
         parse(schedule),
         "Europe/Berlin",
@@ -192,57 +198,59 @@ def explained(schedule: str) -> ScheduleReport:
     )
 
 
-def test_a_schedule_is_explained_with_its_next_runs_and_the_days_on_which_clocks_change(
+def test_explain_schedule_prints_the_next_runs_and_the_daylight_saving_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    lines = text(explained("2:30"), monkeypatch).splitlines()
+    lines = render(explain_schedule("2:30"), monkeypatch).splitlines()
 
     assert lines[:3] == ["Schedule   2:30", "Meaning    at 02:30 every day", "Time zone  Europe/Berlin"]
     assert "2026-03-30 02:30:00+02:00  Monday     2026-03-30 00:30:00+00:00  1d 12h" in lines
     assert "2026-03-29 03:00    +1h  03-28 02:30      03-30 02:30  1d 23h         1d" in lines
 
 
-def test_traps_come_before_the_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    report = explained("mon..fri 22")
+def test_explain_schedule_prints_warnings_before_the_next_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    report = explain_schedule("mon..fri 22")
 
-    printed = text(report, monkeypatch)
+    printed = render(report, monkeypatch)
 
     assert int(report.exit_code) == 4
     assert printed.index("WARNING  ") < printed.index("NEXT RUNS")
-    assert "This schedule has no future runs." in text(explained("2015-10-21"), monkeypatch)
+    assert "This schedule has no future runs." in render(explain_schedule("2015-10-21"), monkeypatch)
 
 
 @pytest.mark.parametrize("schedule", ["2:30", "mon..fri 22", "2015-10-21", "*/15 UTC"])
 @pytest.mark.parametrize("width", [60, 80, 200])
-def test_an_explanation_fits_its_terminal_and_its_schema(
+def test_explain_schedule_output_fits_the_terminal_and_matches_its_schema(
     monkeypatch: pytest.MonkeyPatch, schedule: str, width: int
 ) -> None:
-    lines = text(explained(schedule), monkeypatch, width).splitlines()
+    lines = render(explain_schedule(schedule), monkeypatch, width).splitlines()
 
     assert max(len(line) for line in lines) <= width
-    fits("replication.explain-schedule", explained(schedule))
+    validated_document("replication.explain-schedule", explain_schedule(schedule))
 
 
 @pytest.mark.slow
-def test_printing_grows_linearly_with_the_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cost_of_printing_replication_status_grows_linearly_with_the_job_count(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def operations(jobs: int) -> int:
         world = ReplicationWorld(4)
         for n in range(jobs):
             world.job(f"{1000 + n}-0", "pve02")
         report = replication_report(world.replication())
-        assert text(report, monkeypatch).count("*/15") == jobs
-        return count_operations(lambda: text(report, monkeypatch))
+        assert render(report, monkeypatch).count("*/15") == jobs
+        return count_operations(lambda: render(report, monkeypatch))
 
     assert operations(1000) <= 12 * operations(100)
 
 
 def test_run_times_are_shown_in_the_operators_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    report = replication_report(varied().replication())
+    report = replication_report(cluster_with_every_job_state().replication())
     try:
         with monkeypatch.context() as patch:
             patch.setenv("TZ", "JST-9")
             time.tzset()
-            printed = text(report, patch)
+            printed = render(report, patch)
     finally:
         time.tzset()
 
