@@ -1,4 +1,4 @@
-"""snapshot.apply in memory: the next one first, then what no rule keeps; where that fails, all old ones stay."""
+"""Tests for snapshot.apply, which creates a snapshot and prunes the old ones only if that succeeded."""
 
 from __future__ import annotations
 
@@ -32,20 +32,20 @@ def start(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> 
     return runs.start(plan, process.site(), RUN)
 
 
-def refused(report: RunReport) -> dict[str, str]:
+def refusal_reasons(report: RunReport) -> dict[str, str]:
     return {step.id: step.why for step in report.steps if step.phase == "refused"}
 
 
-def test_the_new_one_counts_among_those_that_are_kept(tmp_path: Path) -> None:
+def test_snapshot_apply_counts_the_new_snapshot_towards_the_retention_limit(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
 
     assert start(stage.process("one")).state is RunState.DONE
     assert left(stage) == DONE
-    of_first = [line for line in stage.run if " 100 " in line]
-    assert of_first == [f"qm snapshot 100 {NEXT}", f"qm delsnapshot 100 {OLD[0]}"]
+    vm100_commands = [line for line in stage.run if " 100 " in line]
+    assert vm100_commands == [f"qm snapshot 100 {NEXT}", f"qm delsnapshot 100 {OLD[0]}"]
 
 
-def test_where_the_new_one_fails_the_old_ones_stay(tmp_path: Path) -> None:
+def test_snapshot_apply_keeps_the_old_snapshots_if_creating_the_new_one_fails(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(), fails={101: "out of space"})
 
     assert start(stage.process("one")).state is RunState.PARTLY
@@ -53,81 +53,81 @@ def test_where_the_new_one_fails_the_old_ones_stay(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_full_storage_keeps_its_own_guests_from_it_and_no_other(tmp_path: Path) -> None:
-    made = world()
+def test_snapshot_apply_refuses_only_the_guests_on_a_nearly_full_storage(tmp_path: Path) -> None:
+    cluster = world()
     for vmid in (100, 101):
-        conf = made.conf(vmid)
+        conf = cluster.conf(vmid)
         conf.options["scsi0"] = f"local-zfs:vm-{vmid}-disk-0"
-        made.write(vmid, conf)
+        cluster.write(vmid, conf)
     head = "Name Type Status Total Used Available %\n"
-    made["pve02"].overrides["room-storages"] = (0, f"{head}local-zfs zfspool active 100 91 9 91.00%\n", "")
-    stage = staged(tmp_path / "stage", made)
+    cluster["pve02"].overrides["room-storages"] = (0, f"{head}local-zfs zfspool active 100 91 9 91.00%\n", "")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
     why = "storage local-zfs is more than 85 % full (SNT-W-0021:local-zfs)"
-    assert (refused(report), report.exit_code) == ({"create/101": why}, ExitCode.STOPPED_MIDWAY)
+    assert (refusal_reasons(report), report.exit_code) == ({"create/101": why}, ExitCode.STOPPED_MIDWAY)
     assert left(stage) == DONE | {101: OLD}
     assert start(stage.process("two"), APPLY, Accept("SNT-W-0021", "local-zfs", "grows today")).state is RunState.DONE
     assert left(stage)[101] == [*OLD[1:], f"{NEXT}-2"]
 
 
-def test_a_guest_of_which_none_can_be_taken_keeps_its_old_ones_and_spoils_no_night(tmp_path: Path) -> None:
-    made = world()
-    conf = made.conf(101)
+def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succeeds(tmp_path: Path) -> None:
+    cluster = world()
+    conf = cluster.conf(101)
     conf.options["scsi1"] = "/dev/sdb"
-    made.write(101, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(101, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.DONE, ExitCode.OK)
     assert left(stage) == DONE | {101: OLD}
-    found = planned(stage.process("two")).report.findings
-    assert [(one.code, one.evidence) for one in found] == [
+    findings = planned(stage.process("two")).report.findings
+    assert [(finding.code, finding.evidence) for finding in findings] == [
         ("SNT-W-0032", ("101: scsi1 is the host path /dev/sdb, not a storage volume",))
     ]
 
 
-def test_a_guest_whose_snapshots_are_not_known_takes_no_more_of_them(tmp_path: Path) -> None:
-    made = world()
-    made.shared.confs[made.place(101)] = "what is this\n"
-    stage = staged(tmp_path / "stage", made)
+def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(tmp_path: Path) -> None:
+    cluster = world()
+    cluster.shared.confs[cluster.place(101)] = "what is this\n"
+    stage = staged(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
-    assert refused(report)["create/101"].startswith(
+    assert refusal_reasons(report)["create/101"].startswith(
         "no snapshot is taken, because none could be pruned: the guest's configuration could not be parsed: "
     )
     assert not any(" 101 " in line for line in stage.run)
 
 
-def test_an_old_one_that_a_disk_lacks_is_named_and_all_others_go(tmp_path: Path) -> None:
-    made = world()
-    conf = made.conf(100)
+def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others(tmp_path: Path) -> None:
+    cluster = world()
+    conf = cluster.conf(100)
     conf.options["scsi0"] = "local-zfs:vm-100-disk-0,size=4G"
     names = ["auto-daily-20261116-030000", *OLD]
     conf.snapshots = {
-        name: {"snaptime": str(int(NOW) - 86400 * (5 - at)), "scsi0": conf.options["scsi0"]}
-        for at, name in enumerate(names)
+        name: {"snaptime": str(int(NOW) - 86400 * (5 - index)), "scsi0": conf.options["scsi0"]}
+        for index, name in enumerate(names)
     }
-    made.write(100, conf)
+    cluster.write(100, conf)
     for name in names[1:]:
-        made.pools.snapshot("vm-100-disk-0", name, 1000.0, "pve01")
-    stage = staged(tmp_path / "stage", made)
+        cluster.pools.snapshot("vm-100-disk-0", name, 1000.0, "pve01")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
-    (said,) = refused(report).items()
-    assert said[0] == f"delete/100/{names[0]}"
-    assert said[1].endswith(
+    (refusal,) = refusal_reasons(report).items()
+    assert refusal[0] == f"delete/100/{names[0]}"
+    assert refusal[1].endswith(
         f"snapshot {names[0]} of guest 100 is missing on rpool/data/vm-100-disk-0 (pve01) (SNT-W-0007:100/{names[0]})"
     )
     assert left(stage) == DONE | {100: sorted([names[0], *OLD[1:], NEXT])}
 
 
-def test_guests_that_do_not_run_keep_all_they_have_and_one_that_may_run_is_named(tmp_path: Path) -> None:
+def test_snapshot_apply_only_running_skips_stopped_guests_and_refuses_unknown_states(tmp_path: Path) -> None:
     running = replace(
         APPLY, create=replace(APPLY.create, only_running=True), prune=replace(APPLY.prune, only_running=True)
     )
@@ -142,13 +142,13 @@ def test_guests_that_do_not_run_keep_all_they_have_and_one_that_may_run_is_named
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed(tmp_path: Path) -> None:
+def test_snapshot_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -> None:
     points = KillPoints(staged(tmp_path / "calm", world()))
     start(points.process)
 
-    for moment in points.each(points.process.moments // 2):
-        stage = staged(tmp_path / f"killed-{moment}", world())
+    for kill_point in points.each(points.process.moments // 2):
+        stage = staged(tmp_path / f"killed-{kill_point}", world())
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment))
+            start(stage.process("one", kill_at=kill_point))
         if take_up(stage.process("two"), ApplySnapshots) is not None:
-            assert left(stage) == DONE, moment
+            assert left(stage) == DONE, kill_point

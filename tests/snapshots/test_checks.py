@@ -1,4 +1,4 @@
-"""snapshot.list: every snapshot once, in its tree, whole or not, and what is wrong with it."""
+"""Tests for snapshot.list: the snapshot tree, the state and size of each snapshot, and the findings."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ from tests.support.guest_world import GuestWorld
 
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "pve-9.2"
 NOW = 1_795_231_264
-"""The time of the world's readings: 2026-11-21T03:21:04Z."""
+"""The time at which the cluster model's facts are collected: 2026-11-21T03:21:04Z."""
 
 
-def listed(world: GuestWorld, selector: str = "@all") -> SnapshotListReport:
+def list_snapshots(world: GuestWorld, selector: str = "@all") -> SnapshotListReport:
     return snapshot_list(world.listing(states=False), parse(selector))
 
 
 def codes(report: SnapshotListReport) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in report.findings]
+    return [(finding.code, finding.subject) for finding in report.findings]
 
 
 def names(guest: GuestSnapshots) -> list[tuple[int, str]]:
-    return [(one.depth, one.name) for one in guest.snapshots or ()]
+    return [(entry.depth, entry.name) for entry in guest.snapshots or ()]
 
 
 def snapshot(name: str, at: int = NOW - 3600, parent: str = "", more: str = "", description: str = "") -> str:
@@ -38,7 +38,7 @@ def snapshot(name: str, at: int = NOW - 3600, parent: str = "", more: str = "", 
     return text + f"cores: 1\n{more}" + (f"parent: {parent}\n" if parent else "") + f"snaptime: {at}\n"
 
 
-def test_the_size_is_that_on_all_disks_of_the_owner_with_the_memory_and_unknown_without_zfs() -> None:
+def test_snapshot_size_sums_the_owners_disks_and_ram_state_and_is_unknown_without_zfs() -> None:
     world = GuestWorld(2)
     world.vm(100, "pve01", snapshot("one") + snapshot("two", NOW - 60, "one"))
     for disk in (0, 1):
@@ -47,7 +47,7 @@ def test_the_size_is_that_on_all_disks_of_the_owner_with_the_memory_and_unknown_
 
     def sizes() -> dict[str, int | None]:
         (guest,) = snapshot_list(world.listing(SNAPSHOT_SIZES), parse("@all")).guests
-        return {one.name: one.bytes for one in guest.snapshots or ()}
+        return {entry.name: entry.bytes for entry in guest.snapshots or ()}
 
     assert sizes() == {"one": 6 << 20, "two": None}
     world["pve01"].overrides["snapshot-sizes"] = (
@@ -61,7 +61,7 @@ def test_the_size_is_that_on_all_disks_of_the_owner_with_the_memory_and_unknown_
     assert sizes() == {"one": None, "two": None}
 
 
-def test_a_guests_snapshots_with_every_value() -> None:
+def test_snapshot_list_reports_all_fields_of_a_guests_snapshots() -> None:
     world = GuestWorld(3)
     world.vm(
         100,
@@ -72,7 +72,7 @@ def test_a_guests_snapshots_with_every_value() -> None:
     )
     world.vm(101, "pve02")
 
-    report = listed(world)
+    report = list_snapshots(world)
 
     assert (report.findings, report.exit_code) == ((), ExitCode.OK)
     assert (report.guests_total, report.snapshots_total, report.ram_total) == (2, 2, 1)
@@ -94,44 +94,44 @@ def test_a_guests_snapshots_with_every_value() -> None:
     assert report.guests[1].snapshots == ()
 
 
-def test_the_tree_is_the_native_lists_tree() -> None:
-    """The same guest, by its configuration and by ``qm listsnapshot``, as captured."""
+def test_the_snapshot_tree_matches_the_output_of_qm_listsnapshot() -> None:
+    """Both fixtures were captured from the same guest: its configuration and its ``qm listsnapshot`` output."""
     conf = guest_conf.read((FIXTURES / "guest_conf--snapshots.out").read_text())
     native = guest_listsnapshot.read((FIXTURES / "guest_listsnapshot--qm-tree.out").read_text())
 
-    ours = [(one.name, depth, parent) for one, depth, parent in walk_snapshot_tree(conf)]
+    computed = [(entry.name, depth, parent) for entry, depth, parent in walk_snapshot_tree(conf)]
 
-    assert ours == [(one.name, one.depth, one.parent) for one in native.snapshots]
+    assert computed == [(entry.name, entry.depth, entry.parent) for entry in native.snapshots]
     assert conf.get("parent") == native.current_parent
 
 
-def test_the_snapshots_of_a_dead_node_are_all_there() -> None:
+def test_snapshot_list_reads_the_snapshots_of_a_dead_nodes_guest_from_another_node() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "parent: s1\n" + snapshot("s1"))
     world.kill("pve02")
 
-    report = listed(world)
+    report = list_snapshots(world)
 
     assert names(report.guests[0]) == [(0, "s1")]
     assert report.guests[0].config_from == "pve01"
     assert codes(report) == [("NOD-E-0001", "pve02")]
 
 
-def test_without_quorum_and_on_the_last_node_nothing_is_missing() -> None:
+def test_snapshot_list_is_complete_on_the_last_surviving_node_without_quorum() -> None:
     world = GuestWorld(3)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node, snapshot("s1"))
     world.kill("pve01")
     world.kill("pve02")
 
-    assert listed(world).snapshots_total == 3
+    assert list_snapshots(world).snapshots_total == 3
 
 
-def test_a_configuration_that_was_not_read_has_unknown_snapshots_and_not_none() -> None:
+def test_snapshots_of_a_guest_with_an_unparsable_config_are_unknown_instead_of_empty() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "broken\n", name="")
 
-    guest = listed(world).guests[0]
+    guest = list_snapshots(world).guests[0]
 
     assert (guest.snapshots, guest.lock, guest.config_from) == (None, None, "")
 
@@ -151,92 +151,94 @@ def test_a_configuration_that_was_not_read_has_unknown_snapshots_and_not_none() 
         ("qemu", "vzdump", SnapshotOrigin.MANUAL),
     ],
 )
-def test_who_made_it_is_told_by_the_name(kind: str, name: str, origin: SnapshotOrigin) -> None:
+def test_the_origin_of_a_snapshot_is_derived_from_its_name(kind: str, name: str, origin: SnapshotOrigin) -> None:
     world = GuestWorld(1)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", snapshot(name))
 
-    snapshots = listed(world).guests[0].snapshots
+    snapshots = list_snapshots(world).guests[0].snapshots
 
     assert snapshots is not None
     assert snapshots[0].origin is origin
 
 
 @pytest.mark.parametrize(
-    ("word", "state"),
+    ("snapstate", "state"),
     [("prepare", SnapshotState.MAKING), ("delete", SnapshotState.DELETING), ("resume", SnapshotState.OTHER)],
 )
-def test_a_half_made_snapshot_is_found_unless_a_task_works_on_it(word: str, state: SnapshotState) -> None:
+def test_an_incomplete_snapshot_is_a_warning_unless_a_task_is_working_on_it(
+    snapstate: str, state: SnapshotState
+) -> None:
     world = GuestWorld(3)
-    world.vm(100, "pve01", "lock: snapshot\n" + snapshot("s1", more=f"snapstate: {word}\n"))
+    world.vm(100, "pve01", "lock: snapshot\n" + snapshot("s1", more=f"snapstate: {snapstate}\n"))
 
-    report = listed(world)
+    report = list_snapshots(world)
     snapshots = report.guests[0].snapshots
     assert snapshots is not None
-    assert (snapshots[0].state, snapshots[0].snapstate, snapshots[0].at_work) == (state, word, False)
+    assert (snapshots[0].state, snapshots[0].snapstate, snapshots[0].at_work) == (state, snapstate, False)
     assert codes(report) == [("SNP-W-0001", "100/s1")]
 
     world.task("pve01", "qmsnapshot", 100)
-    report = listed(world)
+    report = list_snapshots(world)
     snapshots = report.guests[0].snapshots
     assert snapshots is not None
     assert snapshots[0].at_work is True
     assert codes(report) == []
 
 
-def test_a_half_made_snapshot_on_a_node_that_is_down_stays_half_made() -> None:
+def test_an_incomplete_snapshot_on_a_dead_node_is_a_warning() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", snapshot("s1", more="snapstate: delete\n"))
     world.kill("pve02")
 
-    report = listed(world)
+    report = list_snapshots(world)
 
     assert codes(report)[1:] == [("SNP-W-0001", "100/s1")]
     assert report.findings[1].message == "snapshot s1 of guest 100 is incomplete, and pve02 is down"
 
 
-def test_a_half_made_snapshot_nobody_can_judge_is_a_note() -> None:
+def test_an_incomplete_snapshot_on_a_node_that_rejects_the_login_is_only_info() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", snapshot("s1", more="snapstate: delete\n"))
     world["pve02"].unreachable = UnreachableReason.AUTH_REJECTED
 
-    assert codes(listed(world))[1:] == [("SNP-I-0002", "100/s1")]
+    assert codes(list_snapshots(world))[1:] == [("SNP-I-0002", "100/s1")]
 
 
-def test_what_a_backup_left_is_found_and_what_it_needs_is_not() -> None:
+def test_a_vzdump_snapshot_is_reported_as_leftover_unless_a_backup_is_running() -> None:
     world = GuestWorld(3)
     world.ct(100, "pve01", snapshot("vzdump"))
-    assert codes(listed(world)) == [("SNP-W-0004", "100")]
+    assert codes(list_snapshots(world)) == [("SNP-W-0004", "100")]
 
     world.ct(100, "pve01", "lock: backup\n" + snapshot("vzdump"))
     world.task("pve01", "vzdump", "")
-    assert codes(listed(world)) == []
+    assert codes(list_snapshots(world)) == []
 
 
-def test_a_snapshot_from_the_future_is_a_note_and_its_age_is_not_rounded_away() -> None:
+def test_a_snapshot_with_a_future_time_is_an_info_finding_and_has_a_negative_age() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", snapshot("s1", NOW + 3600) + snapshot("s2", NOW + 20))
 
-    report = listed(world)
+    report = list_snapshots(world)
 
     assert codes(report) == [("SNP-I-0005", "lab")]
     assert report.findings[0].evidence == ("100/s1: 2026-11-21T04:21:04Z",)
-    ages = [one.age_seconds for one in report.guests[0].snapshots or ()]
+    ages = [entry.age_seconds for entry in report.guests[0].snapshots or ()]
     assert ages == [-20, -3600]
     assert report.exit_code is ExitCode.OK
 
 
 @pytest.mark.parametrize("text", ["\n[s1]\ncores: 1\n", "\n[s1]\nsnaptime: 99999999999999\n"])
-def test_a_snapshot_without_a_time_that_can_be_has_no_age(text: str) -> None:
+def test_a_snapshot_with_a_missing_or_out_of_range_time_has_no_age(text: str) -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", text)
 
-    snapshots = listed(world).guests[0].snapshots
+    snapshots = list_snapshots(world).guests[0].snapshots
 
     assert snapshots is not None
     assert (snapshots[0].taken_at, snapshots[0].age_seconds) == (None, None)
 
 
-def test_broken_trees_are_found_and_every_snapshot_is_shown_once() -> None:
+def test_snapshot_list_reports_cycles_and_missing_parents_and_shows_each_snapshot_once() -> None:
     world = GuestWorld(3)
     world.vm(
         100,
@@ -250,7 +252,7 @@ def test_broken_trees_are_found_and_every_snapshot_is_shown_once() -> None:
         + snapshot("self", 10, "self"),
     )
 
-    report = listed(world)
+    report = list_snapshots(world)
 
     assert names(report.guests[0]) == [(0, "orphan"), (1, "child"), (0, "a"), (1, "c"), (2, "b"), (0, "self")]
     assert report.guests[0].current_parent is None
@@ -263,13 +265,13 @@ def test_broken_trees_are_found_and_every_snapshot_is_shown_once() -> None:
     )
 
 
-def test_findings_are_about_the_selected_guests() -> None:
+def test_snapshot_list_reports_findings_only_for_the_selected_guests() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "parent: lost\n")
     world.vm(101, "pve01")
 
-    assert codes(listed(world, "101")) == []
-    assert codes(listed(world, "100")) == [("SNP-W-0003", "100")]
+    assert codes(list_snapshots(world, "101")) == []
+    assert codes(list_snapshots(world, "100")) == [("SNP-W-0003", "100")]
 
 
 chains = st.lists(
@@ -280,7 +282,7 @@ chains = st.lists(
 
 
 @given(chains)
-def test_any_parentage_makes_a_tree_of_each_snapshot_once_after_its_parent(
+def test_walking_any_snapshot_tree_yields_each_snapshot_once_after_its_parent(
     rows: list[tuple[int, int | None, int]],
 ) -> None:
     text = "".join(snapshot(f"s{name}", at, "" if parent is None else f"s{parent}") for name, parent, at in rows)
@@ -288,15 +290,15 @@ def test_any_parentage_makes_a_tree_of_each_snapshot_once_after_its_parent(
 
     placed = list(walk_snapshot_tree(conf))
 
-    assert sorted(one.name for one, _, _ in placed) == sorted(one.name for one in conf.snapshots)
+    assert sorted(entry.name for entry, _, _ in placed) == sorted(entry.name for entry in conf.snapshots)
     depths: dict[str, int] = {}
-    for one, depth, parent in placed:
+    for entry, depth, parent in placed:
         assert depth == (0 if parent is None else depths[parent] + 1), "its parent came before"
-        assert parent in (None, one.parent)
-        depths[one.name] = depth
+        assert parent in (None, entry.parent)
+        depths[entry.name] = depth
 
 
-def test_a_chain_of_thousands_is_no_matter() -> None:
+def test_walking_the_snapshot_tree_handles_a_chain_of_5000_snapshots() -> None:
     text = "cores: 1\n" + "".join(snapshot(f"s{n}", n, f"s{n - 1}" if n else "") for n in range(5000))
 
     assert [depth for _, depth, _ in walk_snapshot_tree(guest_conf.read(text))] == list(range(5000))

@@ -1,4 +1,4 @@
-"""What is typed for snapshots: names, ages and numbers, wrong before any node is asked."""
+"""Tests that the snapshot tasks validate names, ages and counts before any node is contacted."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.world import World
 
 
 @pytest.mark.parametrize(
-    ("name", "said"),
+    ("name", "message"),
     [
         ("x", "not a valid snapshot name"),
         ("9lives", "not a valid snapshot name"),
@@ -35,12 +35,12 @@ from tests.support.world import World
         ("vzdump", "is reserved by Proxmox VE"),
     ],
 )
-def test_names_that_proxmox_ve_does_not_take(name: str, said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_snapshot_names_that_proxmox_ve_forbids_or_reserves_are_rejected(name: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         check_name(name)
 
 
-def test_names_that_are_made_up_are_ours_and_have_a_label() -> None:
+def test_generated_snapshot_names_are_valid_and_their_label_can_be_read_back() -> None:
     now = "2026-11-25T02:13:04Z"
     assert generate_name(now) == "auto-20261125-021304"
     assert generate_name(now, "daily") == "auto-daily-20261125-021304"
@@ -57,7 +57,7 @@ def test_names_that_are_made_up_are_ours_and_have_a_label() -> None:
         generate_name(now, "every day")
 
 
-def test_ages_and_numbers() -> None:
+def test_snapshot_age_count_and_wait_options_are_parsed_or_rejected() -> None:
     assert [parse_age(text) for text in ("30d", "30", "12h", "2w")] == [30 * 86400, 30 * 86400, 12 * 3600, 14 * 86400]
     for wrong in ("", "d", "3m", "-1d", "1.5d"):
         with pytest.raises(UsageError):
@@ -69,18 +69,18 @@ def test_ages_and_numbers() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("rule", ["last", "hourly", "daily", "weekly", "monthly"])
-def test_a_rule_has_a_short_name_too_and_one_line_in_the_help(rule: str) -> None:
+def test_each_retention_option_accepts_its_aliases_and_has_one_help_line(rule: str) -> None:
     contexts = {context.name: context for context in fabfile.ns.to_contexts()}
     names = (f"--keep-{rule}",) if rule == "last" else (f"--{rule}", f"--keep-{rule}")
 
     for name in names:
-        (typed,) = Parser(contexts=contexts.values()).parse_argv(["snapshot.prune", "@all", name, "7"])
-        assert typed.as_kwargs[f"keep_{rule}"] == "7"
+        (parsed,) = Parser(contexts=contexts.values()).parse_argv(["snapshot.prune", "@all", name, "7"])
+        assert parsed.as_kwargs[f"keep_{rule}"] == "7"
     shown = [flags for flags, _ in contexts["snapshot.prune"].help_tuples() if rule in flags]
     assert shown == [", ".join(f"{name}=STRING" for name in names)]
 
 
-def test_a_series_goes_by_its_label_or_by_names() -> None:
+def test_snapshot_prune_rejects_a_label_together_with_a_name_pattern() -> None:
     with pytest.raises(UsageError, match="cannot be used together"):
         prune(fleet(), "@all", series=Series("daily", "*"), numbers={"last": "1"}, older_than="", wait="600")
 
@@ -89,17 +89,21 @@ def fleet(*series: SnapshotPolicy) -> Fleet:
     return Fleet(Environment({}, False), "lab", (), (), (), Policy(tasks_per_node=3, snapshots=series))
 
 
-def test_a_series_of_hosts_toml_is_taken_and_pruned_by_its_own_label() -> None:
-    made = apply(fleet(SnapshotPolicy("daily", "@tag-prod", keep_daily=7, older_than="2d")), "daily")
+def test_a_snapshot_policy_in_hosts_toml_creates_and_prunes_under_its_own_label() -> None:
+    procedure = apply(fleet(SnapshotPolicy("daily", "@tag-prod", keep_daily=7, older_than="2d")), "daily")
 
-    assert label_of(made.create.snapshot) == "daily"
-    assert made.prune.coming == made.create.snapshot
-    assert (made.create.guests, made.prune.guests, made.create.limits.node) == ("@tag-prod", "@tag-prod", 3)
-    assert (made.prune.series, made.prune.keep) == (Series("daily"), Keep(daily=7, older_than=2 * 86400))
+    assert label_of(procedure.create.snapshot) == "daily"
+    assert procedure.prune.coming == procedure.create.snapshot
+    assert (procedure.create.guests, procedure.prune.guests, procedure.create.limits.node) == (
+        "@tag-prod",
+        "@tag-prod",
+        3,
+    )
+    assert (procedure.prune.series, procedure.prune.keep) == (Series("daily"), Keep(daily=7, older_than=2 * 86400))
 
 
 @pytest.mark.parametrize(
-    ("series", "said"),
+    ("series", "message"),
     [
         ((), "hosts.toml has no snapshot policy 'daily'"),
         ((SnapshotPolicy("daily"),), "no retention rule"),
@@ -107,14 +111,14 @@ def test_a_series_of_hosts_toml_is_taken_and_pruned_by_its_own_label() -> None:
         ((SnapshotPolicy("daily", keep_last=1, older_than="soon"),), "'soon' is not a valid age"),
     ],
 )
-def test_a_series_that_means_nothing_is_an_error_before_any_node_is_asked(
-    series: tuple[SnapshotPolicy, ...], said: str
+def test_snapshot_apply_rejects_a_missing_or_invalid_policy_before_contacting_nodes(
+    series: tuple[SnapshotPolicy, ...], message: str
 ) -> None:
-    with pytest.raises(UsageError, match=said):
+    with pytest.raises(UsageError, match=message):
         apply(fleet(*series), "daily")
 
 
-def test_what_is_read_beforehand_is_all_that_the_procedure_reads() -> None:
-    made = snapshot_create.create(fleet_of(World(1)), "@all", "before", label="", wait="600")
+def test_snapshot_create_prefetches_exactly_the_sections_that_its_procedure_reads() -> None:
+    procedure = snapshot_create.create(fleet_of(World(1)), "@all", "before", label="", wait="600")
 
-    assert made.poll.sections == CreateSnapshots.reads
+    assert procedure.poll.sections == CreateSnapshots.reads

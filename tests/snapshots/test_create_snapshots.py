@@ -1,4 +1,4 @@
-"""snapshot.create in memory: one guest and many, with what is in the way of some; killed at any moment and resumed."""
+"""Tests for snapshot.create on an in-memory cluster: concurrency, blockers, failures and resuming after a kill."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def outcome(report: RunReport) -> dict[int, tuple[str, str]]:
     return {int(step.id.rpartition("/")[2]): (step.phase, step.why) for step in report.steps}
 
 
-def test_a_virtual_machine_and_a_container(tmp_path: Path) -> None:
+def test_snapshot_create_uses_qm_for_a_vm_and_pct_for_a_container(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
 
     report = create(stage, "100,102", description="8.4 to 9.2")
@@ -49,7 +49,7 @@ def test_a_virtual_machine_and_a_container(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_many_run_as_many_at_once_as_wanted_and_without_a_gap(tmp_path: Path) -> None:
+def test_snapshot_create_keeps_each_node_busy_up_to_its_concurrency_limit(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(30), seconds=5.0)
     before = stage.now
 
@@ -61,31 +61,31 @@ def test_many_run_as_many_at_once_as_wanted_and_without_a_gap(tmp_path: Path) ->
     assert stage.now - before < 1.15 * 30 * 5.0 / (3 * 2)
 
 
-def test_a_group_begins_together_once_all_are_free_and_tells_how_far_apart_it_was_taken(tmp_path: Path) -> None:
+def test_a_group_snapshot_starts_when_all_guests_are_unlocked_and_reports_the_spread(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(12))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
     stage.guests.task("pve01", "vzdump", "")
 
-    def over() -> None:
+    def finish_backup() -> None:
         assert not stage.run
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, over)
+    stage.later(60.0, finish_backup)
 
     report = create(stage, group=True, limits=Limits(1))
 
     assert report.state is RunState.DONE
     assert stage.most == {"pve01": 4, "pve02": 4, "pve03": 4}
     times = [int(stage.guests.conf(100 + number).snapshots[NAME]["snaptime"]) for number in range(12)]
-    apart = max(times) - min(times)
-    assert apart <= 1
-    assert [note.partition(",")[0] for note in report.notes] == [f"The snapshots were taken {apart} s apart"]
+    spread = max(times) - min(times)
+    assert spread <= 1
+    assert [note.partition(",")[0] for note in report.notes] == [f"The snapshots were taken {spread} s apart"]
 
 
-def test_of_a_group_with_a_lock_that_was_left_nothing_is_taken(tmp_path: Path) -> None:
+def test_a_group_snapshot_is_refused_for_all_guests_if_one_has_a_stale_lock(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(3))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
@@ -97,17 +97,17 @@ def test_of_a_group_with_a_lock_that_was_left_nothing_is_taken(tmp_path: Path) -
     assert len(refusals) == 3
 
 
-def test_a_guest_of_which_none_can_be_taken_is_named_with_its_disk_and_the_others_get_theirs(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
-    made.vm(103, "pve01", "scsi1: /dev/disk/by-id/ata-FAKE_DISK_0001,size=1000204888K\n")
-    made.ct(105, "pve03", "rootfs: local-zfs:subvol-105-disk-0\nmp0: /srv/media,mp=/media\n")
-    stage = staged(tmp_path / "stage", made)
+def test_snapshot_create_reports_guests_with_host_path_disks_and_snapshots_the_others(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
+    cluster.vm(103, "pve01", "scsi1: /dev/disk/by-id/ata-FAKE_DISK_0001,size=1000204888K\n")
+    cluster.ct(105, "pve03", "rootfs: local-zfs:subvol-105-disk-0\nmp0: /srv/media,mp=/media\n")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one")).report
 
     assert report.refusals == ()
-    assert [(one.code, one.evidence) for one in report.findings] == [
+    assert [(finding.code, finding.evidence) for finding in report.findings] == [
         (
             "SNT-W-0032",
             (
@@ -128,27 +128,29 @@ def test_a_guest_of_which_none_can_be_taken_is_named_with_its_disk_and_the_other
     assert stage.run == ["qm snapshot 100 before"]
 
 
-def test_a_name_that_is_taken_on_a_disk_alone_is_told_beforehand(tmp_path: Path) -> None:
-    made = SnapshotWorld()
+def test_the_snapshot_plan_reports_a_name_that_exists_on_disk_but_not_in_the_config(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
     for vmid in (200, 201):
-        made.ct(vmid, "pve01", f"rootfs: local-zfs:subvol-{vmid}-disk-0,size=8G\n")
-    made.pools.snapshot("subvol-200-disk-0", NAME, 1000.0, "pve01")
-    stage = staged(tmp_path / "stage", made)
+        cluster.ct(vmid, "pve01", f"rootfs: local-zfs:subvol-{vmid}-disk-0,size=8G\n")
+    cluster.pools.snapshot("subvol-200-disk-0", NAME, 1000.0, "pve01")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one")).report
 
     why = f"snapshot {NAME} exists on rpool/data/subvol-200-disk-0, but not in the guest's configuration"
-    assert [(one.code, one.evidence) for one in report.findings] == [("SNT-W-0033", (f"200: {why}",))]
+    assert [(finding.code, finding.evidence) for finding in report.findings] == [("SNT-W-0033", (f"200: {why}",))]
     assert planned(stage.process("one"), "200").report.refusals == (f"create/200: {why}",)
     assert planned(stage.process("one"), name="other").report.findings == ()
 
 
 @pytest.mark.slow
-def test_a_storage_that_nodes_share_bounds_all_of_them_together(tmp_path: Path) -> None:
-    made = SnapshotWorld()
+def test_a_shared_storage_has_one_snapshot_concurrency_limit_for_all_nodes(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
     for number in range(9):
-        made.vm(100 + number, f"pve{number % 3 + 1:02d}", f"scsi0: nas:{100 + number}/vm-{100 + number}-disk-0.qcow2\n")
-    stage = staged(tmp_path / "stage", made, seconds=5.0)
+        cluster.vm(
+            100 + number, f"pve{number % 3 + 1:02d}", f"scsi0: nas:{100 + number}/vm-{100 + number}-disk-0.qcow2\n"
+        )
+    stage = staged(tmp_path / "stage", cluster, seconds=5.0)
     plan = planned(stage.process("one"), limits=Limits(2, 3))
 
     assert {use for lane in plan.lanes for use in lane.uses if use.name.startswith("storage")} == {
@@ -157,29 +159,29 @@ def test_a_storage_that_nodes_share_bounds_all_of_them_together(tmp_path: Path) 
     assert create(stage, limits=Limits(2, 3)).state is RunState.DONE
 
 
-def test_a_storage_that_is_nearly_full_is_a_risk_taken_by_name(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
-    made.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\nide2: local:iso/x.iso,media=cdrom\n")
+def test_snapshot_create_is_refused_if_a_guests_storage_is_nearly_full(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
+    cluster.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\nide2: local:iso/x.iso,media=cdrom\n")
     head = "Name Type Status Total Used Available %\n"
     rows = "local dir active 100 99 1 99.00%\nlocal-zfs zfspool active 100 91 9 91.00%\n"
-    made["pve02"].overrides["room-storages"] = (0, head + rows, "")
-    stage = staged(tmp_path / "stage", made)
+    cluster["pve02"].overrides["room-storages"] = (0, head + rows, "")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one")).report
 
     assert report.refusals == ("SNT-W-0021:local-zfs",)
-    assert [one.evidence for one in report.findings] == [("pve02: 91 % full",)]
+    assert [finding.evidence for finding in report.findings] == [("pve02: 91 % full",)]
     assert planned(stage.process("one"), full=95.0).report.refusals == ()
     assert planned(stage.process("one"), "100").report.refusals == ()
 
 
-def test_a_storage_of_which_nobody_knows_how_full_it_is_is_a_risk_taken_by_name(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
-    made.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n")
-    made["pve02"].overrides["room-storages"] = (124, "", "")
-    stage = staged(tmp_path / "stage", made)
+def test_snapshot_create_is_refused_if_the_usage_of_a_guests_storage_is_unknown(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
+    cluster.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n")
+    cluster["pve02"].overrides["room-storages"] = (124, "", "")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one")).report
 
@@ -189,37 +191,39 @@ def test_a_storage_of_which_nobody_knows_how_full_it_is_is_a_risk_taken_by_name(
     assert planned(stage.process("one"), "100").report.refusals == ()
 
 
-def test_memory_counts_as_if_it_were_on_its_storage_already(tmp_path: Path) -> None:
-    made = SnapshotWorld()
+def test_the_snapshot_space_check_includes_the_ram_state_to_be_saved(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
     for vmid in (100, 101):
-        made.vm(vmid, "pve01", f"memory: 25600\nscsi0: local-zfs:vm-{vmid}-disk-0\n", status="running")
+        cluster.vm(vmid, "pve01", f"memory: 25600\nscsi0: local-zfs:vm-{vmid}-disk-0\n", status="running")
     rows = f"Name Type Status Total Used Available %\nlocal-zfs zfspool active {100 << 20} 0 {100 << 20} 0.00%\n"
-    made["pve01"].overrides["room-storages"] = (0, rows, "")
-    stage = staged(tmp_path / "stage", made)
+    cluster["pve01"].overrides["room-storages"] = (0, rows, "")
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one"), ram=True).report
 
     assert report.refusals == ("SNT-W-0021:local-zfs",)
-    assert [one.evidence for one in report.findings] == [("pve01: 101 % full including 101.0 GiB of RAM state",)]
+    assert [finding.evidence for finding in report.findings] == [
+        ("pve01: 101 % full including 101.0 GiB of RAM state",)
+    ]
     assert planned(stage.process("one"), "100", ram=True).report.refusals == ()
     assert planned(stage.process("one")).report.refusals == ()
 
 
-def test_one_of_that_name_from_before_does_not_pass_for_the_new_one(tmp_path: Path) -> None:
-    made = world(2)
-    conf = made.conf(100)
+def test_snapshot_create_is_refused_if_a_guest_already_has_a_snapshot_of_that_name(tmp_path: Path) -> None:
+    cluster = world(2)
+    conf = cluster.conf(100)
     conf.snapshots[NAME] = {"snaptime": "1780000000"}
-    made.write(100, conf)
+    cluster.write(100, conf)
 
-    report = planned(staged(tmp_path / "stage", made).process("one")).report
+    report = planned(staged(tmp_path / "stage", cluster).process("one")).report
 
     assert report.refusals == ("SNT-W-0026:before",)
-    assert [(one.message, one.evidence) for one in report.findings] == [
+    assert [(finding.message, finding.evidence) for finding in report.findings] == [
         ("these guests already have a snapshot named before: 100", ("100: taken at 2026-05-28T20:26:40Z",))
     ]
 
 
-def test_memory_is_saved_of_machines_that_run(tmp_path: Path) -> None:
+def test_snapshot_create_saves_ram_only_for_running_vms(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(6))
 
     create(stage, ram=True)
@@ -228,15 +232,15 @@ def test_memory_is_saved_of_machines_that_run(tmp_path: Path) -> None:
     assert sorted(with_ram) == ["101", "103"]
 
 
-def test_memory_that_replication_could_not_copy_is_a_risk_taken_by_name(tmp_path: Path) -> None:
-    made = world(2)
+def test_snapshot_create_refuses_to_save_a_replicated_vms_ram_on_non_replicable_storage(tmp_path: Path) -> None:
+    cluster = world(2)
     for vmid in (110, 111):
-        made.job(f"{vmid}-0", "pve02")
-        made["pve01"].vms[vmid] = "running"
-    conf = made.conf(110)
+        cluster.job(f"{vmid}-0", "pve02")
+        cluster["pve01"].vms[vmid] = "running"
+    conf = cluster.conf(110)
     conf.options["vmstatestorage"] = "local"
-    made.write(110, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(110, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     report = planned(stage.process("one"), ram=True).report
 
@@ -248,32 +252,34 @@ def test_memory_that_replication_could_not_copy_is_a_risk_taken_by_name(tmp_path
     assert planned(stage.process("one")).report.refusals == ()
 
 
-def test_templates_and_guests_that_do_not_run_are_left_out(tmp_path: Path) -> None:
-    made = world(4)
-    made.vm(200, "pve01", "template: 1\n")
-    stage = staged(tmp_path / "stage", made)
+def test_snapshot_create_skips_templates_and_with_only_running_also_stopped_guests(tmp_path: Path) -> None:
+    cluster = world(4)
+    cluster.vm(200, "pve01", "template: 1\n")
+    stage = staged(tmp_path / "stage", cluster)
     plan = planned(stage.process("one"), only_running=True)
 
     assert [step.id for step in plan.report.steps] == ["create/101", "create/103"]
-    assert [(one.code, one.message) for one in plan.report.findings] == [("SNT-I-0001", "skipping 1 template: 200")]
+    assert [(finding.code, finding.message) for finding in plan.report.findings] == [
+        ("SNT-I-0001", "skipping 1 template: 200")
+    ]
     assert planned(stage.process("one"), "200").report.refusals == (
         "cannot take a snapshot of any of the selected guests",
     )
 
 
-def test_a_guest_that_is_backed_up_is_waited_for_and_the_others_are_not(tmp_path: Path) -> None:
+def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(6))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
     stage.guests.task("pve01", "vzdump", "")
 
-    def over() -> None:
+    def finish_backup() -> None:
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, over)
-    assert [one.code for one in planned(stage.process("zero")).report.findings] == ["SNT-I-0002"]
+    stage.later(60.0, finish_backup)
+    assert [finding.code for finding in planned(stage.process("zero")).report.findings] == ["SNT-I-0002"]
 
     report = create(stage)
 
@@ -281,16 +287,16 @@ def test_a_guest_that_is_backed_up_is_waited_for_and_the_others_are_not(tmp_path
     assert stage.run[-1] == "qm snapshot 100 before"
 
 
-def test_a_lock_whose_task_ended_during_the_look_is_no_lock_that_was_left(tmp_path: Path) -> None:
-    """Locks and tasks are not read in the same instant."""
+def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_poll(tmp_path: Path) -> None:
+    """Locks and tasks are not read at the same instant."""
     stage = staged(tmp_path / "stage", world(3))
     process = stage.process("one")
     plan, site, conf = planned(process), process.site(), stage.guests.conf(100)
-    looks = iter(({"lock": "backup"}, {}))
+    lock_per_poll = iter(({"lock": "backup"}, {}))
 
     def observe(sections: Reads) -> ClusterFacts:
-        # The first look is the one under the lease, by which a guest is judged to be free.
-        if (lock := next(looks, None)) is not None:
+        # The first poll runs under the lease and decides whether a guest is unlocked.
+        if (lock := next(lock_per_poll, None)) is not None:
             conf.options = {key: value for key, value in conf.options.items() if key != "lock"} | lock
             stage.guests.write(100, conf)
         return site.observe(sections)
@@ -298,33 +304,33 @@ def test_a_lock_whose_task_ended_during_the_look_is_no_lock_that_was_left(tmp_pa
     assert runs.start(plan, replace(site, observe=observe), RUN).state is RunState.DONE
 
 
-def test_the_look_under_the_lease_serves_the_first_guests_as_well(tmp_path: Path) -> None:
-    """Every node is spared a look, and the first tasks begin sooner."""
+def test_snapshot_create_reuses_the_poll_under_the_lease_for_the_first_guests(tmp_path: Path) -> None:
+    """Reusing the facts saves one poll of every node, so the first tasks start sooner."""
     stage = staged(tmp_path / "stage", world(3))
     process = stage.process("one")
     plan, site = planned(process), process.site()
-    begun: list[int] = []
+    tasks_at_each_poll: list[int] = []
 
     def observe(sections: Reads) -> ClusterFacts:
-        begun.append(len(stage.run))
+        tasks_at_each_poll.append(len(stage.run))
         return site.observe(sections)
 
     assert runs.start(plan, replace(site, observe=observe), RUN).state is RunState.DONE
-    assert begun[:2] == [0, 3]
+    assert tasks_at_each_poll[:2] == [0, 3]
 
 
-def test_a_lock_that_was_left_and_a_node_without_quorum_are_told_before(tmp_path: Path) -> None:
-    made = world(4)
-    stage = staged(tmp_path / "stage", made)
+def test_the_snapshot_plan_warns_about_stale_locks_and_an_unwritable_etc_pve(tmp_path: Path) -> None:
+    cluster = world(4)
+    stage = staged(tmp_path / "stage", cluster)
     assert planned(stage.process("one")).report.findings == ()
-    conf = made.conf(100)
+    conf = cluster.conf(100)
     conf.options["lock"] = "backup"
-    made.write(100, conf)
-    made["pve02"].pmxcfs = "blocked"
+    cluster.write(100, conf)
+    cluster["pve02"].pmxcfs = "blocked"
 
     plan = planned(stage.process("one"))
 
-    assert [(one.code, one.message) for one in plan.report.findings] == [
+    assert [(finding.code, finding.message) for finding in plan.report.findings] == [
         (
             "SNT-W-0004",
             (
@@ -336,28 +342,28 @@ def test_a_lock_that_was_left_and_a_node_without_quorum_are_told_before(tmp_path
     ]
 
 
-def test_a_guest_of_which_nobody_knows_whether_it_runs_is_not_a_running_one(tmp_path: Path) -> None:
-    made = world(4)
-    made["pve02"].overrides["guest-processes"] = (1, "", "no such file")
-    plan = planned(staged(tmp_path / "stage", made).process("one"), only_running=True)
+def test_snapshot_create_only_running_skips_a_guest_whose_state_is_unknown(tmp_path: Path) -> None:
+    cluster = world(4)
+    cluster["pve02"].overrides["guest-processes"] = (1, "", "no such file")
+    plan = planned(staged(tmp_path / "stage", cluster).process("one"), only_running=True)
 
     assert [step.id for step in plan.report.steps] == ["create/103"]
-    assert [(one.code, one.message) for one in plan.report.findings] == [
+    assert [(finding.code, finding.message) for finding in plan.report.findings] == [
         ("SNT-I-0005", "skipping guests that are not known to be running: 101")
     ]
 
 
 @pytest.mark.slow
-def test_what_fails_is_told_and_stops_nobody_and_the_same_command_takes_up_the_rest(tmp_path: Path) -> None:
-    made = world(9)
-    conf = made.conf(107)
+def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing_ones(tmp_path: Path) -> None:
+    cluster = world(9)
+    conf = cluster.conf(107)
     conf.options["lock"] = "migrate"
-    made.write(107, conf)
-    stage = staged(tmp_path / "stage", made, fails={101: "snapshot feature is not available"}, dies={105})
+    cluster.write(107, conf)
+    stage = staged(tmp_path / "stage", cluster, fails={101: "snapshot feature is not available"}, dies={105})
 
     report = create(stage)
 
-    failed = {vmid: said for vmid, said in outcome(report).items() if said[0] != "done"}
+    failed = {vmid: result for vmid, result in outcome(report).items() if result[0] != "done"}
     assert failed == {
         101: ("refused", "snapshot feature is not available (exit status 255)"),
         105: ("stuck", "the task was interrupted; the guest remains locked (snapshot)"),
@@ -371,10 +377,10 @@ def test_what_fails_is_told_and_stops_nobody_and_the_same_command_takes_up_the_r
     stage.guests.write(107, conf)
     assert planned(stage.process("three"), "101,104,107").report.refusals == ("SNT-W-0026:before",)
     again = create(stage, "101,104,107", accepts=(Accept("SNT-W-0026", NAME, "it is of just now"),))
-    assert {vmid: said[0] for vmid, said in outcome(again).items()} == {101: "done", 104: "already", 107: "done"}
+    assert {vmid: result[0] for vmid, result in outcome(again).items()} == {101: "done", 104: "already", 107: "done"}
 
 
-def test_a_lock_that_came_in_between_is_waited_for_and_the_task_tried_again(tmp_path: Path) -> None:
+def test_snapshot_create_retries_a_task_that_could_not_lock_the_config_file(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(1), fails={100: "can't lock file '/var/lock/qemu-server/lock-100.conf'"})
     stage.later(12.0, stage.fails.clear)
 
@@ -385,26 +391,26 @@ def test_a_lock_that_came_in_between_is_waited_for_and_the_task_tried_again(tmp_
 
 
 @pytest.mark.slow
-def test_a_short_loss_of_quorum_is_waited_out_by_all_and_nobody_has_two(tmp_path: Path) -> None:
+def test_snapshot_create_survives_a_short_quorum_loss_with_one_snapshot_per_guest(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(18), seconds=2.0)
 
-    def lose(state: str) -> None:
+    def set_pmxcfs(state: str) -> None:
         for name in stage.world.nodes:
             stage.world[name].pmxcfs = state
 
-    stage.later(3.0, lambda: lose("read-only"))
-    stage.later(15.0, lambda: lose("running"))
+    stage.later(3.0, lambda: set_pmxcfs("read-only"))
+    stage.later(15.0, lambda: set_pmxcfs("running"))
 
     report = create(stage)
 
-    assert {said[0] for said in outcome(report).values()} == {"done"}
+    assert {result[0] for result in outcome(report).values()} == {"done"}
     assert len(stage.run) > 18
     for number in range(18):
         conf = stage.guests.conf(100 + number)
         assert (list(conf.snapshots), "lock" in conf.options) == ([NAME], False)
 
 
-def test_two_made_up_names_of_one_second_differ(tmp_path: Path) -> None:
+def test_a_generated_snapshot_name_gets_a_suffix_if_it_is_already_taken(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(2))
     name = "auto-20261121-032104"
 
@@ -414,24 +420,24 @@ def test_two_made_up_names_of_one_second_differ(tmp_path: Path) -> None:
     assert plan.premise.name == "auto-20261121-032104-2"
 
 
-def test_a_selector_that_means_nothing_is_an_error_of_the_command_line(tmp_path: Path) -> None:
+def test_snapshot_create_raises_a_usage_error_for_an_unknown_guest(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="guest 999 does not exist"):
         planned(staged(tmp_path / "stage", world()).process("one"), "999")
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_every_guest_has_one_snapshot(tmp_path: Path) -> None:
-    calm = staged(tmp_path / "calm", world(4))
-    points = KillPoints(calm)
+def test_snapshot_create_resumed_after_a_kill_takes_exactly_one_snapshot_per_guest(tmp_path: Path) -> None:
+    uninterrupted = staged(tmp_path / "calm", world(4))
+    points = KillPoints(uninterrupted)
     runs.start(planned(points.process), points.process.site(), RUN)
 
-    for moment in points.each(5):
-        stage = staged(tmp_path / f"killed-{moment}", world(4))
-        process = stage.process("one", kill_at=moment)
+    for kill_point in points.each(5):
+        stage = staged(tmp_path / f"killed-{kill_point}", world(4))
+        process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process), process.site(), RUN)
         report = take_up(stage.process("two"), CreateSnapshots)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert all(stage.guests.snapshots(100 + number) == [NAME] for number in range(4)), moment
-            assert len(stage.run) == 4, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert all(stage.guests.snapshots(100 + number) == [NAME] for number in range(4)), kill_point
+            assert len(stage.run) == 4, kill_point

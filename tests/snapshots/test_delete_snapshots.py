@@ -1,4 +1,4 @@
-"""snapshot.delete and snapshot.prune in memory: oldest first, with what failures leave, replication, and force."""
+"""Tests for snapshot.delete and snapshot.prune on an in-memory cluster: order, failures, replication and force."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def phases(report: RunReport) -> dict[str, str]:
     return {step.id: step.phase for step in report.steps}
 
 
-def test_one_name_is_deleted_of_every_guest_that_has_it(tmp_path: Path) -> None:
+def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
     conf = stage.guests.conf(101)
     del conf.snapshots["by-hand"]
@@ -61,7 +61,7 @@ def test_one_name_is_deleted_of_every_guest_that_has_it(tmp_path: Path) -> None:
     )
 
 
-def test_pruning_goes_from_the_oldest_on_and_leaves_what_is_not_ours(tmp_path: Path) -> None:
+def test_snapshot_prune_deletes_the_oldest_first_and_keeps_manual_snapshots(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(2))
 
     report = run(stage, prune(Keep(last=2)))
@@ -72,94 +72,97 @@ def test_pruning_goes_from_the_oldest_on_and_leaves_what_is_not_ours(tmp_path: P
     assert planned(stage.process("two"), prune(Keep(last=2))).report.steps == ()
 
 
-def test_by_a_pattern_others_are_pruned_too_but_none_that_is_half_made_kept_or_proxmox_ves_own(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.ct(100, "pve01")
-    conf = made.conf(100)
+def test_pruning_by_pattern_spares_incomplete_protected_and_proxmox_internal_snapshots(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.ct(100, "pve01")
+    conf = cluster.conf(100)
     names = ("vzdump", "__replicate_100-0_1__", "half", "dear", "plain", "newest")
-    conf.snapshots |= {name: {"snaptime": str(1000 + at)} for at, name in enumerate(names)}
+    conf.snapshots |= {name: {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
     conf.snapshots["half"]["snapstate"] = "prepare"
     conf.snapshots["dear"]["description"] = "before the merger\nkeep until 2030"
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY), Series(match="*")))
 
     assert [step.id for step in plan.report.steps] == ["delete/100/plain"]
 
 
-def test_what_nobody_can_go_back_to_does_not_count_as_the_newest(tmp_path: Path) -> None:
-    """Half made, or lost by its disk in a failover to an older copy: the one before it is the last that is left."""
-    made = SnapshotWorld()
+def test_snapshot_prune_does_not_count_an_unusable_snapshot_as_the_newest(tmp_path: Path) -> None:
+    """The newest snapshot is incomplete, or is missing on disk after a failover to an older replica.
+
+    The snapshot before it is then the last usable one and must be kept.
+    """
+    cluster = SnapshotWorld()
     for vmid in (100, 101):
-        made.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0\n")
-        conf = made.conf(vmid)
+        cluster.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0\n")
+        conf = cluster.conf(vmid)
         disk = {"scsi0": conf.options["scsi0"]}
         names = ("auto-20261101-030000", "auto-20261102-030000", "newer")
-        conf.snapshots |= {name: disk | {"snaptime": str(1000 + at)} for at, name in enumerate(names)}
-        made.write(vmid, conf)
+        conf.snapshots |= {name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
+        cluster.write(vmid, conf)
         for name in names[: 3 if vmid == 100 else 2]:
-            made.pools.snapshot(f"vm-{vmid}-disk-0", name, 1000, "pve01")
-    conf = made.conf(100)
+            cluster.pools.snapshot(f"vm-{vmid}-disk-0", name, 1000, "pve01")
+    conf = cluster.conf(100)
     conf.snapshots["newer"]["snapstate"] = "prepare"
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY)))
 
     assert [step.id for step in plan.report.steps] == [f"delete/{vmid}/auto-20261101-030000" for vmid in (100, 101)]
 
 
-def test_one_of_which_nobody_knows_how_old_it_is_goes_by_no_rule(tmp_path: Path) -> None:
-    made = world(1)
-    conf = made.conf(100)
+def test_snapshot_prune_keeps_a_snapshot_with_an_unparsable_time(tmp_path: Path) -> None:
+    cluster = world(1)
+    conf = cluster.conf(100)
     conf.snapshots["auto-20261118-030000"]["snaptime"] = "long ago"
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=1))).report.steps
 
     assert [step.id for step in steps] == ["delete/100/auto-20261119-030000", "delete/100/auto-20261120-030000"]
 
 
-def test_a_deletion_that_was_begun_is_taken_up_again(tmp_path: Path) -> None:
-    made = world(1)
-    conf = made.conf(100)
+def test_snapshot_prune_completes_an_interrupted_deletion(tmp_path: Path) -> None:
+    cluster = world(1)
+    conf = cluster.conf(100)
     conf.snapshots["auto-20261119-030000"]["snapstate"] = "delete"
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     assert set(phases(run(stage, prune(Keep(last=4)))).values()) == {"done"}
     assert stage.run == ["qm delsnapshot 100 auto-20261119-030000"]
 
 
-def test_guests_whose_snapshots_are_not_known_are_named(tmp_path: Path) -> None:
-    made = world(2)
-    made.shared.confs[made.place(100)] = "what is this\n"
-    stage = staged(tmp_path / "stage", made)
+def test_snapshot_delete_and_prune_report_and_skip_guests_with_an_unparsable_config(tmp_path: Path) -> None:
+    cluster = world(2)
+    cluster.shared.confs[cluster.place(100)] = "what is this\n"
+    stage = staged(tmp_path / "stage", cluster)
 
     for procedure in (delete("by-hand"), prune(Keep(last=1))):
         report = planned(stage.process("one"), procedure).report
-        assert [(one.code, one.message) for one in report.findings] == [
+        assert [(finding.code, finding.message) for finding in report.findings] == [
             ("SNT-W-0027", "the snapshots of these guests could not be read: 100")
         ]
         assert "could not be parsed" in report.findings[0].evidence[0]
         assert {step.id.split("/")[1] for step in report.steps} == {"101"}
 
 
-def test_labels_are_series_of_their_own(tmp_path: Path) -> None:
-    made = world(1, days=3)
-    conf = made.conf(100)
-    conf.snapshots |= {f"auto-weekly-2026110{at}-030000": {"snaptime": str(1000 + at)} for at in range(1, 5)}
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path: Path) -> None:
+    cluster = world(1, days=3)
+    conf = cluster.conf(100)
+    conf.snapshots |= {f"auto-weekly-2026110{index}-030000": {"snaptime": str(1000 + index)} for index in range(1, 5)}
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=3), Series("weekly"))).report.steps
 
     assert [step.id for step in steps] == ["delete/100/auto-weekly-20261101-030000"]
 
 
-def test_a_deletion_that_met_a_busy_disk_is_tried_again(tmp_path: Path) -> None:
+def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -> None:
     busy = "zfs error: cannot destroy snapshot rpool/data/vm-100-disk-0@by-hand: dataset is busy"
     stage = staged(tmp_path / "stage", world(2), fails={100: busy})
     stage.later(15.0, stage.fails.clear)
@@ -172,7 +175,7 @@ def test_a_deletion_that_met_a_busy_disk_is_tried_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_deletions_wait_out_a_short_loss_of_quorum(tmp_path: Path) -> None:
+def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(6), seconds=2.0)
     node = stage.world["pve01"]
     stage.later(3.0, lambda: setattr(node, "pmxcfs", "read-only"))
@@ -185,14 +188,14 @@ def test_deletions_wait_out_a_short_loss_of_quorum(tmp_path: Path) -> None:
     assert all("lock" not in stage.guests.conf(100 + number).options for number in range(6))
 
 
-def test_one_that_goes_on_failing_is_named_leaves_no_lock_and_stops_its_own_guest_alone(tmp_path: Path) -> None:
+def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(2), fails={100: "could not find any snapshots to destroy"})
 
     report = run(stage, prune(Keep(last=2)))
 
     assert report.exit_code is ExitCode.NEEDS_HANDS
-    whys = {step.id: (step.phase, step.why) for step in report.steps if step.id.startswith("delete/100")}
-    assert whys == {
+    outcomes = {step.id: (step.phase, step.why) for step in report.steps if step.id.startswith("delete/100")}
+    assert outcomes == {
         "delete/100/auto-20261118-030000": (
             "stuck",
             "could not find any snapshots to destroy (exit status 255); the snapshot was only partially deleted",
@@ -203,13 +206,13 @@ def test_one_that_goes_on_failing_is_named_leaves_no_lock_and_stops_its_own_gues
     assert len(stage.guests.snapshots(101)) == 3
 
 
-def test_a_half_made_one_takes_force_and_that_is_accepted_by_name(tmp_path: Path) -> None:
-    made = world(1)
-    conf = made.conf(100)
+def test_deleting_an_incomplete_snapshot_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
+    cluster = world(1)
+    conf = cluster.conf(100)
     conf.snapshots["half"] = {"snaptime": "1000", "snapstate": "prepare"}
     conf.options["lock"] = "snapshot"
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("half")).report.refusals == ("SNT-W-0006:100/half",)
     run(stage, delete("half"), Accept("SNT-W-0006", "100/half", "its maker was killed"))
@@ -219,38 +222,41 @@ def test_a_half_made_one_takes_force_and_that_is_accepted_by_name(tmp_path: Path
 
 
 def replicated(*snapshots: str) -> SnapshotWorld:
-    """A replicated machine with a snapshot by hand, whose disk has these."""
-    made = SnapshotWorld()
-    made.job("100-0", "pve02")
-    conf = made.conf(100)
+    """Return a cluster with a replicated VM that has one manual snapshot and whose disk has *snapshots*."""
+    cluster = SnapshotWorld()
+    cluster.job("100-0", "pve02")
+    conf = cluster.conf(100)
     conf.snapshots["by-hand"] = {"snaptime": "1000", "scsi0": conf.options["scsi0"]}
-    made.write(100, conf)
-    for at, name in enumerate(snapshots):
-        made.pools.snapshot("vm-100-disk-0", name, 1000.0 - at, "pve01")
-    return made
+    cluster.write(100, conf)
+    for index, name in enumerate(snapshots):
+        cluster.pools.snapshot("vm-100-disk-0", name, 1000.0 - index, "pve01")
+    return cluster
 
 
-def test_replication_runs_first_where_it_lacks_its_own_snapshot(tmp_path: Path) -> None:
+def test_snapshot_delete_first_runs_a_replication_job_that_lacks_its_own_snapshot(tmp_path: Path) -> None:
     rolled_back = staged(tmp_path / "one", replicated("by-hand"))
     usual = staged(tmp_path / "two", replicated("by-hand", "__replicate_100-0_1794999000__"))
 
     plan = planned(rolled_back.process("one"), delete("by-hand")).report
 
     assert [step.id for step in plan.steps] == ["run/100-0", "delete/100/by-hand"]
-    assert [one.code for one in plan.findings] == ["SNT-I-0008"]
+    assert [finding.code for finding in plan.findings] == ["SNT-I-0008"]
     assert [step.id for step in planned(usual.process("one"), delete("by-hand")).report.steps] == ["delete/100/by-hand"]
 
 
 @pytest.mark.parametrize(("state", "run"), [("", ("100-0",)), ("\tdisable\n", ())])
-def test_where_the_disks_were_not_read_the_deletion_itself_has_a_job_run_that_would(
+def test_snapshot_delete_passes_enabled_jobs_to_its_task_if_the_disks_are_unreadable(
     tmp_path: Path, state: str, run: tuple[str, ...]
 ) -> None:
-    """Whether Proxmox VE wants that is not known before it says so; a job that never runs is not waited for."""
-    made = replicated("by-hand")
-    made.cfg = (made.cfg or "").replace("\ttarget", f"{state}\ttarget")
-    made["pve01"].overrides |= {"zfs-datasets": (1, "", "no answer"), "zfs-snapshots": (1, "", "no answer")}
+    """Only the error from Proxmox VE then shows whether replication must run first.
 
-    plan = planned(staged(tmp_path / "stage", made).process("one"), delete("by-hand"))
+    The task does not wait for a disabled job, because that job never runs.
+    """
+    cluster = replicated("by-hand")
+    cluster.cfg = (cluster.cfg or "").replace("\ttarget", f"{state}\ttarget")
+    cluster["pve01"].overrides |= {"zfs-datasets": (1, "", "no answer"), "zfs-snapshots": (1, "", "no answer")}
+
+    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("by-hand"))
 
     (lane,) = plan.lanes
     assert [step.id for step in lane.steps] == ["delete/100/by-hand"]
@@ -259,36 +265,36 @@ def test_where_the_disks_were_not_read_the_deletion_itself_has_a_job_run_that_wo
     )
 
 
-def test_machines_that_wait_for_a_deletion_are_named(tmp_path: Path) -> None:
-    made = SnapshotWorld()
+def test_snapshot_delete_reports_running_vms_that_may_pause_for_a_qcow2_deletion(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
     for vmid, status in ((100, "running"), (101, "stopped")):
-        made.vm(vmid, "pve01", f"scsi0: local:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n", status=status)
-    made.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\nide2: local:iso/x.qcow2,media=cdrom\n", status="running")
+        cluster.vm(vmid, "pve01", f"scsi0: local:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n", status=status)
+    cluster.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\nide2: local:iso/x.qcow2,media=cdrom\n", status="running")
     for vmid in (100, 101, 102):
-        conf = made.conf(vmid)
+        conf = cluster.conf(vmid)
         conf.snapshots["old"] = {"snaptime": "1000"}
-        made.write(vmid, conf)
+        cluster.write(vmid, conf)
 
-    plan = planned(staged(tmp_path / "stage", made).process("one"), delete("old")).report
+    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("old")).report
 
-    assert [(one.code, one.message) for one in plan.findings] == [
+    assert [(finding.code, finding.message) for finding in plan.findings] == [
         ("SNT-I-0024", "these VMs may pause while their qcow2 snapshots are deleted: 100")
     ]
 
 
-def test_a_job_that_does_not_run_is_named_before(tmp_path: Path) -> None:
-    made = replicated("by-hand")
-    made.cfg = (made.cfg or "").replace("\ttarget", "\tdisable\n\ttarget")
+def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first(tmp_path: Path) -> None:
+    cluster = replicated("by-hand")
+    cluster.cfg = (cluster.cfg or "").replace("\ttarget", "\tdisable\n\ttarget")
 
-    plan = planned(staged(tmp_path / "stage", made).process("one"), delete("by-hand")).report
+    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("by-hand")).report
 
-    assert [(one.code, one.subject) for one in plan.findings] == [("SNT-W-0009", "100-0")]
+    assert [(finding.code, finding.subject) for finding in plan.findings] == [("SNT-W-0009", "100-0")]
     assert [step.id for step in plan.steps] == ["delete/100/by-hand"]
 
 
-def test_disks_that_lack_the_snapshot_take_force(tmp_path: Path) -> None:
-    made = replicated("__replicate_100-0_1794999000__")
-    stage = staged(tmp_path / "stage", made)
+def test_deleting_a_snapshot_missing_on_a_zfs_disk_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
+    cluster = replicated("__replicate_100-0_1794999000__")
+    stage = staged(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("by-hand")).report.refusals == ("SNT-W-0007:100/by-hand",)
     run(stage, delete("by-hand"), Accept("SNT-W-0007", "", "lost in the failover"))
@@ -296,37 +302,37 @@ def test_disks_that_lack_the_snapshot_take_force(tmp_path: Path) -> None:
     assert stage.run == ["qm delsnapshot 100 by-hand --force 1"]
 
 
-def test_so_do_disks_that_are_not_on_zfs(tmp_path: Path) -> None:
-    """A deletion that broke off has taken the snapshot off one disk, and would fail at it for ever."""
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
-    conf = made.conf(100)
+def test_deleting_a_snapshot_missing_on_an_lvm_thin_disk_is_refused_unless_accepted(tmp_path: Path) -> None:
+    """An interrupted deletion has removed the snapshot from one disk, so every retry without force would fail."""
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
+    conf = cluster.conf(100)
     conf.snapshots["old"] = {"snaptime": "1000", "snapstate": "delete", "scsi0": conf.options["scsi0"]}
-    made.write(100, conf)
-    made.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
-    stage = staged(tmp_path / "stage", made)
+    cluster.write(100, conf)
+    cluster.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
+    stage = staged(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("old")).report.refusals == ("SNT-W-0007:100/old",)
-    made.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
+    cluster.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
     assert planned(stage.process("one"), delete("old")).report.refusals == ()
 
 
-def test_of_many_that_go_only_the_one_that_a_disk_lacks_takes_force(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1\n")
-    conf = made.conf(100)
+def test_snapshot_prune_needs_force_only_for_the_snapshot_that_is_missing_on_a_disk(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1\n")
+    conf = cluster.conf(100)
     disks = {key: conf.options[key] for key in ("scsi0", "scsi1")}
     names = [f"auto-2026110{day}-030000" for day in range(1, 6)]
-    conf.snapshots |= {name: disks | {"snaptime": str(1000 + at)} for at, name in enumerate(names)}
-    # The first one is older than the second disk.
+    conf.snapshots |= {name: disks | {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
+    # The first snapshot was taken before the second disk was added.
     del conf.snapshots[names[0]]["scsi1"]
-    made.write(100, conf)
+    cluster.write(100, conf)
     for name in names:
-        made.pools.snapshot("vm-100-disk-0", name, 1000, "pve01")
+        cluster.pools.snapshot("vm-100-disk-0", name, 1000, "pve01")
     for name in (names[1], *names[3:]):
-        made.pools.snapshot("vm-100-disk-1", name, 1000, "pve01")
+        cluster.pools.snapshot("vm-100-disk-1", name, 1000, "pve01")
 
-    report = planned(staged(tmp_path / "stage", made).process("one"), prune(Keep(last=1))).report
+    report = planned(staged(tmp_path / "stage", cluster).process("one"), prune(Keep(last=1))).report
 
     assert report.refusals == (f"SNT-W-0007:100/{names[2]}",)
 
@@ -334,17 +340,17 @@ def test_of_many_that_go_only_the_one_that_a_disk_lacks_takes_force(tmp_path: Pa
 def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
     """Each guest has 10 snapshots and loses the oldest."""
     text, before = "", ""
-    for at in range(10):
-        name = f"auto-{20260000 + at}-000000"
-        text += f"\n[{name}]\n{before}snaptime: {1_700_000_000 + at * DAY}\n"
+    for index in range(10):
+        name = f"auto-{20260000 + index}-000000"
+        text += f"\n[{name}]\n{before}snaptime: {1_700_000_000 + index * DAY}\n"
         before = f"parent: {name}\n"
     procedure = prune(Keep(daily=9))
 
     def operations(guests: int) -> int:
-        made = SnapshotWorld()
+        cluster = SnapshotWorld()
         for vmid in range(100, 100 + guests):
-            made.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-        facts = staged(tmp_path / str(guests), made).process("one").site().observe(procedure.reads)
+            cluster.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
+        facts = staged(tmp_path / str(guests), cluster).process("one").site().observe(procedure.reads)
         assert len(planning.plan(procedure, facts, ()).report.steps) == guests
         # A copy of the facts has no cached results.
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
@@ -353,13 +359,16 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
 
 
 def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: Path) -> None:
-    def operations(each: int) -> int:
-        made = SnapshotWorld()
-        text = "".join(f"\n[auto-{20260000 + at}-000000]\nsnaptime: {1_700_000_000 + at}\n" for at in range(each))
+    def operations(snapshots_per_guest: int) -> int:
+        cluster = SnapshotWorld()
+        text = "".join(
+            f"\n[auto-{20260000 + index}-000000]\nsnaptime: {1_700_000_000 + index}\n"
+            for index in range(snapshots_per_guest)
+        )
         for vmid in range(100, 105):
-            made.vm(vmid, "pve01", text)
+            cluster.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
-        facts = staged(tmp_path / str(each), made).process("one").site().observe(procedure.reads)
+        facts = staged(tmp_path / str(snapshots_per_guest), cluster).process("one").site().observe(procedure.reads)
         return count_operations(lambda: planning.plan(procedure, facts, ()))
 
     assert operations(500) <= 12 * operations(50)
@@ -367,22 +376,22 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
-def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, how: Any) -> None:
-    calm = staged(tmp_path / "calm", world(2))
-    points = KillPoints(calm)
+def test_a_killed_prune_deletes_only_the_planned_snapshots_after_resume_or_undo(tmp_path: Path, how: Any) -> None:
+    uninterrupted = staged(tmp_path / "calm", world(2))
+    points = KillPoints(uninterrupted)
     procedure = prune(Keep(last=3))
     runs.start(planned(points.process, procedure), points.process.site(), RUN)
 
-    for moment in points.each(5):
-        stage = staged(tmp_path / f"killed-{moment}", world(2))
-        process = stage.process("one", kill_at=moment)
+    for kill_point in points.each(5):
+        stage = staged(tmp_path / f"killed-{kill_point}", world(2))
+        process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process, procedure), process.site(), RUN)
         report = take_up(stage.process("two"), PruneSnapshots, how, sweep=how.__name__)
         for vmid in (100, 101):
-            assert len(stage.guests.snapshots(vmid)) in (4, 5), moment
-            assert report is None or how is runs.undo or len(stage.guests.snapshots(vmid)) == 4, moment
-        assert report is None or report.state in (RunState.DONE, RunState.UNDONE), (moment, report.steps)
+            assert len(stage.guests.snapshots(vmid)) in (4, 5), kill_point
+            assert report is None or how is runs.undo or len(stage.guests.snapshots(vmid)) == 4, kill_point
+        assert report is None or report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
 
 
 def test_deletion_impact_counts_the_snapshots_and_names_the_guests(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ def references(output: bytes, status: int = 0) -> Seen[ZfsReferences]:
 
 
 @pytest.mark.parametrize("vmid_in_use", [False, True])
-def test_no_command_destroys_a_restore_point(vmid_in_use: bool) -> None:
+def test_snapshot_orphans_never_suggests_destroying_another_tools_restore_point(vmid_in_use: bool) -> None:
     cluster = ReplicationWorld()
     cluster.vm(100, "pve01", "scsi0: tank:vm-100-disk-0\n")
     if vmid_in_use:
@@ -79,7 +79,7 @@ def test_no_command_destroys_a_restore_point(vmid_in_use: bool) -> None:
         ("zrepl_1795230001", "zrepl"),
     ],
 )
-def test_a_standby_without_guests_is_healthy(name: str, owner: str) -> None:
+def test_snapshots_of_external_tools_on_a_standby_node_are_not_orphans(name: str, owner: str) -> None:
     cluster = ReplicationWorld()
     cluster.pools.snapshot("vm-900-disk-0", name, 60, "pve03")
 
@@ -90,11 +90,11 @@ def test_a_standby_without_guests_is_healthy(name: str, owner: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["rep_test", "before-syncoid_2", "auto-daily-20261121-030000"])
-def test_a_similar_name_has_no_owner(name: str) -> None:
+def test_a_snapshot_name_that_only_resembles_a_tools_pattern_has_no_owner(name: str) -> None:
     assert tool_of_snapshot(name) == ""
 
 
-def test_the_hold_of_a_send_is_temporary_and_that_of_syncoid_is_not() -> None:
+def test_a_zfs_send_hold_is_temporary_and_a_syncoid_hold_is_permanent() -> None:
     found = references((FIXTURES / "zfs-references.out").read_bytes()).value
 
     assert found is not None
@@ -104,7 +104,7 @@ def test_the_hold_of_a_send_is_temporary_and_that_of_syncoid_is_not() -> None:
     assert (cloned.clones, held.holds, bookmark.txg) == (("rpool/snapshots/inspect",), ("syncoid_offsite_pve01",), 404)
 
 
-def test_the_source_filters_the_listing_and_reports_its_failure(tmp_path: Path) -> None:
+def test_the_zfs_references_source_filters_the_listing_and_reports_a_zfs_failure(tmp_path: Path) -> None:
     zfs = tmp_path / "zfs"
     zfs.write_text("""#!/bin/sh
 [ "$1" = holds ] || { cat "$LISTING"; exit "$STATUS"; }

@@ -1,4 +1,4 @@
-"""A rollback whose task fails leaves its guest stopped and locked. The printed advice repairs the guest."""
+"""Tests for a failed rollback, which leaves its guest stopped and locked, and for the advice that repairs it."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ BUSY = "zfs error: cannot rollback 'rpool/data/{volume}': dataset is busy"
 LATER_RUN = "20261121-040000-0002"
 
 
-def fail_rollback(folder: Path, *, ha: bool = False, killed: bool = False) -> SnapshotStage:
-    """Return a stage on which a rollback with --start has failed midway, and the cause is gone."""
-    stage = staged(folder, world(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}}))
+def fail_rollback(directory: Path, *, ha: bool = False, killed: bool = False) -> SnapshotStage:
+    """Return an in-memory cluster on which a rollback with --start has failed midway and the cause is fixed."""
+    stage = staged(directory, world(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}}))
     process = stage.process("first")
     assert runs.start(planned(process, back(start=True)), process.site(), RUN).state is RunState.STUCK
     assert stage.left_behind() == ["pve01: 100 is locked"]
@@ -43,17 +43,17 @@ def follow(stage: SnapshotStage, command: str) -> RunReport:
 
 
 def locked_world() -> SnapshotWorld:
-    made = world()
-    conf = made.conf(100)
+    cluster = world()
+    conf = cluster.conf(100)
     conf.options["lock"] = "rollback"
-    made.write(100, conf)
-    made["pve01"].vms[100] = "stopped"
-    return made
+    cluster.write(100, conf)
+    cluster["pve01"].vms[100] = "stopped"
+    return cluster
 
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("ha", [False, True])
-def test_resume_removes_the_lock_of_its_own_failed_task(tmp_path: Path, ha: bool, killed: bool) -> None:
+def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: Path, ha: bool, killed: bool) -> None:
     stage = fail_rollback(tmp_path, ha=ha, killed=killed)
 
     report = take_up(stage.process("second"), RollbackGuest)
@@ -73,9 +73,9 @@ def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Pa
 
 
 def test_the_lock_of_a_running_rollback_is_not_removed(tmp_path: Path) -> None:
-    made = locked_world()
-    made.task("pve01", "qmrollback", 100)
-    stage = staged(tmp_path, made)
+    cluster = locked_world()
+    cluster.task("pve01", "qmrollback", 100)
+    stage = staged(tmp_path, cluster)
     process = stage.process("first")
 
     report = runs.start(planned(process, back(wait=5.0)), process.site(), RUN)
@@ -89,7 +89,7 @@ def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) 
     assert "is locked (rollback)" in plan.report.refusals[0]
 
 
-def test_a_briefly_busy_dataset_is_retried(tmp_path: Path) -> None:
+def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) -> None:
     stage = staged(tmp_path, world(), fails={100: BUSY.format(volume="vm-100-disk-0")})
     stage.later(8.0, stage.fails.clear)
     process = stage.process("first")
@@ -105,7 +105,9 @@ def test_a_briefly_busy_dataset_is_retried(tmp_path: Path) -> None:
         ("subvol-100-disk-0", "zfs list -H -o mountpoint rpool/data/subvol-100-disk-0 | xargs fuser -vm"),
     ],
 )
-def test_the_error_for_a_busy_dataset_says_how_to_find_its_users(tmp_path: Path, volume: str, command: str) -> None:
+def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
+    tmp_path: Path, volume: str, command: str
+) -> None:
     process = staged(tmp_path, world(), fails={100: BUSY.format(volume=volume)}).process("first")
 
     report = runs.start(planned(process, back()), process.site(), RUN)
@@ -124,7 +126,7 @@ def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_p
     assert (stage.left_behind(), stage.guests["pve01"].vms[100]) == ([], "running")
 
 
-def test_abort_advises_a_command_that_works(tmp_path: Path) -> None:
+def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp_path: Path) -> None:
     stage = fail_rollback(tmp_path, ha=True)
 
     report = take_up(stage.process("second"), RollbackGuest, runs.clean, sweep="cleaned")
@@ -144,7 +146,7 @@ def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_pat
     assert not any("rollback" in line for line in report.next)
 
 
-def test_removing_a_rollback_lock_ends_with_the_rollback_command(tmp_path: Path) -> None:
+def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
     stage = staged(tmp_path, locked_world())
     site = stage.process("unlock").site()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])

@@ -1,4 +1,4 @@
-"""Snapshots that a disk has alone, or a configuration alone; and those that only look so."""
+"""Tests for snapshot.orphans, which finds snapshots that exist only on a disk or only in a configuration."""
 
 from __future__ import annotations
 
@@ -19,92 +19,92 @@ DISK = "rpool/data/vm-100-disk-0"
 
 
 def world() -> ReplicationWorld:
-    """A replicated machine of pve01 whose one snapshot is on its disk, and on the copy."""
-    made = ReplicationWorld()
-    made.job("100-0", "pve02")
+    """Return a cluster with a replicated VM on pve01 whose only snapshot exists on its disk and on the replica."""
+    cluster = ReplicationWorld()
+    cluster.job("100-0", "pve02")
     place = ("pve01", "qemu", 100)
-    made.shared.confs[place] += "parent: one\n\n[one]\nscsi0: local-zfs:vm-100-disk-0\nsnaptime: 1000\n"
+    cluster.shared.confs[place] += "parent: one\n\n[one]\nscsi0: local-zfs:vm-100-disk-0\nsnaptime: 1000\n"
     for name in ("one", "__replicate_100-0_1794999700__"):
-        made.pools.snapshot("vm-100-disk-0", name, 300, "pve01", "pve02")
-    return made
+        cluster.pools.snapshot("vm-100-disk-0", name, 300, "pve01", "pve02")
+    return cluster
 
 
-def found(made: ReplicationWorld, selector: str = "@all") -> OrphansReport:
+def orphans_report(cluster: ReplicationWorld, selector: str = "@all") -> OrphansReport:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    return find_orphans(made.listing(*sections), parse(selector))
+    return find_orphans(cluster.listing(*sections), parse(selector))
 
 
 def rows(report: OrphansReport) -> list[tuple[str, str, str]]:
-    return [(one.kind, one.node, f"{one.dataset}@{one.snapshot}") for one in report.orphans]
+    return [(orphan.kind, orphan.node, f"{orphan.dataset}@{orphan.snapshot}") for orphan in report.orphans]
 
 
-def test_what_fits_together_is_none() -> None:
-    report = found(world())
+def test_no_orphans_are_reported_if_configs_and_disks_agree() -> None:
+    report = orphans_report(world())
 
     assert (report.orphans, report.exit_code, report.nodes_read) == ((), ExitCode.OK, 3)
 
 
-def test_on_the_disk_alone() -> None:
-    made = world()
-    made.pools.snapshot("vm-100-disk-0", "left-behind", 7, "pve01")
-    made.pools.snapshot("vm-100-disk-0", "__replicate_100-7_1794990000__", 9, "pve01")
-    made.pools.snapshot("vm-555-disk-0", "old", 11, "pve03")
+def test_disk_snapshots_without_a_config_entry_job_or_guest_are_orphans() -> None:
+    cluster = world()
+    cluster.pools.snapshot("vm-100-disk-0", "left-behind", 7, "pve01")
+    cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-7_1794990000__", 9, "pve01")
+    cluster.pools.snapshot("vm-555-disk-0", "old", 11, "pve03")
 
-    report = found(made)
+    report = orphans_report(cluster)
 
     assert rows(report) == [
         ("no-job", "pve01", f"{DISK}@__replicate_100-7_1794990000__"),
         ("no-entry", "pve01", f"{DISK}@left-behind"),
         ("no-guest", "pve03", "rpool/data/vm-555-disk-0@old"),
     ]
-    assert [one.bytes for one in report.orphans] == [9 << 20, 7 << 20, 11 << 20]
+    assert [orphan.bytes for orphan in report.orphans] == [9 << 20, 7 << 20, 11 << 20]
     assert report.orphans[1].command == f"zfs destroy {DISK}@left-behind"
     assert report.exit_code is ExitCode.WARNING
-    assert len(found(made, "100").orphans) == 2
+    assert len(orphans_report(cluster, "100").orphans) == 2
 
 
-def test_in_the_configuration_alone() -> None:
-    made = world()
-    made.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
+def test_a_configured_snapshot_that_is_missing_on_disk_is_an_orphan() -> None:
+    cluster = world()
+    cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
 
-    (one,) = found(made).orphans
+    (orphan,) = orphans_report(cluster).orphans
 
-    assert (one.kind, one.bytes, one.command) == ("no-disk", None, "qm delsnapshot 100 one --force 1")
+    assert (orphan.kind, orphan.bytes, orphan.command) == ("no-disk", None, "qm delsnapshot 100 one --force 1")
 
 
-def test_memory_that_a_snapshot_has_left() -> None:
-    made = world()
+def test_ram_state_volumes_that_no_config_references_are_orphans() -> None:
+    cluster = world()
     place = ("pve01", "qemu", 100)
-    made.shared.confs[place] += "vmstate: local-zfs:vm-100-state-one\n"
-    made.vm(300, "pve02", "scsi0: local-lvm:vm-300-disk-0\nvmstate: local-lvm:vm-300-state-suspend-2026-11-20\n")
+    cluster.shared.confs[place] += "vmstate: local-zfs:vm-100-state-one\n"
+    cluster.vm(300, "pve02", "scsi0: local-lvm:vm-300-disk-0\nvmstate: local-lvm:vm-300-state-suspend-2026-11-20\n")
     for name in ("vm-100-state-one", "vm-100-state-two_b", "vm-555-state-old"):
-        made.pools.volume("pve01", name)
+        cluster.pools.volume("pve01", name)
     files = ("vm-300-disk-0", "vm-300-state-suspend-2026-11-20", "vm-300-state-lost")
-    made.holdings["pve02"] = {("local-lvm", "lvmthin"): files}
+    cluster.holdings["pve02"] = {("local-lvm", "lvmthin"): files}
 
-    assert [(one.kind, one.dataset, one.command) for one in found(made).orphans] == [
+    assert [(orphan.kind, orphan.dataset, orphan.command) for orphan in orphans_report(cluster).orphans] == [
         ("no-entry", "rpool/data/vm-100-state-two_b", "zfs destroy rpool/data/vm-100-state-two_b"),
         ("no-entry", "local-lvm:vm-300-state-lost", "pvesm free local-lvm:vm-300-state-lost"),
         ("no-guest", "rpool/data/vm-555-state-old", "zfs destroy rpool/data/vm-555-state-old"),
     ]
-    for node in made.nodes.values():
+    for node in cluster.nodes.values():
         node.overrides["replication-storages"] = (124, "", "")
-    assert not [one for one in found(made).orphans if one.dataset.startswith("rpool/data/vm-")]
+    assert not [orphan for orphan in orphans_report(cluster).orphans if orphan.dataset.startswith("rpool/data/vm-")]
 
 
-def test_where_nothing_was_read_nothing_is_known() -> None:
-    made = world()
-    made.pools.without.update(made.nodes)
-    for node in made.nodes.values():
+def test_snapshot_orphans_exits_with_no_node_read_if_no_storage_is_readable() -> None:
+    cluster = world()
+    cluster.pools.without.update(cluster.nodes)
+    for node in cluster.nodes.values():
         node.overrides["volumes"] = (124, "", "")
 
-    report = found(made)
+    report = orphans_report(cluster)
 
     assert (report.orphans, report.exit_code, report.nodes_read) == ((), ExitCode.NO_NODE_READ, 0)
 
 
-FORMS = (
-    # storage, type; the disk's volume; a snapshot of a name; what removes it
+STORAGE_FORMATS = (
+    # Each row holds the storage, its type, the disk's volume name, a snapshot's name and the removal command.
     ("local-lvm", "lvmthin", "vm-{}-disk-0", "snap_vm-{}-disk-0_{}", "lvremove pve/snap_vm-{}-disk-0_{}"),
     ("ceph", "rbd", "vm-{}-disk-0", "vm-{}-disk-0@{}", "rbd -p guests snap rm vm-{}-disk-0@{}"),
     (
@@ -121,92 +121,98 @@ FORMS = (
         "{0}/vm-{0}-disk-0@{1}",
         "btrfs subvolume delete /tree/images/{0}/vm-{0}-disk-0@{1}",
     ),
-    # Newer volumes stand on the links of a chain.
+    # Newer volumes in a volume chain depend on the older ones, so there is no removal command.
     ("chain", "nfs", "{0}/vm-{0}-disk-0.qcow2", "{0}/snap-{1}-vm-{0}-disk-0.qcow2", ""),
     ("san", "lvm", "vm-{}-disk-0.qcow2", "snap_vm-{}-disk-0_{}.qcow2", ""),
 )
 
 
-@pytest.mark.parametrize(("storage", "kind", "disk", "snapshot", "removal"), FORMS, ids=[one[0] for one in FORMS])
-def test_every_storage_that_makes_snapshots_is_looked_at(
+@pytest.mark.parametrize(
+    ("storage", "kind", "disk", "snapshot", "removal"), STORAGE_FORMATS, ids=[row[0] for row in STORAGE_FORMATS]
+)
+def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
     storage: str, kind: str, disk: str, snapshot: str, removal: str
 ) -> None:
-    made = ReplicationWorld()
+    cluster = ReplicationWorld()
     volume = f"scsi0: {storage}:{disk.format(300)}\n"
-    made.vm(300, "pve01", f"{volume}parent: kept_1\n\n[kept_1]\n{volume}snaptime: 1\n\n[torn]\n{volume}snaptime: 2\n")
-    holds = [
+    cluster.vm(
+        300, "pve01", f"{volume}parent: kept_1\n\n[kept_1]\n{volume}snaptime: 1\n\n[torn]\n{volume}snaptime: 2\n"
+    )
+    volumes = [
         disk.format(300),
         snapshot.format(300, "kept_1"),
         snapshot.format(300, "left-1"),
         snapshot.format(9, "old"),
     ]
-    made.holdings["pve01"] = {(storage, kind): tuple(holds)}
+    cluster.holdings["pve01"] = {(storage, kind): tuple(volumes)}
 
-    report = found(made)
+    report = orphans_report(cluster)
 
-    none, left, torn = report.orphans
-    assert (none.kind, none.vmid, none.snapshot) == ("no-guest", 9, "old")
-    assert (left.kind, left.dataset, left.snapshot) == ("no-entry", f"{storage}:vm-300-disk-0", "left-1")
-    assert left.command == removal.format(300, "left-1")
-    assert (torn.kind, torn.dataset, torn.snapshot) == ("no-disk", f"{storage}:vm-300-disk-0", "torn")
-    assert torn.command == ("qm delsnapshot 300 torn --force 1" if removal else "")
+    no_guest, no_entry, no_disk = report.orphans
+    assert (no_guest.kind, no_guest.vmid, no_guest.snapshot) == ("no-guest", 9, "old")
+    assert (no_entry.kind, no_entry.dataset, no_entry.snapshot) == ("no-entry", f"{storage}:vm-300-disk-0", "left-1")
+    assert no_entry.command == removal.format(300, "left-1")
+    assert (no_disk.kind, no_disk.dataset, no_disk.snapshot) == ("no-disk", f"{storage}:vm-300-disk-0", "torn")
+    assert no_disk.command == ("qm delsnapshot 300 torn --force 1" if removal else "")
     assert report.exit_code is ExitCode.WARNING
 
 
-def test_what_nodes_share_is_told_once() -> None:
-    made = ReplicationWorld()
-    for node in made.nodes:
-        made.holdings[node] = {("nas", "nfs"): ("9/vm-9-disk-0.qcow2:old",)}
-    assert [(one.node, one.snapshot) for one in found(made).orphans] == [("pve01", "old")]
+def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:
+    cluster = ReplicationWorld()
+    for node in cluster.nodes:
+        cluster.holdings[node] = {("nas", "nfs"): ("9/vm-9-disk-0.qcow2:old",)}
+    assert [(orphan.node, orphan.snapshot) for orphan in orphans_report(cluster).orphans] == [("pve01", "old")]
 
 
 @pytest.mark.parametrize("holdings", [{("nas", "nfs"): None}, {}], ids=["it does not answer", "it is not read"])
-def test_a_guests_storage_that_was_not_read_never_passes_for_clean(holdings: Any) -> None:
-    made = world()
-    made.vm(300, "pve02", "scsi0: nas:300/vm-300-disk-0.qcow2\n")
-    made.holdings["pve02"] = holdings
+def test_snapshot_orphans_warns_if_a_selected_guests_storage_could_not_be_read(holdings: Any) -> None:
+    cluster = world()
+    cluster.vm(300, "pve02", "scsi0: nas:300/vm-300-disk-0.qcow2\n")
+    cluster.holdings["pve02"] = holdings
 
-    report = found(made, "300")
+    report = orphans_report(cluster, "300")
 
-    assert [(one.code, one.subject, one.message) for one in report.findings] == [
+    assert [(finding.code, finding.subject, finding.message) for finding in report.findings] == [
         ("SNP-W-0006", "nas", "the snapshots on storage nas could not be read on pve02")
     ]
     assert (report.orphans, report.exit_code) == ((), ExitCode.WARNING)
-    # Those of others are their own matter.
-    assert found(made, "100").exit_code is ExitCode.OK
+    # An unread storage that only unselected guests use is not reported.
+    assert orphans_report(cluster, "100").exit_code is ExitCode.OK
 
 
 @pytest.mark.parametrize("status", [0, 1], ids=["omitted", "failed"])
 @pytest.mark.parametrize(("node", "selector"), [("pve01", "100"), ("pve03", "@all")])
-def test_an_unlisted_zfs_pool_is_reported_as_unread(node: str, selector: str, status: int) -> None:
-    made = world()
-    made[node].overrides |= dict.fromkeys(("zfs-datasets", "zfs-snapshots"), (status, "", ""))
+def test_snapshot_orphans_reports_an_unlisted_zfs_pool_as_unread(node: str, selector: str, status: int) -> None:
+    cluster = world()
+    cluster[node].overrides |= dict.fromkeys(("zfs-datasets", "zfs-snapshots"), (status, "", ""))
 
-    report = found(made, selector)
+    report = orphans_report(cluster, selector)
 
     assert ("SNP-W-0006", "local-zfs") in [(finding.code, finding.subject) for finding in report.findings]
     assert (report.orphans, report.exit_code) == ((), ExitCode.WARNING)
 
 
-def test_a_directory_that_lacks_the_guests_disk_is_reported_as_unread() -> None:
-    made = ReplicationWorld()
-    made.vm(300, "pve02", "scsi0: files:300/vm-300-disk-0.qcow2\n")
-    made.holdings["pve02"] = {("files", "dir"): ()}
+def test_snapshot_orphans_reports_a_directory_that_lacks_the_guests_disk_as_unread() -> None:
+    cluster = ReplicationWorld()
+    cluster.vm(300, "pve02", "scsi0: files:300/vm-300-disk-0.qcow2\n")
+    cluster.holdings["pve02"] = {("files", "dir"): ()}
 
-    assert [(finding.code, finding.subject) for finding in found(made).findings] == [("SNP-W-0006", "files")]
+    assert [(finding.code, finding.subject) for finding in orphans_report(cluster).findings] == [
+        ("SNP-W-0006", "files")
+    ]
 
 
 def test_replication_snapshots_are_kept_if_an_unlisted_pool_may_have_another_disk() -> None:
-    made = ReplicationWorld()
+    cluster = ReplicationWorld()
     for age in (600, 300):
-        made.pools.snapshot("vm-555-disk-0", f"__replicate_555-0_{1795000000 - age}__", age, "pve03")
-    assert [bool(orphan.command) for orphan in found(made).orphans] == [True, False]
+        cluster.pools.snapshot("vm-555-disk-0", f"__replicate_555-0_{1795000000 - age}__", age, "pve03")
+    assert [bool(orphan.command) for orphan in orphans_report(cluster).orphans] == [True, False]
 
-    for node in made.nodes.values():
+    for node in cluster.nodes.values():
         node.overrides["replication-storages"] = (
             0,
             "zfspool: one\n\tpool rpool/data\n\nzfspool: two\n\tpool tank\n",
             "",
         )
 
-    assert [orphan.command for orphan in found(made).orphans] == ["", ""]
+    assert [orphan.command for orphan in orphans_report(cluster).orphans] == ["", ""]

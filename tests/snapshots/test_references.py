@@ -74,7 +74,9 @@ DELETES_TWO = pytest.mark.parametrize(
 
 
 @DELETES_TWO
-def test_a_hold_or_clone_refuses_the_plan(procedure: Procedure[Any], accepts: tuple[Accept, ...]) -> None:
+def test_a_zfs_hold_or_clone_blocks_the_deletion_of_a_snapshot(
+    procedure: Procedure[Any], accepts: tuple[Accept, ...]
+) -> None:
     held = plan(hold(world(), "two"), procedure, *accepts)
     cloned = plan(answer(world(), f"{DISK}@two\t1001\t0\trpool/inspect\n"), procedure, *accepts)
 
@@ -83,7 +85,9 @@ def test_a_hold_or_clone_refuses_the_plan(procedure: Procedure[Any], accepts: tu
 
 
 @DELETES_TWO
-def test_a_hold_on_the_replica_must_be_accepted(procedure: Procedure[Any], accepts: tuple[Accept, ...]) -> None:
+def test_deleting_a_snapshot_that_is_held_on_the_replica_is_refused_unless_accepted(
+    procedure: Procedure[Any], accepts: tuple[Accept, ...]
+) -> None:
     cluster = hold(replicated(), "two", node="pve02")
 
     assert "on pve02: zfs release" in blocker(plan(cluster, procedure, *accepts), "SNT-W-0037:100/two").fix
@@ -91,7 +95,9 @@ def test_a_hold_on_the_replica_must_be_accepted(procedure: Procedure[Any], accep
 
 
 @DELETES_TWO
-def test_an_unread_replica_warns_once(procedure: Procedure[Any], accepts: tuple[Accept, ...]) -> None:
+def test_deleting_snapshots_warns_once_if_the_holds_on_a_replica_are_unreadable(
+    procedure: Procedure[Any], accepts: tuple[Accept, ...]
+) -> None:
     cluster = replicated()
     cluster["pve02"].overrides["zfs-references"] = (124, "", "")
 
@@ -103,7 +109,9 @@ def test_an_unread_replica_warns_once(procedure: Procedure[Any], accepts: tuple[
 
 @pytest.mark.slow
 @DELETES_TWO
-def test_a_running_send_is_waited_for(procedure: Procedure[Any], accepts: tuple[Accept, ...], tmp_path: Path) -> None:
+def test_a_snapshot_deletion_waits_for_a_running_zfs_send(
+    procedure: Procedure[Any], accepts: tuple[Accept, ...], tmp_path: Path
+) -> None:
     stage = staged(tmp_path / "stage", hold(world(), "two", ".send-283-1"))
     before_release: list[list[str]] = []
 
@@ -119,12 +127,12 @@ def test_a_running_send_is_waited_for(procedure: Procedure[Any], accepts: tuple[
 
 
 @pytest.mark.parametrize("procedure", [DELETE, PRUNE, back()], ids=["delete", "prune", "rollback"])
-def test_a_hold_or_bookmark_of_a_snapshot_that_stays_blocks_nothing(procedure: Procedure[Any]) -> None:
+def test_a_hold_or_bookmark_on_a_retained_snapshot_blocks_no_deletion_or_rollback(procedure: Procedure[Any]) -> None:
     assert plan(hold(world(), "three"), procedure).report.refusals == ()
     assert plan(answer(world(), f"{DISK}#two\t1002\t-\t-\n"), procedure).report.refusals == ()
 
 
-def test_a_hold_on_the_saved_ram_blocks_the_deletion() -> None:
+def test_a_hold_on_the_ram_state_volume_blocks_the_snapshot_deletion() -> None:
     cluster, held = world(), "rpool/data/vm-100-state-two@backup"
     conf = cluster.conf(100)
     conf.snapshots["two"]["vmstate"] = "local-zfs:vm-100-state-two"
@@ -143,7 +151,7 @@ def test_newer_bookmarks_block_a_rollback_except_on_the_replica() -> None:
     assert plan(answer(replicated(), rows, node="pve02"), back()).report.refusals == ()
 
 
-def test_a_bookmark_made_during_the_run_leaves_the_guest_running(tmp_path: Path) -> None:
+def test_a_bookmark_created_during_a_rollback_run_stops_it_with_the_guest_running(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(), seconds=20.0)
 
     def make_bookmark() -> None:
@@ -171,14 +179,14 @@ def test_a_rollback_names_the_tool_whose_snapshots_block_it() -> None:
     assert finding.commands == (f"zfs list -t snapshot -o name,creation,used {DISK}",)
 
 
-def test_apply_skips_only_the_held_snapshot(tmp_path: Path) -> None:
+def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", hold(world(), "one"))
 
     assert run(stage, APPLY) is not RunState.DONE
     assert (sorted(stage.guests.snapshots(100)), stage.left_behind()) == (["next", "one", "three"], [])
 
 
-def test_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
+def test_snapshot_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
     stage.guests["pve01"].overrides["zfs-references"] = (124, "", "")
 
@@ -197,7 +205,9 @@ def test_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_pa
     ],
     ids=["timeout", "truncated", "pool omitted from references", "snapshots unread", "pool omitted from datasets"],
 )
-def test_unread_disks_refuse_the_plan(overrides: dict[str, tuple[int, str, str]]) -> None:
+def test_unreadable_zfs_data_blocks_a_rollback_and_needs_acceptance_for_a_deletion(
+    overrides: dict[str, tuple[int, str, str]],
+) -> None:
     cluster = replicated()
     cluster["pve01"].overrides |= overrides
 

@@ -1,4 +1,4 @@
-"""snapshot.rollback in memory: what is lost is named, HA looks away, replication follows; killed and resumed."""
+"""Tests for snapshot.rollback on an in-memory cluster: data loss, HA, replication and resuming after a kill."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.stage import Killed
 from tests.support.takeover import take_up
 
 QCOW2 = "100/vm-100-disk-0.qcow2"
-NEWER = Accept("SNT-W-0016", "100", "they are of no use")
+ACCEPT_DELETING_NEWER = Accept("SNT-W-0016", "100", "they are of no use")
 
 
 def run(stage: SnapshotStage, procedure: RollbackGuest, *accepts: Accept) -> RunReport:
@@ -29,10 +29,10 @@ def run(stage: SnapshotStage, procedure: RollbackGuest, *accepts: Accept) -> Run
 
 
 def codes(plan: planning.Planned) -> list[str]:
-    return [one.code for one in plan.report.findings]
+    return [finding.code for finding in plan.report.findings]
 
 
-def test_the_newest_snapshot(tmp_path: Path) -> None:
+def test_a_rollback_to_the_newest_snapshot_runs_a_single_qm_rollback(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
     plan = planned(stage.process("zero"), back(start=True))
     assert (codes(plan), plan.report.confirmation) == (["SNT-I-0015"], "100 three")
@@ -43,78 +43,82 @@ def test_the_newest_snapshot(tmp_path: Path) -> None:
     assert stage.run == ["qm rollback 100 three --start 1"]
 
 
-def test_newer_ones_go_first_once_that_is_accepted(tmp_path: Path) -> None:
+def test_a_rollback_deletes_newer_snapshots_first_once_that_is_accepted(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world())
     assert planned(stage.process("zero"), back("one")).report.refusals == ("SNT-W-0016:100",)
 
-    report = run(stage, back("one"), NEWER)
+    report = run(stage, back("one"), ACCEPT_DELETING_NEWER)
 
     assert report.state is RunState.DONE
     assert stage.run == ["qm delsnapshot 100 three", "qm delsnapshot 100 two", "qm rollback 100 one"]
 
 
-def test_newer_ones_are_in_the_way_on_a_chain_of_volumes_and_not_within_one_file(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2,size=4G\n")
-    made.holdings["pve01"] = {("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))}
-    conf = made.conf(100)
+def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_file(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2,size=4G\n")
+    cluster.holdings["pve01"] = {("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))}
+    conf = cluster.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
-    conf.snapshots |= {name: disk | {"snaptime": str(1000 + at)} for at, name in enumerate(("one", "two", "three"))}
-    made.write(100, conf)
-    stage = staged(tmp_path / "stage", made)
+    conf.snapshots |= {
+        name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two", "three"))
+    }
+    cluster.write(100, conf)
+    stage = staged(tmp_path / "stage", cluster)
     assert planned(stage.process("one"), back("one")).report.refusals == ()
 
     chain = "nfs: nas\n\tserver 10.0.0.1\n\tpath /mnt/pve/nas\n\tsnapshot-as-volume-chain 1\n"
-    for name in made.nodes:
-        made[name].overrides["replication-storages"] = (0, chain, "")
+    for name in cluster.nodes:
+        cluster[name].overrides["replication-storages"] = (0, chain, "")
 
     plan = planned(stage.process("two"), back("one"))
     assert (plan.report.refusals, plan.premise.newer.names) == (("SNT-W-0016:100",), ("three", "two"))
 
 
-def test_a_chain_that_is_switched_off_is_none(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
-    made.holdings["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
-    conf = made.conf(100)
+def test_newer_qcow2_snapshots_do_not_block_a_rollback_if_volume_chains_are_disabled(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
+    cluster.holdings["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
+    conf = cluster.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
-    conf.snapshots |= {name: disk | {"snaptime": str(1000 + at)} for at, name in enumerate(("one", "two"))}
-    made.write(100, conf)
+    conf.snapshots |= {name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two"))}
+    cluster.write(100, conf)
     text = "nfs: nas\n\tserver 10.0.0.1\n\tpath /mnt/pve/nas\n\tsnapshot-as-volume-chain 0\n"
-    for name in made.nodes:
-        made[name].overrides["replication-storages"] = (0, text, "")
+    for name in cluster.nodes:
+        cluster[name].overrides["replication-storages"] = (0, text, "")
 
-    assert planned(staged(tmp_path / "stage", made).process("one"), back("one")).report.refusals == ()
-
-
-def test_disks_that_were_not_read_are_no_disks_without_newer_snapshots(tmp_path: Path) -> None:
-    made = world()
-    made["pve01"].overrides["zfs-snapshots"] = (124, "", "")
-
-    assert planned(staged(tmp_path / "stage", made).process("one"), back("one")).report.refusals == ("SNT-E-0028:100",)
+    assert planned(staged(tmp_path / "stage", cluster).process("one"), back("one")).report.refusals == ()
 
 
-def test_nothing_is_stopped_that_ha_may_start_again_in_the_middle(tmp_path: Path) -> None:
-    made = world(ha=True)
-    for name in made.nodes:
-        made[name].overrides["ha-files"] = (124, "", "")
+def test_a_rollback_is_refused_if_the_zfs_snapshots_cannot_be_read(tmp_path: Path) -> None:
+    cluster = world()
+    cluster["pve01"].overrides["zfs-snapshots"] = (124, "", "")
 
-    report = planned(staged(tmp_path / "stage", made).process("one"), back()).report
+    assert planned(staged(tmp_path / "stage", cluster).process("one"), back("one")).report.refusals == (
+        "SNT-E-0028:100",
+    )
+
+
+def test_a_rollback_is_refused_if_the_ha_configuration_cannot_be_read(tmp_path: Path) -> None:
+    cluster = world(ha=True)
+    for name in cluster.nodes:
+        cluster[name].overrides["ha-files"] = (124, "", "")
+
+    report = planned(staged(tmp_path / "stage", cluster).process("one"), back()).report
 
     assert report.refusals == ("OUT-W-0004:ha.files", "SNT-E-0029:100")
 
 
-def test_a_half_made_snapshot_cannot_be_gone_back_to(tmp_path: Path) -> None:
-    made = world()
-    conf = made.conf(100)
+def test_a_rollback_to_an_incomplete_snapshot_is_refused(tmp_path: Path) -> None:
+    cluster = world()
+    conf = cluster.conf(100)
     conf.snapshots["three"]["snapstate"] = "prepare"
-    made.write(100, conf)
+    cluster.write(100, conf)
 
-    assert planned(staged(tmp_path / "stage", made).process("one"), back()).report.refusals == ("SNT-E-0018:100",)
+    assert planned(staged(tmp_path / "stage", cluster).process("one"), back()).report.refusals == ("SNT-E-0018:100",)
 
 
-def test_a_write_that_fails_stops_it_before_the_guest_is_stopped(tmp_path: Path) -> None:
-    """The node seemed well, and is not: the mode of /etc/pve/local is behind what pmxcfs can do."""
+def test_a_failed_write_test_on_etc_pve_refuses_the_rollback_before_the_guest_stops(tmp_path: Path) -> None:
+    """The node appears healthy, because the mode of /etc/pve/local lags behind the real state of pmxcfs."""
     stage = staged(tmp_path / "stage", world())
     touch = stage.root / "shims" / "touch"
     touch.write_text('#!/bin/sh\ncase $1 in */pvefleet-100) exit 1 ;; esac\nexec /usr/bin/touch "$@"\n')
@@ -127,14 +131,14 @@ def test_a_write_that_fails_stops_it_before_the_guest_is_stopped(tmp_path: Path)
     assert (report.state, stage.run, stage.guests["pve01"].vms[100]) == (RunState.REFUSED, [], "running")
 
 
-def test_snapshots_of_another_tool_are_never_deleted(tmp_path: Path) -> None:
+def test_a_rollback_is_refused_if_it_would_delete_another_tools_snapshot(tmp_path: Path) -> None:
     plan = planned(staged(tmp_path / "stage", world(foreign="autosnap_hourly")).process("one"), back())
 
     assert plan.report.refusals == ("SNT-E-0017:100",)
     assert plan.report.findings[-1].evidence == ("rpool/data/vm-100-disk-0@autosnap_hourly",)
 
 
-def test_a_guest_under_ha_is_left_alone_for_the_time(tmp_path: Path) -> None:
+def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(ha=True))
 
     report = run(stage, back())
@@ -144,10 +148,10 @@ def test_a_guest_under_ha_is_left_alone_for_the_time(tmp_path: Path) -> None:
     assert "state started" in stage.guests.ha.resources
 
 
-def test_replication_follows(tmp_path: Path) -> None:
-    made = world(replicated=True)
-    made.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794999700__", 300, "pve01", "pve02")
-    stage = staged(tmp_path / "stage", made)
+def test_a_rollback_of_a_replicated_guest_runs_replication_afterwards(tmp_path: Path) -> None:
+    cluster = world(replicated=True)
+    cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794999700__", 300, "pve01", "pve02")
+    stage = staged(tmp_path / "stage", cluster)
     assert codes(planned(stage.process("zero"), back())) == ["SNT-I-0015", "SNT-I-0019"]
 
     report = run(stage, back())
@@ -155,44 +159,44 @@ def test_replication_follows(tmp_path: Path) -> None:
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "done"}
 
 
-def test_a_replica_that_is_older_than_the_snapshot_needs_no_replication(tmp_path: Path) -> None:
-    made = world(replicated=True)
-    made.states["pve01"]["100"]["local/pve02"] |= {"last_sync": 1794998500, "last_try": 1794998500}
-    made.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794998500__", 1500, "pve01", "pve02")
-    made.pools.volume("pve01", "vm-100-disk-0").snapshots.sort(key=lambda snapshot: -snapshot[2])
+def test_a_rollback_needs_no_replication_if_the_replica_is_older_than_the_snapshot(tmp_path: Path) -> None:
+    cluster = world(replicated=True)
+    cluster.states["pve01"]["100"]["local/pve02"] |= {"last_sync": 1794998500, "last_try": 1794998500}
+    cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794998500__", 1500, "pve01", "pve02")
+    cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.sort(key=lambda snapshot: -snapshot[2])
 
-    report = run(staged(tmp_path / "stage", made), back())
+    report = run(staged(tmp_path / "stage", cluster), back())
 
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "already"}
 
 
-def test_a_job_without_its_own_snapshot_runs_before_newer_ones_are_deleted_and_again_afterwards(tmp_path: Path) -> None:
+def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(replicated=True))
 
-    report = run(stage, back("two"), NEWER)
+    report = run(stage, back("two"), ACCEPT_DELETING_NEWER)
 
     steps = ["before/run/100-0", "delete/100/three", "rollback/100", "run/100-0"]
     assert [(step.id, step.phase) for step in report.steps[:-1]] == [(step, "done") for step in steps]
 
 
-def test_a_backup_is_waited_for_before_ha_looks_away(tmp_path: Path) -> None:
+def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(ha=True))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
     stage.guests.task("pve01", "vzdump", 100)
 
-    def over() -> None:
+    def finish_backup() -> None:
         assert "state started" in stage.guests.ha.resources
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, over)
+    stage.later(60.0, finish_backup)
 
     assert run(stage, back()).state is RunState.DONE
 
 
-def test_a_lock_that_came_in_between_is_waited_for_and_the_rollback_tried_again(tmp_path: Path) -> None:
+def test_a_rollback_is_retried_after_a_timeout_on_the_migration_lock_file(tmp_path: Path) -> None:
     busy = "can't lock file '/var/lock/pve-manager/pve-migrate-100' - got timeout"
     stage = staged(tmp_path / "stage", world(), fails={100: busy})
     stage.later(12.0, stage.fails.clear)
@@ -201,33 +205,33 @@ def test_a_lock_that_came_in_between_is_waited_for_and_the_rollback_tried_again(
     assert len(stage.run) > 1
 
 
-def test_without_quorum_nothing_begins(tmp_path: Path) -> None:
-    made = world()
-    made["pve01"].pmxcfs = "read-only"
+def test_a_rollback_is_refused_if_etc_pve_is_read_only(tmp_path: Path) -> None:
+    cluster = world()
+    cluster["pve01"].pmxcfs = "read-only"
 
-    plan = planned(staged(tmp_path / "stage", made).process("one"), back())
+    plan = planned(staged(tmp_path / "stage", cluster).process("one"), back())
 
     assert plan.report.refusals == ("SNT-E-0022:100",)
 
 
-def test_a_job_that_would_not_run_is_told_before(tmp_path: Path) -> None:
-    made = world(replicated=True)
-    made.cfg = made.cfg.replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable 1\n")
+def test_the_rollback_plan_warns_about_a_disabled_replication_job(tmp_path: Path) -> None:
+    cluster = world(replicated=True)
+    cluster.cfg = cluster.cfg.replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable 1\n")
 
-    assert codes(planned(staged(tmp_path / "stage", made).process("zero"), back())) == ["SNT-I-0015", "SNT-W-0020"]
+    assert codes(planned(staged(tmp_path / "stage", cluster).process("zero"), back())) == ["SNT-I-0015", "SNT-W-0020"]
 
 
-def test_what_is_not_there_cannot_be_gone_back_to(tmp_path: Path) -> None:
-    made = world()
-    made.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
-    stage = staged(tmp_path / "stage", made)
+def test_a_rollback_is_rejected_if_the_snapshot_is_missing_on_disk_or_in_the_config(tmp_path: Path) -> None:
+    cluster = world()
+    cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
+    stage = staged(tmp_path / "stage", cluster)
 
     assert planned(stage.process("one"), back("one")).report.refusals == ("SNT-E-0018:100",)
     with pytest.raises(UsageError, match="guest 100 has no snapshot named four"):
         planned(stage.process("one"), back("four"))
 
 
-def test_a_failure_is_named_and_ha_still_looks_away_until_the_run_is_cleaned(tmp_path: Path) -> None:
+def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_cleaned(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(ha=True), fails={100: "can't rollback"})
 
     report = run(stage, back())
@@ -240,27 +244,27 @@ def test_a_failure_is_named_and_ha_still_looks_away_until_the_run_is_cleaned(tmp
 
 
 @pytest.mark.sweep
-def test_killed_at_any_moment_and_resumed_the_guest_goes_back_once(tmp_path: Path) -> None:
-    calm = staged(tmp_path / "calm", world(ha=True))
-    points = KillPoints(calm)
+def test_a_rollback_resumed_after_a_kill_rolls_the_guest_back_exactly_once(tmp_path: Path) -> None:
+    uninterrupted = staged(tmp_path / "calm", world(ha=True))
+    points = KillPoints(uninterrupted)
     runs.start(planned(points.process, back()), points.process.site(), RUN)
 
-    for moment in points.each(5):
-        stage = staged(tmp_path / f"killed-{moment}", world(ha=True))
-        process = stage.process("one", kill_at=moment)
+    for kill_point in points.each(5):
+        stage = staged(tmp_path / f"killed-{kill_point}", world(ha=True))
+        process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process, back()), process.site(), RUN)
         report = take_up(stage.process("two"), RollbackGuest)
         if report is not None:
-            assert report.state is RunState.DONE, (moment, report.steps)
-            assert stage.run == ["qm rollback 100 three"], moment
-            assert "state started" in stage.guests.ha.resources, moment
+            assert report.state is RunState.DONE, (kill_point, report.steps)
+            assert stage.run == ["qm rollback 100 three"], kill_point
+            assert "state started" in stage.guests.ha.resources, kill_point
 
 
 def test_rollback_impact_states_data_loss_downtime_and_deleted_snapshots(tmp_path: Path) -> None:
     process = staged(tmp_path / "stage", world()).process("one")
 
-    assert planned(process, back("one"), NEWER).report.impact == (
+    assert planned(process, back("one"), ACCEPT_DELETING_NEWER).report.impact == (
         "VM 100 on pve01 loses all data written since 2026-11-18T10:16:40Z",
         "VM 100 on pve01 is stopped hard and stays stopped after the rollback",
         "newer snapshots are deleted: three, two",

@@ -1,4 +1,4 @@
-"""The configuration that a snapshot holds, and what going back would change."""
+"""Tests for snapshot.config, which shows the configuration in a snapshot and the changes of a rollback."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ snaptime: 1795000000
 
 @pytest.fixture
 def world() -> GuestWorld:
-    made = GuestWorld()
-    made.vm(100, "pve02", CONF)
-    made.kill("pve02")
-    return made
+    cluster = GuestWorld()
+    cluster.vm(100, "pve02", CONF)
+    cluster.kill("pve02")
+    return cluster
 
 
-def test_it_is_shown_also_of_a_guest_whose_node_is_dead(world: GuestWorld) -> None:
+def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: GuestWorld) -> None:
     report = snapshot_config(world.listing(), "vm100", "before", diff=False)
 
     assert (report.vmid, report.node, report.diff) == (100, "pve02", None)
@@ -45,7 +45,7 @@ def test_it_is_shown_also_of_a_guest_whose_node_is_dead(world: GuestWorld) -> No
     }
 
 
-def test_the_difference_is_what_a_rollback_changes(world: GuestWorld) -> None:
+def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: GuestWorld) -> None:
     assert snapshot_config(world.listing(), "100", "before", diff=True).diff == (
         "-cores: 4",
         "+cores: 2",
@@ -54,6 +54,6 @@ def test_the_difference_is_what_a_rollback_changes(world: GuestWorld) -> None:
     )
 
 
-def test_a_snapshot_that_does_not_exist_is_an_error_of_the_command_line(world: GuestWorld) -> None:
+def test_snapshot_config_raises_a_usage_error_for_an_unknown_snapshot(world: GuestWorld) -> None:
     with pytest.raises(UsageError, match="guest 100: there is no snapshot named after"):
         snapshot_config(world.listing(), "100", "after", diff=False)

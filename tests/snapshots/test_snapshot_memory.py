@@ -1,4 +1,4 @@
-"""On which storage a machine's memory is saved, by Proxmox VE's own order of preference."""
+"""Tests for predicting the storage on which Proxmox VE saves the RAM state of a VM."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from parsers import guest_conf, storage_cfg
 from pvefleet.snapshots.saved_ram import storage_of_memory
 
 STORAGES = {
-    one.id: one
-    for one in storage_cfg.read(
+    storage.id: storage
+    for storage in storage_cfg.read(
         "dir: local\n\tpath /var/lib/vz\n\n"
         "zfspool: fast\n\tpool fast\n\n"
         "dir: slow\n\tpath /srv\n\n"
@@ -30,5 +30,5 @@ STORAGES = {
         ("name: without-disks\n", "local"),
     ],
 )
-def test_where_memory_is_saved(text: str, storage: str) -> None:
+def test_the_ram_state_storage_follows_the_proxmox_ve_order_of_preference(text: str, storage: str) -> None:
     assert storage_of_memory(guest_conf.read(text), STORAGES) == storage

@@ -1,4 +1,4 @@
-"""Of which guests Proxmox VE takes no snapshot: by their disks, their storages, and what holds their memory."""
+"""Tests for detecting the disks, storages and devices that prevent a snapshot of a guest."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pvefleet.snapshots.create_checks import snapshot_blockers
 from tests.support.replication_world import ReplicationWorld
 
 
-def why(kind: str, line: str, *, ram: bool = False) -> str:
+def blocker_for(kind: str, line: str, *, ram: bool = False) -> str:
     world = ReplicationWorld(3)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", f"{line}\n", status="running")
     facts = world.listing(REPLICATION_CONFIG)
@@ -18,7 +18,7 @@ def why(kind: str, line: str, *, ram: bool = False) -> str:
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("scsi0: local-zfs:vm-100-disk-0,size=4G", ""),
         ("scsi0: local-lvm:vm-100-disk-0", ""),
@@ -43,19 +43,22 @@ def why(kind: str, line: str, *, ram: bool = False) -> str:
         ("scsi1: old-nas:vm-100-disk-0", "scsi1 is on storage old-nas, which is not defined"),
     ],
 )
-def test_disks_of_which_no_snapshot_can_be_taken(line: str, said: str) -> None:
-    found = why("qemu", line)
+def test_host_paths_undefined_storages_and_unsupported_formats_block_a_vm_snapshot(line: str, expected: str) -> None:
+    blocker = blocker_for("qemu", line)
 
-    assert found.startswith(said)
-    assert bool(found) == bool(said)
+    assert blocker.startswith(expected)
+    assert bool(blocker) == bool(expected)
 
 
-def test_a_folder_of_the_node_in_a_container() -> None:
-    assert why("lxc", "mp0: /srv/media,mp=/media,shared=1") == "mp0 is the host path /srv/media, not a storage volume"
+def test_a_bind_mount_blocks_a_container_snapshot() -> None:
+    assert (
+        blocker_for("lxc", "mp0: /srv/media,mp=/media,shared=1")
+        == "mp0 is the host path /srv/media, not a storage volume"
+    )
 
 
 @pytest.mark.parametrize(
-    ("line", "held"),
+    ("line", "blocks_ram"),
     [
         ("hostpci0: 0000:01:00.0,pcie=1", True),
         ("hostpci0: mapping=gpu", False),
@@ -63,8 +66,10 @@ def test_a_folder_of_the_node_in_a_container() -> None:
         ("usb0: host=1234:5678", False),
     ],
 )
-def test_devices_that_keep_the_memory_from_being_saved(line: str, held: bool) -> None:
+def test_raw_pci_passthrough_and_virtiofs_block_only_snapshots_with_ram(line: str, blocks_ram: bool) -> None:
     key = line.partition(":")[0]
 
-    assert why("qemu", line, ram=True) == (f"RAM cannot be saved because of the device {key}" if held else "")
-    assert why("qemu", line) == ""
+    assert blocker_for("qemu", line, ram=True) == (
+        f"RAM cannot be saved because of the device {key}" if blocks_ram else ""
+    )
+    assert blocker_for("qemu", line) == ""

@@ -1,4 +1,4 @@
-"""The scripts that take and delete a snapshot on its node, with a native command that fails: what they tidy up."""
+"""Tests for the cleanup by the node scripts that create and delete a snapshot when a native command fails."""
 
 from __future__ import annotations
 
@@ -21,32 +21,32 @@ from tests.support.cut_short import trapped
 from tests.support.swept import moments
 from tests.support.waiting import HANGS
 
-SHUT = "unable to open file '/etc/pve/nodes/pve01/qemu-server/100.conf.tmp.1' - Permission denied"
-FOLDERS = {"qm": "qemu-server", "pct": "lxc"}
+NO_QUORUM_ERROR = "unable to open file '/etc/pve/nodes/pve01/qemu-server/100.conf.tmp.1' - Permission denied"
+CONFIG_DIRECTORIES = {"qm": "qemu-server", "pct": "lxc"}
 
 
 @dataclass
-class NodeOfOne:
-    """A node with guest 100, whose native commands do what is written here, and lock it as genuine ones do."""
+class FakeNode:
+    """A node with guest 100 whose native commands are shell scripts that the test supplies."""
 
     root: Path
     program: str = "qm"
     lives: list[str] = field(default_factory=list)
-    """Tasks that live, each as type and number."""
+    """The running tasks, each as ``type:VMID``."""
     does: dict[str, str] = field(default_factory=dict)
     cut: Path | None = None
-    """What ends the script between two of its commands."""
+    """The directory with the trap that kills the script between two of its commands."""
 
     @property
     def conf(self) -> Path:
-        return self.root / "pve01" / FOLDERS[self.program] / "100.conf"
+        return self.root / "pve01" / CONFIG_DIRECTORIES[self.program] / "100.conf"
 
     def run(self, command: Command, conf: str | None = None) -> tuple[int, str]:
-        """Run what a command hands to its node, and what mends that; its status, and what was printed.
+        """Run a command and, if it fails, its failure handler. Return the exit status and the output.
 
         Args:
-            command: what is run.
-            conf: the guest's configuration; None: as an earlier script has left it.
+            command: the command to run.
+            conf: the guest's configuration. None keeps the configuration that an earlier script has left.
         """
         if conf is not None:
             self._begin(conf)
@@ -57,13 +57,13 @@ class NodeOfOne:
         return status, (self.root / "log").read_text()
 
     def _run(self, argv: Sequence[str], out: BinaryIO, **variables: str) -> int:
-        here = {
+        replacements = {
             "/etc/pve/local": str(self.root / "local"),
             f"{LOGS}/": f"{self.root}/log-of-",
             "path=/var/log\nfor name in pve tasks": f"path={self.root}\nfor name in tasks",
         }
-        for there, path in here.items():
-            argv = [word.replace(there, path) for word in argv]
+        for original, path in replacements.items():
+            argv = [argument.replace(original, path) for argument in argv]
         env = {"PATH": f"{self.root / 'shims'}:{os.environ['PATH']}"} | variables
         if self.cut is not None and argv[0] == "/bin/sh":
             argv = ["bash", *argv[1:]]
@@ -76,7 +76,9 @@ class NodeOfOne:
         (self.root / "local").symlink_to("pve01")
         (self.root / "tasks").mkdir()
         stat = Path(f"/proc/{os.getpid()}/stat").read_text().rpartition(") ")[2].split()
-        rows = [f"UPID:pve01:{os.getpid():08X}:{int(stat[19]):08X}:6B000000:{one}:root@pam: 0\n" for one in self.lives]
+        rows = [
+            f"UPID:pve01:{os.getpid():08X}:{int(stat[19]):08X}:6B000000:{task}:root@pam: 0\n" for task in self.lives
+        ]
         (self.root / "tasks" / "active").write_text("".join(rows))
         native = f'echo "$*" >>{self.root}/asked\nconf={self.conf}\ncase $1 in\n'
         own = {name: text for name, text in self.does.items() if name in ("mountpoint", "pgrep", "pvesr")}
@@ -103,33 +105,35 @@ def place(program: str = "qm") -> PlacedGuest:
 
 
 @pytest.mark.parametrize("program", ["qm", "pct"])
-def test_a_failed_deletion_takes_its_lock_off_while_a_backup_of_others_runs(tmp_path: Path, program: str) -> None:
-    node = NodeOfOne(tmp_path, program, ["vzdump:"], {"delsnapshot": FAILS})
+def test_a_failed_snapshot_deletion_removes_its_lock_despite_a_backup_of_other_guests(
+    tmp_path: Path, program: str
+) -> None:
+    node = FakeNode(tmp_path, program, ["vzdump:"], {"delsnapshot": FAILS})
 
-    code, said = node.run(queue_deletion(place(program), "before", force=False, max_parallel=1), LOCKED)
+    code, output = node.run(queue_deletion(place(program), "before", force=False, max_parallel=1), LOCKED)
 
-    assert (code, said) == (255, "dataset is busy\ndataset is busy\n")
+    assert (code, output) == (255, "dataset is busy\ndataset is busy\n")
     assert node.asked == ["delsnapshot 100 before", "unlock 100"]
     assert "lock" not in node.conf.read_text()
 
 
-def test_a_lock_that_was_there_before_a_deletion_is_anothers(tmp_path: Path) -> None:
-    node = NodeOfOne(tmp_path, does={"delsnapshot": 'echo "VM is locked (backup)"; exit 255'})
+def test_a_failed_snapshot_deletion_keeps_a_preexisting_backup_lock(tmp_path: Path) -> None:
+    node = FakeNode(tmp_path, does={"delsnapshot": 'echo "VM is locked (backup)"; exit 255'})
 
     assert node.run(queue_deletion(place(), "before", force=False, max_parallel=1), "lock: backup\n")[0] == 255
     assert node.asked == ["delsnapshot 100 before"]
 
 
-HALF = "lock: snapshot\nmemory: 64\n\n[before]\nsnapstate: prepare\nsnaptime: 1\n"
-GONE = "sed -i '/^.before]/,$d' \"$conf\""
+INCOMPLETE_SNAPSHOT = "lock: snapshot\nmemory: 64\n\n[before]\nsnapstate: prepare\nsnaptime: 1\n"
+REMOVE_SNAPSHOT = "sed -i '/^.before]/,$d' \"$conf\""
 
 
-def test_what_lost_quorum_has_left_half_made_goes(tmp_path: Path) -> None:
-    node = NodeOfOne(tmp_path, does={"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": GONE})
+def test_a_snapshot_left_incomplete_by_quorum_loss_is_unlocked_and_deleted(tmp_path: Path) -> None:
+    node = FakeNode(tmp_path, does={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": REMOVE_SNAPSHOT})
 
-    code, said = node.run(queue_snapshot(place(), "before", (), max_parallel=1), HALF)
+    code, output = node.run(queue_snapshot(place(), "before", (), max_parallel=1), INCOMPLETE_SNAPSHOT)
 
-    assert (code, said.splitlines()[-1]) == (13, SHUT)
+    assert (code, output.splitlines()[-1]) == (13, NO_QUORUM_ERROR)
     assert node.asked == ["snapshot 100 before", "unlock 100", "delsnapshot 100 before"]
 
 
@@ -140,12 +144,14 @@ DELETE, FORCED = "delsnapshot 100 before", "delsnapshot 100 before --force 1"
 @pytest.mark.parametrize(
     ("conf", "errors", "code", "deletions"),
     [
-        pytest.param(LOCKED, [SHUT], 0, [DELETE, DELETE], id="interrupted before a disk"),
-        pytest.param(LOCKED, [SHUT, MISSING], 0, [DELETE, DELETE, FORCED], id="interrupted after a disk"),
-        pytest.param(LOCKED, [SHUT, MISSING, SHUT], 255, [DELETE, DELETE, FORCED], id="interrupted twice"),
-        pytest.param(LOCKED, [SHUT, "dataset is busy"], 255, [DELETE, DELETE], id="another error"),
+        pytest.param(LOCKED, [NO_QUORUM_ERROR], 0, [DELETE, DELETE], id="interrupted before a disk"),
+        pytest.param(LOCKED, [NO_QUORUM_ERROR, MISSING], 0, [DELETE, DELETE, FORCED], id="interrupted after a disk"),
+        pytest.param(
+            LOCKED, [NO_QUORUM_ERROR, MISSING, NO_QUORUM_ERROR], 255, [DELETE, DELETE, FORCED], id="interrupted twice"
+        ),
+        pytest.param(LOCKED, [NO_QUORUM_ERROR, "dataset is busy"], 255, [DELETE, DELETE], id="another error"),
         pytest.param(LOCKED, [MISSING], 255, [DELETE], id="missing from the start"),
-        pytest.param("memory: 64\n\n[before]\nsnaptime: 1\n", [SHUT], 255, [DELETE], id="not started"),
+        pytest.param("memory: 64\n\n[before]\nsnaptime: 1\n", [NO_QUORUM_ERROR], 255, [DELETE], id="not started"),
     ],
 )
 def test_a_deletion_is_forced_only_for_a_snapshot_that_the_same_task_destroyed(
@@ -154,8 +160,8 @@ def test_a_deletion_is_forced_only_for_a_snapshot_that_the_same_task_destroyed(
     queue = tmp_path / "errors"
     queue.write_text("".join(f"{error}\n" for error in errors))
     lock = 'grep -q ^lock: "$conf" || sed -i \'1i lock: snapshot-delete\' "$conf"'
-    native = f"if [ -s {queue} ]; then {lock}; head -n 1 {queue}; sed -i 1d {queue}; exit 255; fi; {GONE}"
-    node = NodeOfOne(tmp_path, does={"delsnapshot": native})
+    native = f"if [ -s {queue} ]; then {lock}; head -n 1 {queue}; sed -i 1d {queue}; exit 255; fi; {REMOVE_SNAPSHOT}"
+    node = FakeNode(tmp_path, does={"delsnapshot": native})
 
     status, _ = node.run(queue_deletion(place(), "before", force=False, max_parallel=1), conf)
 
@@ -163,11 +169,11 @@ def test_a_deletion_is_forced_only_for_a_snapshot_that_the_same_task_destroyed(
     assert "lock" not in node.conf.read_text()
 
 
-def test_a_cleanup_that_fails_leaves_no_lock_either(tmp_path: Path) -> None:
+def test_a_failed_cleanup_of_an_incomplete_snapshot_leaves_no_lock(tmp_path: Path) -> None:
     fails = "sed -i '1i lock: snapshot-delete' \"$conf\"; exit 255"
-    node = NodeOfOne(tmp_path, does={"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": fails})
+    node = FakeNode(tmp_path, does={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": fails})
 
-    assert node.run(queue_snapshot(place(), "before", (), max_parallel=1), HALF)[0] == 13
+    assert node.run(queue_snapshot(place(), "before", (), max_parallel=1), INCOMPLETE_SNAPSHOT)[0] == 13
     assert node.asked.count("delsnapshot 100 before") == 5
     assert "lock" not in node.conf.read_text()
 
@@ -189,14 +195,14 @@ def test_a_cleanup_that_fails_leaves_no_lock_either(tmp_path: Path) -> None:
         ("qm", "snapshot", "vncproxy:100", "", ""),
     ],
 )
-def test_a_lock_is_taken_off_where_no_task_can_hold_it(
+def test_the_unlock_script_removes_a_lock_only_if_no_running_task_can_hold_it(
     tmp_path: Path, program: str, lock: str, task: str, rest: str, why: str
 ) -> None:
-    node = NodeOfOne(tmp_path, program, [task])
+    node = FakeNode(tmp_path, program, [task])
 
-    code, said = node.run(unlock_command(place(program), (lock,)), f"lock: {lock}\n\n{rest}")
+    code, output = node.run(unlock_command(place(program), (lock,)), f"lock: {lock}\n\n{rest}")
 
-    assert (code, said) == ((REFUSED, f"{why}\n") if why else (0, ""))
+    assert (code, output) == ((REFUSED, f"{why}\n") if why else (0, ""))
     assert node.asked == ([] if why else ["unlock 100"])
 
 
@@ -208,61 +214,67 @@ def test_a_lock_is_taken_off_where_no_task_can_hold_it(
         ("create", "pgrep", "qm importovf is still running for VM 100"),
     ],
 )
-def test_what_is_done_by_hand_has_a_lock_and_no_task(tmp_path: Path, lock: str, holder: str, why: str) -> None:
+def test_the_unlock_script_keeps_a_lock_held_by_a_mount_fstrim_or_ovf_import(
+    tmp_path: Path, lock: str, holder: str, why: str
+) -> None:
     for at, status in enumerate((0, 1)):
         (tmp_path / str(at)).mkdir()
-        node = NodeOfOne(tmp_path / str(at), "pct", does={holder: f"exit {status}"})
-        code, said = node.run(unlock_command(place("pct"), (lock,)), f"lock: {lock}\n")
-        assert (code, said) == ((0, "") if status else (REFUSED, f"{why}\n"))
+        node = FakeNode(tmp_path / str(at), "pct", does={holder: f"exit {status}"})
+        code, output = node.run(unlock_command(place("pct"), (lock,)), f"lock: {lock}\n")
+        assert (code, output) == ((0, "") if status else (REFUSED, f"{why}\n"))
 
 
-NEEDED = "snapshot 'before' needed by replication job '100-0' - run replication first"
-"""What Proxmox VE says after a rollback: the job has lost its own snapshot."""
+REPLICATION_NEEDED_ERROR = "snapshot 'before' needed by replication job '100-0' - run replication first"
+"""The error from Proxmox VE after a rollback, when the replication job has lost its own snapshot."""
 
 
-def needing(node: NodeOfOne, *, runs: str) -> None:
-    """Have Proxmox VE delete nothing before the job has run, which does this once it is asked to."""
+def require_replication(node: FakeNode, *, runs: str) -> None:
+    """Make snapshot deletion fail until the replication job has run. *runs* is the script that emulates pvesr."""
     log = node.root / "log-of-100-0"
-    node.does["delsnapshot"] = f'[ -e {node.root}/has-run ] && {GONE} || {{ echo "{NEEDED}"; exit 255; }}'
+    node.does["delsnapshot"] = (
+        f'[ -e {node.root}/has-run ] && {REMOVE_SNAPSHOT} || {{ echo "{REPLICATION_NEEDED_ERROR}"; exit 255; }}'
+    )
     node.does["pvesr"] = (
         f'echo "pvesr $*" >>{node.root}/asked\n{runs.format(log=log, ran=f"touch {node.root}/has-run")}\n'
     )
 
 
 @pytest.mark.parametrize("program", ["qm", "pct"])
-def test_a_deletion_that_a_replication_job_has_to_run_before_has_it_run_and_is_tried_once_more(
-    tmp_path: Path, program: str
-) -> None:
-    node = NodeOfOne(tmp_path, program)
-    needing(node, runs="echo begun >{log}; {ran}")
+def test_a_deletion_blocked_by_a_replication_job_runs_the_job_and_retries_once(tmp_path: Path, program: str) -> None:
+    node = FakeNode(tmp_path, program)
+    require_replication(node, runs="echo begun >{log}; {ran}")
 
-    code, _ = node.run(queue_deletion(place(program), "before", force=False, jobs=("100-0",), max_parallel=1), HALF)
+    code, _ = node.run(
+        queue_deletion(place(program), "before", force=False, jobs=("100-0",), max_parallel=1), INCOMPLETE_SNAPSHOT
+    )
 
     assert code == 0
     assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
 
 
-def test_a_job_that_fails_is_run_once_and_says_why(tmp_path: Path) -> None:
-    node = NodeOfOne(tmp_path)
-    needing(node, runs="echo '2026-11-21 03:00:00 100-0: end replication job with error: no space left' >{log}")
+def test_a_snapshot_deletion_runs_a_failing_replication_job_once_and_reports_its_error(tmp_path: Path) -> None:
+    node = FakeNode(tmp_path)
+    require_replication(
+        node, runs="echo '2026-11-21 03:00:00 100-0: end replication job with error: no space left' >{log}"
+    )
 
-    code, said = node.run(
+    code, output = node.run(
         queue_deletion(place(), "before", force=False, jobs=("100-0",), max_parallel=1), "memory: 64\n"
     )
 
-    assert (code, said.splitlines()[-1]) == (255, f"{NEEDED}: no space left")
+    assert (code, output.splitlines()[-1]) == (255, f"{REPLICATION_NEEDED_ERROR}: no space left")
     assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
 
 
-def test_a_job_that_would_not_run_is_not_waited_for(tmp_path: Path) -> None:
-    node = NodeOfOne(tmp_path)
-    needing(node, runs="exit")
+def test_a_snapshot_deletion_does_not_run_a_replication_job_that_was_not_passed_to_it(tmp_path: Path) -> None:
+    node = FakeNode(tmp_path)
+    require_replication(node, runs="exit")
 
-    code, said = node.run(
+    code, output = node.run(
         queue_deletion(place(), "before", force=False, jobs=("100-1",), max_parallel=1), "memory: 64\n"
     )
 
-    assert (code, said.splitlines()[-1]) == (255, NEEDED)
+    assert (code, output.splitlines()[-1]) == (255, REPLICATION_NEEDED_ERROR)
     assert node.asked == ["delsnapshot 100 before"]
 
 
@@ -272,23 +284,23 @@ def test_a_job_that_would_not_run_is_not_waited_for(tmp_path: Path) -> None:
     [
         (
             queue_snapshot(place(), "before", (), max_parallel=1),
-            HALF,
-            {"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": GONE},
+            INCOMPLETE_SNAPSHOT,
+            {"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": REMOVE_SNAPSHOT},
         ),
         (queue_deletion(place(), "before", force=False, max_parallel=1), LOCKED, {"delsnapshot": FAILS}),
     ],
     ids=["take", "delete"],
 )
-def test_cut_short_between_any_two_commands_it_leaves_a_lock_that_is_taken_off_and_a_snapshot_that_says_what_it_is(
+def test_a_killed_snapshot_script_leaves_a_removable_lock_and_no_unmarked_partial_snapshot(
     tmp_path: Path, command: Command, conf: str, does: dict[str, str]
 ) -> None:
-    """Its native command has failed by then, and left what it leaves."""
+    """The native command fails and leaves its lock and a partial snapshot for the script to clean up."""
 
-    def cut(at: int) -> tuple[NodeOfOne, int]:
-        folder = tmp_path / str(at)
-        folder.mkdir()
-        node = NodeOfOne(folder, does=does, cut=folder / "cut")
-        count = trapped(folder / "cut", at=at)
+    def cut(at: int) -> tuple[FakeNode, int]:
+        directory = tmp_path / str(at)
+        directory.mkdir()
+        node = FakeNode(directory, does=does, cut=directory / "cut")
+        count = trapped(directory / "cut", at=at)
         node.run(command, conf)
         return node, len(count.read_text())
 

@@ -1,4 +1,4 @@
-"""snapshot.unlock in memory: only a lock that a task has left, and only where it is seen that none works under it."""
+"""Tests for snapshot.unlock, which removes a task's lock only if no running task can still hold it."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.support.takeover import give_up_stray_leases, take_up
 from tests.support.world import NOW
 
 
-def locked(folder: Path, lock: str = "") -> SnapshotStage:
-    made = SnapshotWorld()
-    made.vm(100, "pve01", f"lock: {lock}\n" if lock else "")
-    made.vm(101, "pve02")
-    return staged(folder, made)
+def stage_with_lock(directory: Path, lock: str = "") -> SnapshotStage:
+    cluster = SnapshotWorld()
+    cluster.vm(100, "pve01", f"lock: {lock}\n" if lock else "")
+    cluster.vm(101, "pve02")
+    return staged(directory, cluster)
 
 
 def planned(stage: SnapshotStage, *accepts: Accept, guest: str = "100") -> planning.Planned:
@@ -35,14 +35,14 @@ def planned(stage: SnapshotStage, *accepts: Accept, guest: str = "100") -> plann
     return planning.plan(procedure, stage.process("one").site().observe(procedure.reads), accepts)
 
 
-def found(report: PlanReport) -> list[str]:
-    return [one.code for one in report.findings]
+def finding_codes(report: PlanReport) -> list[str]:
+    return [finding.code for finding in report.findings]
 
 
-def test_a_lock_that_was_left_is_taken_off(tmp_path: Path) -> None:
-    stage = locked(tmp_path / "stage", "snapshot-delete")
+def test_snapshot_unlock_removes_a_stale_lock(tmp_path: Path) -> None:
+    stage = stage_with_lock(tmp_path / "stage", "snapshot-delete")
     plan = planned(stage)
-    assert (plan.report.refusals, found(plan.report)) == ((), [])
+    assert (plan.report.refusals, finding_codes(plan.report)) == ((), [])
 
     report = runs.start(plan, stage.process("two").site(), "20261121-032104-0001")
 
@@ -66,63 +66,61 @@ def test_a_lock_that_was_left_is_taken_off(tmp_path: Path) -> None:
         ("create", "pve01", "qmrestore", 101, False),
     ],
 )
-def test_one_that_a_task_may_hold_is_not(
+def test_snapshot_unlock_refuses_a_lock_that_a_running_task_may_hold(
     tmp_path: Path, lock: str, node: str, kind: str, vmid: int | str, refused: bool
 ) -> None:
-    stage = locked(tmp_path / "stage", lock)
+    stage = stage_with_lock(tmp_path / "stage", lock)
     stage.guests.task(node, kind, vmid)
 
-    assert ("SNT-E-0011" in found(planned(stage).report)) is refused
+    assert ("SNT-E-0011" in finding_codes(planned(stage).report)) is refused
 
 
-def test_a_backup_of_many_may_hold_what_its_own_snapshot_of_a_container_takes(tmp_path: Path) -> None:
-    made = SnapshotWorld()
-    made.ct(100, "pve01", "lock: snapshot\n\n[vzdump]\nsnapstate: prepare\nsnaptime: 1\n")
-    made.task("pve01", "vzdump", "")
+def test_snapshot_unlock_refuses_a_container_whose_vzdump_snapshot_is_in_progress(tmp_path: Path) -> None:
+    cluster = SnapshotWorld()
+    cluster.ct(100, "pve01", "lock: snapshot\n\n[vzdump]\nsnapstate: prepare\nsnaptime: 1\n")
+    cluster.task("pve01", "vzdump", "")
 
-    assert found(planned(staged(tmp_path / "stage", made)).report) == ["SNT-E-0011"]
+    assert finding_codes(planned(staged(tmp_path / "stage", cluster)).report) == ["SNT-E-0011"]
 
 
-def test_what_the_guest_is_is_no_lock_that_was_left(tmp_path: Path) -> None:
-    assert found(planned(locked(tmp_path / "one", "suspended")).report) == ["SNT-E-0010"]
+def test_snapshot_unlock_refuses_the_lock_of_a_suspended_guest(tmp_path: Path) -> None:
+    assert finding_codes(planned(stage_with_lock(tmp_path / "one", "suspended")).report) == ["SNT-E-0010"]
 
 
 @pytest.mark.parametrize("lock", ["create", "destroyed"])
-def test_a_guest_that_was_being_made_or_removed_can_be_unlocked_and_is_told_not_to_be_whole(
-    tmp_path: Path, lock: str
-) -> None:
-    stage = locked(tmp_path / "stage", lock)
+def test_removing_a_create_or_destroyed_lock_warns_that_the_guest_may_be_incomplete(tmp_path: Path, lock: str) -> None:
+    stage = stage_with_lock(tmp_path / "stage", lock)
     plan = planned(stage)
-    assert (plan.report.refusals, found(plan.report)) == ((), ["SNT-W-0034"])
+    assert (plan.report.refusals, finding_codes(plan.report)) == ((), ["SNT-W-0034"])
 
     assert runs.start(plan, stage.process("two").site(), "20261121-032104-0001").state is RunState.DONE
     assert "lock" not in stage.guests.conf(100).options
 
 
-def test_a_task_elsewhere_is_not_ruled_out_while_a_node_is_away(tmp_path: Path) -> None:
-    """A migration's task runs on the node that the guest leaves."""
+def test_snapshot_unlock_refuses_a_migrate_lock_while_another_node_is_offline(tmp_path: Path) -> None:
+    """A migration task runs on the source node, which may be the offline node."""
     for lock, codes in (("migrate", ["SNT-E-0012"]), ("snapshot", [])):
-        stage = locked(tmp_path / lock, lock)
+        stage = stage_with_lock(tmp_path / lock, lock)
         stage.guests.kill("pve03")
-        assert found(planned(stage).report) == codes
+        assert finding_codes(planned(stage).report) == codes
 
 
-def test_a_rollback_that_was_broken_off_is_a_risk_taken_by_name(tmp_path: Path) -> None:
-    stage = locked(tmp_path / "stage", "rollback")
+def test_removing_the_lock_of_an_interrupted_rollback_is_refused_unless_accepted(tmp_path: Path) -> None:
+    stage = stage_with_lock(tmp_path / "stage", "rollback")
 
     assert planned(stage).report.refusals == ("SNT-W-0013:100",)
     assert planned(stage, Accept("SNT-W-0013", "100", "it is rolled back anew")).report.refusals == ()
 
 
-def test_without_a_lock_there_is_nothing_to_do(tmp_path: Path) -> None:
-    report = planned(locked(tmp_path / "stage")).report
+def test_snapshot_unlock_plans_no_steps_for_an_unlocked_guest(tmp_path: Path) -> None:
+    report = planned(stage_with_lock(tmp_path / "stage")).report
 
-    assert (report.steps, report.refusals, found(report)) == ((), (), ["SNT-I-0014"])
+    assert (report.steps, report.refusals, finding_codes(report)) == ((), (), ["SNT-I-0014"])
 
 
-def test_it_is_about_one_guest(tmp_path: Path) -> None:
+def test_snapshot_unlock_rejects_a_selector_that_matches_several_guests(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="'@all' selects 2 guests"):
-        planned(locked(tmp_path / "stage"), guest="@all")
+        planned(stage_with_lock(tmp_path / "stage"), guest="@all")
 
 
 @pytest.mark.sweep
@@ -135,32 +133,32 @@ def test_it_is_about_one_guest(tmp_path: Path) -> None:
     ],
     ids=lambda value: getattr(value, "name", ""),
 )
-def test_the_tool_killed_at_any_moment_with_its_task_leaves_no_lock_that_is_not_taken_off_once_the_run_is_cleaned(
+def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_the_run(
     tmp_path: Path, procedure: Procedure[Any], accept: str
 ) -> None:
-    def fresh(folder: Path) -> SnapshotStage:
-        made = SnapshotWorld()
-        made.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
-        return staged(folder, made, dies={100})
+    def make_stage(directory: Path) -> SnapshotStage:
+        cluster = SnapshotWorld()
+        cluster.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
+        return staged(directory, cluster, dies={100})
 
     def begin(process: Process) -> None:
         site = process.site()
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
-    points = KillPoints(fresh(tmp_path / "calm"))
+    points = KillPoints(make_stage(tmp_path / "calm"))
     begin(points.process)
     locks = 0
-    for moment in points.each(anchored=True):
-        stage = fresh(tmp_path / str(moment))
+    for kill_point in points.each(anchored=True):
+        stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
-            begin(stage.process("one", kill_at=moment))
+            begin(stage.process("one", kill_at=kill_point))
         stage.pass_time(10.0)
-        left = stage.guests.conf(100).options.get("lock")
+        stale_lock = stage.guests.conf(100).options.get("lock")
         take_up(stage.process("two"), type(procedure), runs.clean, sweep="cleaned, and its guest unlocked")
         give_up_stray_leases(stage.process("two"))
-        if left:
+        if stale_lock:
             plan = planned(stage, *([Accept(accept, "100", "it is rolled back anew")] if accept else []))
             assert runs.start(plan, stage.process("three").site(), "20261121-032204-0002").state is RunState.DONE
             locks += 1
-        assert "lock" not in stage.guests.conf(100).options, moment
+        assert "lock" not in stage.guests.conf(100).options, kill_point
     assert locks
