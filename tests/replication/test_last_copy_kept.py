@@ -42,7 +42,7 @@ class Disk:
     """A disk that holds the guest's data as of replication run *run*, or unrelated data under the same name."""
 
     run: int
-    stranger: bool = False
+    is_unrelated: bool = False
 
 
 DisksByNode = dict[str, dict[int, Disk]]
@@ -57,19 +57,21 @@ class Cluster:
     disks: int
     jobs: dict[str, tuple[str, bool]]
     """The target node and the disabled flag of each job, by job ID."""
-    held: DisksByNode
-    away: frozenset[str]
-    gone: set[str] = field(default_factory=set)
+    disks_by_node: DisksByNode
+    offline_nodes: frozenset[str]
+    removed_nodes: set[str] = field(default_factory=set)
 
-    def newest(self) -> int | None:
+    def newest_complete_run(self) -> int | None:
         """Return the newest replication run for which any remaining node holds all disks of the guest."""
         complete_sets = [
-            disks for node, disks in self.held.items() if node not in self.gone and len(disks) == self.disks
+            disks
+            for node, disks in self.disks_by_node.items()
+            if node not in self.removed_nodes and len(disks) == self.disks
         ]
         runs = [
             min(disk.run for disk in disks.values())
             for disks in complete_sets
-            if not any(d.stranger for d in disks.values())
+            if not any(d.is_unrelated for d in disks.values())
         ]
         return max(runs, default=None)
 
@@ -80,14 +82,14 @@ class Cluster:
         world.vm(GUEST, self.owner, text)
         for id, (target, disabled) in self.jobs.items():
             world.job(id, target, on=self.owner, exists=False, **({"disable": True} if disabled else {}))
-        for node, disks in self.held.items():
+        for node, disks in self.disks_by_node.items():
             for number, disk in disks.items():
                 name = f"vm-{GUEST}-disk-{number}"
                 volume = world.pools.volume(node, name)
                 for age in AGES[max(0, disk.run - 1) : disk.run + 1]:
-                    guid = zlib.crc32(f"{name} {age} {disk.stranger and node}".encode())
+                    guid = zlib.crc32(f"{name} {age} {disk.is_unrelated and node}".encode())
                     volume.snapshots.append((f"__replicate_{GUEST}-0_{int(NOW - age)}__", guid, age))
-        for node in self.away:
+        for node in self.offline_nodes:
             world.kill(node)
         return world
 
@@ -95,7 +97,7 @@ class Cluster:
         """Apply the effect of a native command to the modelled disks."""
         match argv:
             case ("pvesr", "delete", job):
-                self.held[self.jobs.pop(job)[0]].clear()
+                self.disks_by_node[self.jobs.pop(job)[0]].clear()
             case ("pvesr", "create-local-job", job, target, *_):
                 self.jobs[job] = (target, False)
                 self.run(target)
@@ -104,32 +106,34 @@ class Cluster:
             case ("qm", "migrate", _, target, *_):
                 if target in {to for to, _ in self.jobs.values()}:
                     self.run(target)
-                elif not self.held[target]:
-                    self.held[target] = self.held.pop(self.owner)
-                    self.held[self.owner] = {}
+                elif not self.disks_by_node[target]:
+                    self.disks_by_node[target] = self.disks_by_node.pop(self.owner)
+                    self.disks_by_node[self.owner] = {}
                 self.owner = target
             case ("zfs", "destroy", *_):
                 raise AssertionError(argv)
             case ("ssh", *rest) if "poweroff" in rest:
-                self.gone.add(
+                self.removed_nodes.add(
                     next(argument.partition("=")[2] for argument in rest if argument.startswith("HostKeyAlias="))
                 )
             case ("/bin/sh", "-c", _, "pvefleet-rename", _, *triples):
                 # A renamed volume is safe, because no later command deletes or overwrites it.
                 numbers = [int(old.rpartition("-")[2]) for old in triples[::3]]
-                self.held[f"aside on {node}"] = {number: self.held[node].pop(number) for number in numbers}
+                self.disks_by_node[f"aside on {node}"] = {
+                    number: self.disks_by_node[node].pop(number) for number in numbers
+                }
             case ("/bin/sh", "-c", _, "pvefleet-move", _, new):
                 self.owner = new.partition("/")[0]
 
     def run(self, target: str) -> None:
         """Replicate the owner's disks to *target*, unless a real replication run would fail."""
-        source_disks, target_disks = self.held[self.owner], self.held[target]
+        source_disks, target_disks = self.disks_by_node[self.owner], self.disks_by_node[target]
         if len(source_disks) < self.disks or any(
-            source_disks[number].stranger != disk.stranger for number, disk in target_disks.items()
+            source_disks[number].is_unrelated != disk.is_unrelated for number, disk in target_disks.items()
         ):
             return
         if all(abs(source_disks[number].run - disk.run) <= 1 for number, disk in target_disks.items()):
-            self.held[target] = dict(source_disks)
+            self.disks_by_node[target] = dict(source_disks)
 
 
 @st.composite
@@ -146,8 +150,8 @@ def clusters(draw: st.DrawFn) -> Cluster:
         owner="pve01",
         disks=disks,
         jobs={f"{GUEST}-{number}": (target, draw(st.booleans())) for number, target in enumerate(targets)},
-        held={node: draw(node_disks) for node in NODES},
-        away=frozenset(draw(st.lists(st.sampled_from(NODES[1:]), max_size=1))),
+        disks_by_node={node: draw(node_disks) for node in NODES},
+        offline_nodes=frozenset(draw(st.lists(st.sampled_from(NODES[1:]), max_size=1))),
     )
 
 
@@ -186,7 +190,7 @@ def plan_accepting_all_risks(procedure: Procedure[Any], cluster: Cluster) -> pla
 @given(clusters(), st.data())
 def test_no_procedure_destroys_the_last_copy_of_a_guests_data(cluster: Cluster, data: st.DataObject) -> None:
     procedure = data.draw(st.sampled_from(list(risky_procedures(cluster))))
-    before = cluster.newest()
+    before = cluster.newest_complete_run()
     planned = plan_accepting_all_risks(procedure, cluster)
     if planned is None or before is None:
         return
@@ -196,6 +200,6 @@ def test_no_procedure_destroys_the_last_copy_of_a_guests_data(cluster: Cluster, 
             for command in step.act:
                 cluster.apply_command(command.argv, command.node)
 
-    after = cluster.newest()
+    after = cluster.newest_complete_run()
     assert after is not None, "the last copy is gone"
     assert AGES[after] - AGES[before] <= DAY, "what is left is much older"

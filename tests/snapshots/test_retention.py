@@ -20,8 +20,8 @@ def at(text: str, zone: ZoneInfo = BERLIN, *, fold: int = 0) -> int:
     return int(datetime.fromisoformat(text).replace(tzinfo=zone, fold=fold).timestamp())
 
 
-def snapshots_at(*moments: int) -> list[DatedSnapshot]:
-    return [DatedSnapshot(f"s{number}", timestamp) for number, timestamp in enumerate(moments)]
+def snapshots_at(*timestamps: int) -> list[DatedSnapshot]:
+    return [DatedSnapshot(f"s{number}", timestamp) for number, timestamp in enumerate(timestamps)]
 
 
 def kept_names(
@@ -130,8 +130,10 @@ _NUMBERS = st.integers(0, 6)
     st.lists(st.integers(1_700_000_000, 1_730_000_000), max_size=60),
     st.builds(Keep, _NUMBERS, _NUMBERS, _NUMBERS, _NUMBERS, _NUMBERS),
 )
-def test_retention_with_any_rules_keeps_the_newest_snapshot_and_is_idempotent(moments: list[int], keep: Keep) -> None:
-    series = snapshots_at(*sorted(moments))
+def test_retention_with_any_rules_keeps_the_newest_snapshot_and_is_idempotent(
+    timestamps: list[int], keep: Keep
+) -> None:
+    series = snapshots_at(*sorted(timestamps))
     expired = expired_snapshots(series, keep, now=1_730_000_001, zone=BERLIN)
     remaining = [snapshot for snapshot in series if snapshot.name not in expired]
 

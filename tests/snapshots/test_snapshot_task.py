@@ -31,10 +31,10 @@ class FakeNode:
 
     root: Path
     program: str = "qm"
-    lives: list[str] = field(default_factory=list)
+    running_tasks: list[str] = field(default_factory=list)
     """The running tasks, each as ``type:VMID``."""
-    does: dict[str, str] = field(default_factory=dict)
-    cut: Path | None = None
+    scripts: dict[str, str] = field(default_factory=dict)
+    trap_directory: Path | None = None
     """The directory with the trap that kills the script between two of its commands."""
 
     @property
@@ -65,9 +65,9 @@ class FakeNode:
         for original, path in replacements.items():
             argv = [argument.replace(original, path) for argument in argv]
         env = {"PATH": f"{self.root / 'shims'}:{os.environ['PATH']}"} | variables
-        if self.cut is not None and argv[0] == "/bin/sh":
+        if self.trap_directory is not None and argv[0] == "/bin/sh":
             argv = ["bash", *argv[1:]]
-            env |= {"DEPTH": "inner", "BASH_ENV": str(self.cut / "trap")}
+            env |= {"DEPTH": "inner", "BASH_ENV": str(self.trap_directory / "trap")}
         return subprocess.run(argv, stdout=out, stderr=out, env=env, timeout=HANGS, check=False).returncode
 
     def _begin(self, conf: str) -> None:
@@ -77,12 +77,13 @@ class FakeNode:
         (self.root / "tasks").mkdir()
         stat = Path(f"/proc/{os.getpid()}/stat").read_text().rpartition(") ")[2].split()
         rows = [
-            f"UPID:pve01:{os.getpid():08X}:{int(stat[19]):08X}:6B000000:{task}:root@pam: 0\n" for task in self.lives
+            f"UPID:pve01:{os.getpid():08X}:{int(stat[19]):08X}:6B000000:{task}:root@pam: 0\n"
+            for task in self.running_tasks
         ]
         (self.root / "tasks" / "active").write_text("".join(rows))
         native = f'echo "$*" >>{self.root}/asked\nconf={self.conf}\ncase $1 in\n'
-        own = {name: text for name, text in self.does.items() if name in ("mountpoint", "pgrep", "pvesr")}
-        native += "".join(f"{name}) {text} ;;\n" for name, text in self.does.items() if name not in own)
+        own = {name: text for name, text in self.scripts.items() if name in ("mountpoint", "pgrep", "pvesr")}
+        native += "".join(f"{name}) {text} ;;\n" for name, text in self.scripts.items() if name not in own)
         native += "unlock) sed -i '/^lock: /d' \"$conf\" ;;\nesac\n"
         shims = {self.program: native, "sleep": "", "mountpoint": "exit 1\n", "pgrep": "exit 1\n"} | own
         (self.root / "shims").mkdir()
@@ -92,7 +93,7 @@ class FakeNode:
             path.chmod(0o755)
 
     @property
-    def asked(self) -> list[str]:
+    def commands_run(self) -> list[str]:
         return (self.root / "asked").read_text().splitlines() if (self.root / "asked").exists() else []
 
 
@@ -113,15 +114,15 @@ def test_a_failed_snapshot_deletion_removes_its_lock_despite_a_backup_of_other_g
     code, output = node.run(queue_deletion(place(program), "before", force=False, max_parallel=1), LOCKED)
 
     assert (code, output) == (255, "dataset is busy\ndataset is busy\n")
-    assert node.asked == ["delsnapshot 100 before", "unlock 100"]
+    assert node.commands_run == ["delsnapshot 100 before", "unlock 100"]
     assert "lock" not in node.conf.read_text()
 
 
 def test_a_failed_snapshot_deletion_keeps_a_preexisting_backup_lock(tmp_path: Path) -> None:
-    node = FakeNode(tmp_path, does={"delsnapshot": 'echo "VM is locked (backup)"; exit 255'})
+    node = FakeNode(tmp_path, scripts={"delsnapshot": 'echo "VM is locked (backup)"; exit 255'})
 
     assert node.run(queue_deletion(place(), "before", force=False, max_parallel=1), "lock: backup\n")[0] == 255
-    assert node.asked == ["delsnapshot 100 before"]
+    assert node.commands_run == ["delsnapshot 100 before"]
 
 
 INCOMPLETE_SNAPSHOT = "lock: snapshot\nmemory: 64\n\n[before]\nsnapstate: prepare\nsnaptime: 1\n"
@@ -129,12 +130,14 @@ REMOVE_SNAPSHOT = "sed -i '/^.before]/,$d' \"$conf\""
 
 
 def test_a_snapshot_left_incomplete_by_quorum_loss_is_unlocked_and_deleted(tmp_path: Path) -> None:
-    node = FakeNode(tmp_path, does={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": REMOVE_SNAPSHOT})
+    node = FakeNode(
+        tmp_path, scripts={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": REMOVE_SNAPSHOT}
+    )
 
     code, output = node.run(queue_snapshot(place(), "before", (), max_parallel=1), INCOMPLETE_SNAPSHOT)
 
     assert (code, output.splitlines()[-1]) == (13, NO_QUORUM_ERROR)
-    assert node.asked == ["snapshot 100 before", "unlock 100", "delsnapshot 100 before"]
+    assert node.commands_run == ["snapshot 100 before", "unlock 100", "delsnapshot 100 before"]
 
 
 MISSING = "zfs error: could not find any snapshots to destroy; check snapshot names."
@@ -161,20 +164,20 @@ def test_a_deletion_is_forced_only_for_a_snapshot_that_the_same_task_destroyed(
     queue.write_text("".join(f"{error}\n" for error in errors))
     lock = 'grep -q ^lock: "$conf" || sed -i \'1i lock: snapshot-delete\' "$conf"'
     native = f"if [ -s {queue} ]; then {lock}; head -n 1 {queue}; sed -i 1d {queue}; exit 255; fi; {REMOVE_SNAPSHOT}"
-    node = FakeNode(tmp_path, does={"delsnapshot": native})
+    node = FakeNode(tmp_path, scripts={"delsnapshot": native})
 
     status, _ = node.run(queue_deletion(place(), "before", force=False, max_parallel=1), conf)
 
-    assert (status, [line for line in node.asked if line != "unlock 100"]) == (code, deletions)
+    assert (status, [line for line in node.commands_run if line != "unlock 100"]) == (code, deletions)
     assert "lock" not in node.conf.read_text()
 
 
 def test_a_failed_cleanup_of_an_incomplete_snapshot_leaves_no_lock(tmp_path: Path) -> None:
     fails = "sed -i '1i lock: snapshot-delete' \"$conf\"; exit 255"
-    node = FakeNode(tmp_path, does={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": fails})
+    node = FakeNode(tmp_path, scripts={"snapshot": f'echo "{NO_QUORUM_ERROR}"; exit 13', "delsnapshot": fails})
 
     assert node.run(queue_snapshot(place(), "before", (), max_parallel=1), INCOMPLETE_SNAPSHOT)[0] == 13
-    assert node.asked.count("delsnapshot 100 before") == 5
+    assert node.commands_run.count("delsnapshot 100 before") == 5
     assert "lock" not in node.conf.read_text()
 
 
@@ -203,7 +206,7 @@ def test_the_unlock_script_removes_a_lock_only_if_no_running_task_can_hold_it(
     code, output = node.run(unlock_command(place(program), (lock,)), f"lock: {lock}\n\n{rest}")
 
     assert (code, output) == ((REFUSED, f"{why}\n") if why else (0, ""))
-    assert node.asked == ([] if why else ["unlock 100"])
+    assert node.commands_run == ([] if why else ["unlock 100"])
 
 
 @pytest.mark.parametrize(
@@ -219,7 +222,7 @@ def test_the_unlock_script_keeps_a_lock_held_by_a_mount_fstrim_or_ovf_import(
 ) -> None:
     for at, status in enumerate((0, 1)):
         (tmp_path / str(at)).mkdir()
-        node = FakeNode(tmp_path / str(at), "pct", does={holder: f"exit {status}"})
+        node = FakeNode(tmp_path / str(at), "pct", scripts={holder: f"exit {status}"})
         code, output = node.run(unlock_command(place("pct"), (lock,)), f"lock: {lock}\n")
         assert (code, output) == ((0, "") if status else (REFUSED, f"{why}\n"))
 
@@ -231,10 +234,10 @@ REPLICATION_NEEDED_ERROR = "snapshot 'before' needed by replication job '100-0' 
 def require_replication(node: FakeNode, *, runs: str) -> None:
     """Make snapshot deletion fail until the replication job has run. *runs* is the script that emulates pvesr."""
     log = node.root / "log-of-100-0"
-    node.does["delsnapshot"] = (
+    node.scripts["delsnapshot"] = (
         f'[ -e {node.root}/has-run ] && {REMOVE_SNAPSHOT} || {{ echo "{REPLICATION_NEEDED_ERROR}"; exit 255; }}'
     )
-    node.does["pvesr"] = (
+    node.scripts["pvesr"] = (
         f'echo "pvesr $*" >>{node.root}/asked\n{runs.format(log=log, ran=f"touch {node.root}/has-run")}\n'
     )
 
@@ -249,7 +252,7 @@ def test_a_deletion_blocked_by_a_replication_job_runs_the_job_and_retries_once(t
     )
 
     assert code == 0
-    assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
+    assert node.commands_run == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
 
 
 def test_a_snapshot_deletion_runs_a_failing_replication_job_once_and_reports_its_error(tmp_path: Path) -> None:
@@ -263,7 +266,7 @@ def test_a_snapshot_deletion_runs_a_failing_replication_job_once_and_reports_its
     )
 
     assert (code, output.splitlines()[-1]) == (255, f"{REPLICATION_NEEDED_ERROR}: no space left")
-    assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
+    assert node.commands_run == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
 
 
 def test_a_snapshot_deletion_does_not_run_a_replication_job_that_was_not_passed_to_it(tmp_path: Path) -> None:
@@ -275,7 +278,7 @@ def test_a_snapshot_deletion_does_not_run_a_replication_job_that_was_not_passed_
     )
 
     assert (code, output.splitlines()[-1]) == (255, REPLICATION_NEEDED_ERROR)
-    assert node.asked == ["delsnapshot 100 before"]
+    assert node.commands_run == ["delsnapshot 100 before"]
 
 
 @pytest.mark.sweep
@@ -299,7 +302,7 @@ def test_a_killed_snapshot_script_leaves_a_removable_lock_and_no_unmarked_partia
     def cut(at: int) -> tuple[FakeNode, int]:
         directory = tmp_path / str(at)
         directory.mkdir()
-        node = FakeNode(directory, does=does, cut=directory / "cut")
+        node = FakeNode(directory, scripts=does, trap_directory=directory / "cut")
         count = trapped(directory / "cut", at=at)
         node.run(command, conf)
         return node, len(count.read_text())
@@ -308,7 +311,7 @@ def test_a_killed_snapshot_script_leaves_a_removable_lock_and_no_unmarked_partia
     assert commands > 10
     for at in moments(commands):
         node, _ = cut(at + 1)
-        node.cut = None
+        node.trap_directory = None
         left = node.conf.read_text()
         assert "[before]" not in left or "snapstate: " in left, at
         assert node.run(unlock_command(place(), tuple(TASK_LOCKS)))[0] == 0, at

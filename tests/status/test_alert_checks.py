@@ -52,7 +52,9 @@ WORKS = agent("webhook", DELIVERED)
         ),
     ],
 )
-def test_each_cause_is_one_finding(answers: tuple[str, ...], expected: dict[str, str]) -> None:
+def test_cluster_check_reports_each_alert_delivery_problem_as_one_finding(
+    answers: tuple[str, ...], expected: dict[str, str]
+) -> None:
     class AlertWorld(World):
         def _alert_status(self, node: WorldNode) -> tuple[int, str, str]:
             return 0, answers[node.nodeid - 1], ""

@@ -1,4 +1,4 @@
-"""The findings of cluster.check about backup jobs, failed and old backups, and snapshots."""
+"""Tests for the findings of cluster.check about backup jobs, failed and old backups, and snapshots."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def reported(world: BackupWorld, **objectives: Any) -> dict[str, str]:
     return {finding.code: " ".join(finding.affected) for finding in findings if finding.code[:3] in ("BKP", "SNP")}
 
 
-def test_without_objectives_no_backup_problem_changes_the_exit_code() -> None:
+def test_backup_problems_do_not_change_the_exit_code_without_configured_objectives() -> None:
     world = backed_up()
     assert check_report(world.backup_facts(), objectives=DAILY).findings == ()
     world.jobs["nightly"] += ";exclude 100"
@@ -61,7 +61,7 @@ def test_without_objectives_no_backup_problem_changes_the_exit_code() -> None:
         ("pool prod;exclude 102", "100 101"),
     ],
 )
-def test_a_job_covers_the_guests_that_vzdump_selects(job: str, uncovered: str) -> None:
+def test_a_backup_job_covers_the_guests_that_vzdump_selects(job: str, uncovered: str) -> None:
     world = backed_up()
     world.user_cfg = "pool:prod::102::\npool:prod/inner::101::\n"
     world.vm(9000, "pve01", "template: 1\n")
@@ -72,7 +72,7 @@ def test_a_job_covers_the_guests_that_vzdump_selects(job: str, uncovered: str) -
 
 
 @pytest.mark.parametrize("source", ["backup-jobs", "guest-pools"])
-def test_unread_jobs_or_pools_never_mean_no_job(source: str) -> None:
+def test_unreadable_backup_jobs_or_pools_are_not_reported_as_missing_coverage(source: str) -> None:
     world = backed_up()
     world.jobs["nightly"] = "pool prod"
     for node in world.nodes.values():
@@ -82,7 +82,7 @@ def test_unread_jobs_or_pools_never_mean_no_job(source: str) -> None:
 
 
 @pytest.mark.parametrize("source", ["backup-jobs", "backup-tasks", "backup-list"])
-def test_only_keeps_the_timeout_of_a_backup_source(source: str) -> None:
+def test_check_only_bkp_reports_the_timeout_of_a_backup_source(source: str) -> None:
     world = backed_up()
     world["pve02"].overrides[source] = (124, "", "")
 
@@ -90,7 +90,7 @@ def test_only_keeps_the_timeout_of_a_backup_source(source: str) -> None:
     assert check_report(world.backup_facts(), only=["CLK"]).findings == ()
 
 
-def test_the_newest_backup_on_any_node_counts() -> None:
+def test_backup_age_uses_the_newest_backup_on_any_storage_of_any_node() -> None:
     world = backed_up()
     world.backups = {("pbs", 100): 2 * DAY, ("pve03", 100): HOUR, ("pbs", 101): 2 * DAY}
 
@@ -103,7 +103,7 @@ def test_the_newest_backup_on_any_node_counts() -> None:
 
 
 @pytest.mark.parametrize("fault", ["storage", "dead node", "listing node", "disabled", "dumpdir", "provider"])
-def test_an_unread_place_makes_an_old_or_missing_backup_unknown(fault: str) -> None:
+def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(fault: str) -> None:
     world = backed_up()
     world.backups = {("pve02", 100): HOUR, ("pve02", 101): 2 * DAY}
     lines = {"disabled": "disabled pbs\n", "provider": "x:backup/a raw backup - 101\nx:b raw backup ~5 102\n"}
@@ -121,7 +121,7 @@ def test_an_unread_place_makes_an_old_or_missing_backup_unknown(fault: str) -> N
     assert reported(world) == {UNKNOWN: "101 102"}
 
 
-def test_a_cached_listing_and_a_new_vm_raise_no_false_alarm() -> None:
+def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> None:
     world = backed_up()
     world.backups["pbs", 100], world.listing_age = DAY + 600, 1200
     world.vm(103, "pve01", f"meta: creation-qemu=10.1.2,ctime={POLLED - HOUR}\n")
@@ -132,7 +132,7 @@ def test_a_cached_listing_and_a_new_vm_raise_no_false_alarm() -> None:
     assert "cache=/run/" not in script_for_sections(*checked_sections()).script
 
 
-def test_only_a_later_backup_to_the_jobs_storage_clears_a_failure() -> None:
+def test_only_a_later_backup_to_the_jobs_storage_clears_a_backup_failure() -> None:
     world = backed_up()
     world.attempt("pve01", 100, "no space", age=2 * HOUR)
     world.backups["pve01", 100] = HOUR
@@ -151,7 +151,7 @@ def test_any_later_backup_clears_the_failure_of_a_manual_backup(age: int, expect
     assert reported(world) == expected
 
 
-def test_a_task_that_reached_no_guest_fails_for_the_guests_of_its_node() -> None:
+def test_a_backup_task_that_fails_before_any_guest_counts_for_all_guests_of_its_node() -> None:
     world = backed_up(6)
     world.attempt("pve02", "-", "could not activate storage 'pbs'", age=HOUR)
     assert reported(world) == {FAILED: "101 104"}
@@ -170,7 +170,9 @@ def test_a_task_that_reached_no_guest_fails_for_the_guests_of_its_node() -> None
         ("100 101", {"BKP-I-0009": "", UNCOVERED: "100 101 102"}),
     ],
 )
-def test_a_selector_exempts_guests_and_a_mistake_exempts_no_more(exempt: str, expected: dict[str, str]) -> None:
+def test_backup_exempt_exempts_selected_guests_and_a_selector_error_exempts_no_others(
+    exempt: str, expected: dict[str, str]
+) -> None:
     world = backed_up()
     world.jobs.clear()
     world.vm(101, "pve02", "tags: scratch\n")
@@ -187,7 +189,7 @@ def test_scheduled_snapshots_have_a_higher_default_limit() -> None:
     assert reported(world, max_snapshots=49, max_snapshots_exempt="100") == {}
 
 
-def test_a_waiver_takes_one_guest_out_of_a_finding() -> None:
+def test_a_waiver_removes_one_guest_from_the_missing_backup_job_finding() -> None:
     world = backed_up()
     world.jobs.clear()
     waivers = [Waiver(UNCOVERED, "vm:101", "ops", "test VM", "2099-01-01")]
@@ -199,7 +201,9 @@ def test_a_waiver_takes_one_guest_out_of_a_finding() -> None:
 
 
 @pytest.mark.parametrize(("older", "codes"), [(False, [UNCOVERED]), (True, [])])
-def test_a_recording_replays_with_its_original_findings(tmp_path: Path, older: bool, codes: list[str]) -> None:
+def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
+    tmp_path: Path, older: bool, codes: list[str]
+) -> None:
     world = backed_up()
     world.jobs.clear()
     sections = checked_sections() - ({BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST} if older else set())
@@ -210,7 +214,7 @@ def test_a_recording_replays_with_its_original_findings(tmp_path: Path, older: b
     assert [finding.code for finding in report.findings] == codes
 
 
-def test_the_policy_applies_to_a_poll_and_to_its_recording(tmp_path: Path) -> None:
+def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path: Path) -> None:
     world = backed_up()
     world.jobs.clear()
     policy = Policy(backup_rpo_seconds=1e9, backup_exempt="101")
@@ -223,7 +227,7 @@ def test_the_policy_applies_to_a_poll_and_to_its_recording(tmp_path: Path) -> No
     assert replayed == polled
 
 
-def test_the_cost_is_linear_in_guests_jobs_and_waivers() -> None:
+def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() -> None:
     def cost(guests: int) -> int:
         world = backed_up(guests)
         world.backups = dict.fromkeys(world.backups, 2 * DAY)

@@ -1,4 +1,4 @@
-"""Where corosync's links lie: an interface that several share is a single link, and guests beside it are named."""
+"""Tests for the findings about corosync links that share an interface with each other or with guests."""
 
 from __future__ import annotations
 
@@ -14,64 +14,64 @@ from tests.support.fixes import objection
 from tests.support.guest_world import GuestWorld
 from tests.support.interfaces import lay_links
 
-CARD = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
+GUEST_NIC = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
 
 
-def found(world: GuestWorld, *more: Section) -> list[Finding]:
+def architecture_findings(world: GuestWorld, *more: Section) -> list[Finding]:
     facts = world.facts(GUESTS, GUEST_CONFIGS, *more)
-    return [one for one in check_report(facts).findings if one.code.startswith("ARC")]
+    return [finding for finding in check_report(facts).findings if finding.code.startswith("ARC")]
 
 
-def test_links_on_interfaces_of_their_own_are_well() -> None:
-    assert found(GuestWorld(3), PREFLIGHT) == []
+def test_corosync_links_on_separate_interfaces_cause_no_finding() -> None:
+    assert architecture_findings(GuestWorld(3), PREFLIGHT) == []
 
 
-def test_two_links_on_one_interface_are_one() -> None:
+def test_cluster_check_reports_two_corosync_links_on_the_same_interface() -> None:
     world = GuestWorld(3)
-    world.vm(100, "pve01", CARD, status="running")
+    world.vm(100, "pve01", GUEST_NIC, status="running")
     lay_links(world, "vmbr0", "vmbr0")
 
-    (one,) = found(world, PREFLIGHT)
+    (finding,) = architecture_findings(world, PREFLIGHT)
 
-    assert one.message == "all corosync links use the same network interface on pve01, pve02, pve03"
-    assert one.evidence == (
+    assert finding.message == "all corosync links use the same network interface on pve01, pve02, pve03"
+    assert finding.evidence == (
         "pve01: on interface vmbr0, shared with 1 guest",
         "pve02: on interface vmbr0",
         "pve03: on interface vmbr0",
     )
-    assert one.fix.endswith("fab cluster.add-link --link 2")
+    assert finding.fix.endswith("fab cluster.add-link --link 2")
 
 
-def test_a_single_link_is_one_finding_that_says_who_uses_it_too() -> None:
+def test_the_single_link_finding_counts_the_guests_that_share_the_interface() -> None:
     world = GuestWorld(3, links=1)
-    world.vm(100, "pve01", CARD + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr0\n")
+    world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr0\n")
     lay_links(world, "vmbr0")
 
-    (one,) = found(world, PREFLIGHT)
+    (finding,) = architecture_findings(world, PREFLIGHT)
 
-    assert one.message == "corosync has only one link"
-    assert one.evidence[1] == "pve01: on interface vmbr0, shared with 1 guest"
+    assert finding.message == "corosync has only one link"
+    assert finding.evidence[1] == "pve01: on interface vmbr0, shared with 1 guest"
 
 
-def test_of_addresses_that_nobody_saw_nothing_is_said() -> None:
+def test_shared_link_interfaces_are_not_reported_if_the_interfaces_were_not_read() -> None:
     world = GuestWorld(3)
     lay_links(world, "vmbr0", "vmbr0")
-    assert found(world) == []
+    assert architecture_findings(world) == []
 
     for node in world.nodes.values():
         node.overrides["interfaces"] = (127, "", "ip: not found")
-    assert found(world, PREFLIGHT) == []
+    assert architecture_findings(world, PREFLIGHT) == []
 
 
-def test_links_that_all_go_over_bridges_of_guests_are_named() -> None:
+def test_a_node_whose_corosync_links_all_use_guest_bridges_is_reported() -> None:
     world = GuestWorld(3)
-    world.vm(100, "pve01", CARD + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
-    world.vm(101, "pve02", CARD)
+    world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
+    world.vm(101, "pve02", GUEST_NIC)
     lay_links(world, "vmbr0", "vmbr1")
     facts = world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)
 
-    (one,) = shared_bridge_findings(facts, membership(facts))
+    (finding,) = shared_bridge_findings(facts, membership(facts))
 
-    assert one.message == "all corosync links use bridges that also carry guest traffic on pve01"
-    assert one.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")
-    assert objection(one) == ""
+    assert finding.message == "all corosync links use bridges that also carry guest traffic on pve01"
+    assert finding.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")
+    assert objection(finding) == ""

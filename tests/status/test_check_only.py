@@ -1,4 +1,4 @@
-"""``cluster.check --only`` never says OK about an area whose sources could not be read."""
+"""Tests that ``cluster.check --only`` never reports OK for an area whose sources could not be read."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def findings(world: World, *only: str) -> list[tuple[str, str]]:
     return [(finding.code, finding.subject) for finding in check_report(world.facts(*SECTIONS), only=only).findings]
 
 
-def test_a_healthy_cluster_has_no_unread_source() -> None:
+def test_cluster_check_reports_no_unread_source_for_a_healthy_cluster() -> None:
     assert findings(World(3)) == []
 
 
@@ -68,7 +68,7 @@ def test_a_healthy_cluster_has_no_unread_source() -> None:
         ("GST", "guest-processes"),
     ],
 )
-def test_only_keeps_a_timeout_of_the_areas_own_source(only: str, source: str) -> None:
+def test_check_only_reports_a_timeout_of_a_source_in_the_selected_area(only: str, source: str) -> None:
     world = World(3)
     world["pve02"].overrides[source] = TIMEOUT
 
@@ -79,7 +79,7 @@ def test_only_keeps_a_timeout_of_the_areas_own_source(only: str, source: str) ->
     assert UNREAD in findings(world)
 
 
-def test_only_leaves_out_the_sources_of_other_areas() -> None:
+def test_check_only_omits_a_timeout_of_a_source_in_another_area() -> None:
     world = World(3)
     world["pve02"].overrides["room-storages"] = TIMEOUT
 
@@ -87,7 +87,7 @@ def test_only_leaves_out_the_sources_of_other_areas() -> None:
     assert findings(world) == [UNREAD]
 
 
-def test_only_cep_reports_queries_that_fail() -> None:
+def test_check_only_cep_reports_failed_ceph_queries() -> None:
     world, failure = World(3), (1, "", "RADOS permission denied (error connecting to the cluster)")
     world["pve02"].overrides |= dict.fromkeys(("ceph-status", "ceph-osds", "ceph-tree"), failure)
     world["pve02"].overrides["ceph-daemons"] = (0, "mon pve02\n", "")
@@ -107,7 +107,9 @@ def test_only_cep_reports_queries_that_fail() -> None:
         ("STO", {"load": "2 37.77 36 99.10 0.00", "delays": {"pmxcfs": 999}}, "NOD-W-0015"),
     ],
 )
-def test_only_keeps_the_fault_that_left_a_source_unread(only: str, fault: dict[str, object], cause: str) -> None:
+def test_check_only_reports_the_fault_that_prevented_reading_a_selected_source(
+    only: str, fault: dict[str, object], cause: str
+) -> None:
     world = World(3)
     vars(world["pve02"]).update(fault)
 
@@ -115,7 +117,7 @@ def test_only_keeps_the_fault_that_left_a_source_unread(only: str, fault: dict[s
 
 
 @pytest.mark.parametrize("area", AREAS)
-def test_no_area_is_ok_while_a_node_is_unread(area: str) -> None:
+def test_check_only_reports_an_unread_node_for_every_area(area: str) -> None:
     world = World(3)
     assert findings(world, area) == []
 
@@ -123,14 +125,14 @@ def test_no_area_is_ok_while_a_node_is_unread(area: str) -> None:
     assert findings(world, area) == [("NOD-W-0009", "pve02")]
 
 
-def test_only_leaves_out_a_fault_that_does_not_affect_its_sources() -> None:
+def test_check_only_omits_a_fault_that_does_not_affect_the_selected_sources() -> None:
     world = World(3)
     world["pve02"].pmxcfs = "hung"
 
     assert findings(world, "CLK") == []
 
 
-def test_a_waiver_covers_a_failure_that_only_keeps() -> None:
+def test_a_waiver_applies_to_a_node_failure_that_check_only_includes() -> None:
     world = World(3)
     world["pve02"].breaks_off = True
     waiver = Waiver("NOD-W-0009", "pve02", "ops", "known", "2099-01-01")

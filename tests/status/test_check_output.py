@@ -1,4 +1,4 @@
-"""The output options of ``cluster.check``: their command line, their conflicts, and what is printed."""
+"""Tests for the output options of ``cluster.check``: parsing, conflicts and the printed text."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def with_dead_node() -> World:
         ("--prometheus=pve.prom", "pve.prom"),
     ],
 )
-def test_the_file_of_prometheus_is_optional(line: str, value: str | None) -> None:
+def test_the_file_argument_of_the_prometheus_option_is_optional(line: str, value: str | None) -> None:
     tasks = Collection(cluster.check)
 
     tokens = rewrite_for_invoke(["check", *line.split()], tasks, [Argument(names=("H",))])
@@ -86,14 +86,16 @@ def test_the_file_of_prometheus_is_optional(line: str, value: str | None) -> Non
         {"prometheus": ""},
     ],
 )
-def test_conflicting_output_options_are_a_usage_error(options: dict[str, Any], capsys: Capture) -> None:
+def test_conflicting_output_options_of_cluster_check_are_a_usage_error(
+    options: dict[str, Any], capsys: Capture
+) -> None:
     code, out, err = run(fleet_of(World(3)), capsys, **options)
 
     assert (code, out) == (2, "")
     assert f"--{next(iter(options))}" in err
 
 
-def test_quiet_prints_nothing_for_notes(tmp_path: Path, capsys: Capture) -> None:
+def test_check_quiet_prints_nothing_if_all_findings_are_informational(tmp_path: Path, capsys: Capture) -> None:
     world = Cluster(3)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\n")
     world.job("100-0", "pve02")
@@ -103,14 +105,14 @@ def test_quiet_prints_nothing_for_notes(tmp_path: Path, capsys: Capture) -> None
     assert run(fleet, capsys, quiet=True) == (0, "", "")
 
 
-def test_quiet_prints_the_report_of_a_problem(capsys: Capture) -> None:
+def test_check_quiet_prints_the_report_if_there_is_a_problem(capsys: Capture) -> None:
     code, out, _ = run(fleet_of(with_dead_node()), capsys, quiet=True)
 
     assert code == 5
     assert "NOD-E-0001" in out
 
 
-def test_prometheus_prints_the_metrics_of_a_recording_unwrapped(
+def test_check_prometheus_prints_the_metrics_of_a_recording_without_line_wrapping(
     tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "20")
@@ -120,7 +122,7 @@ def test_prometheus_prints_the_metrics_of_a_recording_unwrapped(
     assert run(fleet, capsys, prometheus="-") == (5, metrics_text(facts, check_report(facts)), "")
 
 
-def test_prometheus_with_a_file_prints_the_report_only_with_quiet(tmp_path: Path, capsys: Capture) -> None:
+def test_check_prometheus_with_a_file_prints_the_report_only_with_quiet(tmp_path: Path, capsys: Capture) -> None:
     path = tmp_path / "pve.prom"
 
     assert run(fleet_of(with_dead_node()), capsys, prometheus=str(path)) == (5, "", "")
@@ -128,7 +130,7 @@ def test_prometheus_with_a_file_prints_the_report_only_with_quiet(tmp_path: Path
     assert "NOD-E-0001" in run(fleet_of(with_dead_node()), capsys, prometheus=str(path), quiet=True)[1]
 
 
-def test_an_unwritable_file_is_an_error(tmp_path: Path, capsys: Capture) -> None:
+def test_check_prometheus_fails_if_the_metrics_file_cannot_be_written(tmp_path: Path, capsys: Capture) -> None:
     path = tmp_path / "missing" / "pve.prom"
 
     code, out, err = run(fleet_of(World(3)), capsys, prometheus=str(path))
@@ -137,7 +139,9 @@ def test_an_unwritable_file_is_an_error(tmp_path: Path, capsys: Capture) -> None
     assert f"cannot write the metrics to {path}: No such file or directory" in " ".join(err.split())
 
 
-def test_nagios_prints_details_and_keeps_its_json_keys(capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_nagios_prints_the_same_status_line_and_details_as_its_json(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(Environment, "clock", lambda _environment: NOW)
     code, out, _ = run(fleet_of(with_dead_node()), capsys, nagios=True)
     document = json.loads(run(fleet_of(with_dead_node()), capsys, nagios=True, json=True)[1])
@@ -146,7 +150,7 @@ def test_nagios_prints_details_and_keeps_its_json_keys(capsys: Capture, monkeypa
     assert out.splitlines() == [document["line"], *document["details"]]
 
 
-def test_the_alert_rules_are_printed_unchanged() -> None:
+def test_the_prometheus_alert_rules_are_printed_unchanged() -> None:
     out = io.StringIO()
 
     present(alert_rules(), out=out, width=40)
@@ -154,7 +158,9 @@ def test_the_alert_rules_are_printed_unchanged() -> None:
     assert out.getvalue() == Path(check_command.__file__).with_name("prometheus-alerts.yml").read_text()
 
 
-def test_a_node_uses_the_installed_waivers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_check_run_on_a_node_uses_the_installed_waivers_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def no_hosts_toml(environment: Environment) -> Path:
         raise InventoryError("no hosts.toml")
 

@@ -1,4 +1,4 @@
-"""cluster.status says of each fault what an operator has to know: one finding, true states, the right exit code."""
+"""Tests that cluster.status reports each fault as one finding, with correct node states and exit code."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tests.support.world import World
 
 
 def codes(report: StatusReport) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in report.findings]
+    return [(finding.code, finding.subject) for finding in report.findings]
 
 
 def states(report: StatusReport) -> dict[str, NodeState]:
     return {row.name: row.state for row in report.nodes}
 
 
-def test_a_healthy_cluster_has_no_finding_and_every_value() -> None:
+def test_status_reports_all_fields_and_no_findings_for_a_healthy_cluster() -> None:
     world = World(3)
     world["pve01"].vms = {100: "running", 101: "stopped"}
     world["pve02"].containers = {110: "running"}
@@ -35,7 +35,7 @@ def test_a_healthy_cluster_has_no_finding_and_every_value() -> None:
     assert set(states(report).values()) == {NodeState.ONLINE}
     first = report.nodes[0]
     assert (first.nodeid, first.votes, first.version, first.uptime_seconds) == (1, 1, "9.2.11", 86400.52)
-    assert [(one.link, one.address) for one in first.addresses] == [(0, "10.77.0.1"), (1, "10.78.0.1")]
+    assert [(address.link, address.address) for address in first.addresses] == [(0, "10.77.0.1"), (1, "10.78.0.1")]
     assert (first.vms, first.vms_running, first.containers, first.containers_running) == (2, 1, 0, 0)
     assert len(report.links) == 3 * 2 * 2
     assert {row.state for row in report.links} == {LinkState.CONNECTED}
@@ -66,7 +66,7 @@ def test_a_dead_node_is_one_critical_finding_that_names_its_guests() -> None:
     assert dead.version is None
 
 
-def test_a_node_that_only_we_cannot_reach_is_a_warning_because_its_peers_see_it() -> None:
+def test_a_node_unreachable_over_ssh_but_seen_by_its_peers_is_only_a_warning() -> None:
     world = World(3)
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
 
@@ -92,7 +92,7 @@ def test_a_node_that_only_we_cannot_reach_is_a_warning_because_its_peers_see_it(
         (UnreachableReason.TIMEOUT, "192.0.2.1:22", "NOD-E-0001"),
     ],
 )
-def test_a_machine_that_answers_is_not_down_and_a_forwarder_is_not_the_machine(
+def test_a_node_that_answers_on_its_ssh_port_is_not_down_unless_the_port_is_forwarded(
     reason: UnreachableReason, address: str, code: str
 ) -> None:
     world = World(3)
@@ -116,14 +116,14 @@ def test_a_machine_that_answers_is_not_down_and_a_forwarder_is_not_the_machine(
         (UnreachableReason.GATEWAY, "NOD-W-0008"),
     ],
 )
-def test_the_reason_for_no_login_decides_the_finding(reason: UnreachableReason, code: str) -> None:
+def test_each_ssh_login_failure_reason_has_its_own_finding_code(reason: UnreachableReason, code: str) -> None:
     world = World(3)
     world["pve03"].unreachable = reason
 
     assert codes(status_report(world.facts())) == [(code, "pve03")]
 
 
-def test_a_login_that_is_not_roots_sees_nothing_that_counts() -> None:
+def test_status_discards_facts_from_a_non_root_login_and_warns() -> None:
     world = World(3)
     world["pve01"].uid = 1000
     world["pve01"].corosync = "stopped"
@@ -135,7 +135,7 @@ def test_a_login_that_is_not_roots_sees_nothing_that_counts() -> None:
     assert (states(report)["pve01"], report.nodes_read) == (NodeState.OFFLINE, 2)
 
 
-def test_lost_quorum_names_the_dead_nodes_and_the_loss() -> None:
+def test_status_reports_lost_quorum_and_each_dead_node() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
@@ -148,7 +148,7 @@ def test_lost_quorum_names_the_dead_nodes_and_the_loss() -> None:
     assert report.nodes[0].state is NodeState.ONLINE
 
 
-def test_a_split_is_one_finding_with_both_views_and_the_quorate_side_speaks_for_the_cluster() -> None:
+def test_a_split_cluster_is_one_finding_and_status_uses_the_quorate_partitions_view() -> None:
     world = World(3)
     world["pve03"].part = 1
 
@@ -165,7 +165,7 @@ def test_a_split_is_one_finding_with_both_views_and_the_quorate_side_speaks_for_
 
 
 @pytest.mark.parametrize("corosync", ["running", "stopped"])
-def test_a_node_that_has_just_booted_is_no_split_and_has_nothing_to_start(corosync: str) -> None:
+def test_a_node_that_has_just_booted_is_a_warning_instead_of_a_split_or_corosync_error(corosync: str) -> None:
     world = World(3)
     world["pve03"].part, world["pve03"].corosync, world["pve03"].uptime = 1, corosync, 31.0
 
@@ -179,19 +179,19 @@ def test_a_node_that_has_just_booted_is_no_split_and_has_nothing_to_start(corosy
     assert status_report(world.facts()).exit_code is ExitCode.CRITICAL
 
 
-def test_where_all_have_just_booted_quorum_is_not_there_yet() -> None:
+def test_status_reports_only_missing_quorum_when_all_nodes_have_just_booted() -> None:
     world = World(3)
     for part, node in enumerate(world.nodes.values()):
         node.part, node.uptime = part, 31.0
     assert codes(status_report(world.facts())) == [("QUO-E-0001", "lab")]
 
 
-def test_a_node_that_has_left_is_named_where_its_directory_stayed() -> None:
+def test_status_reports_the_leftover_directory_of_a_removed_node() -> None:
     world = World(3)
     world.left.append("pve04")
 
     report = status_report(world.facts())
-    assert [(one.code, one.subject, one.commands) for one in report.findings] == [
+    assert [(finding.code, finding.subject, finding.commands) for finding in report.findings] == [
         ("CFG-W-0010", "pve04", ("fab cluster.remove pve04",))
     ]
 
@@ -200,12 +200,12 @@ def test_a_node_that_has_left_is_named_where_its_directory_stayed() -> None:
     )
     for node in world.nodes.values():
         node.overrides["vmlist"] = (0, vmlist, "")
-    (found,) = status_report(world.facts()).findings
-    assert found.evidence == ("guest configurations in this directory: 104",)
-    assert found.commands == ("fab cluster.remove pve04 --dead --plan",)
+    (leftover,) = status_report(world.facts()).findings
+    assert leftover.evidence == ("guest configurations in this directory: 104",)
+    assert leftover.commands == ("fab cluster.remove pve04 --dead --plan",)
 
 
-def test_stopped_corosync_is_one_finding_on_a_node_that_is_read() -> None:
+def test_stopped_corosync_on_a_reachable_node_is_one_finding() -> None:
     world = World(3)
     world["pve02"].corosync = "stopped"
 
@@ -216,7 +216,7 @@ def test_stopped_corosync_is_one_finding_on_a_node_that_is_read() -> None:
     assert report.nodes_read == 3
 
 
-def test_frozen_corosync_is_told_apart_from_a_stopped_one() -> None:
+def test_status_distinguishes_frozen_corosync_from_stopped_corosync() -> None:
     world = World(3)
     world["pve02"].corosync = "frozen"
 
@@ -226,7 +226,7 @@ def test_frozen_corosync_is_told_apart_from_a_stopped_one() -> None:
 @pytest.mark.parametrize(
     ("pmxcfs", "code"), [("stopped", "PMX-E-0001"), ("hung", "PMX-E-0002"), ("read-only", "PMX-W-0003")]
 )
-def test_pmxcfs_that_is_not_well_is_one_finding(pmxcfs: str, code: str) -> None:
+def test_a_stopped_hung_or_read_only_pmxcfs_is_one_finding(pmxcfs: str, code: str) -> None:
     world = World(3)
     world["pve02"].vms = {100: "running"}
     world["pve02"].pmxcfs = pmxcfs
@@ -242,7 +242,7 @@ def test_pmxcfs_that_is_not_well_is_one_finding(pmxcfs: str, code: str) -> None:
         assert (node.vms, node.vms_running) == (1, 1)
 
 
-def test_read_only_without_quorum_is_not_a_second_finding() -> None:
+def test_read_only_pmxcfs_is_not_reported_separately_when_quorum_is_lost() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
@@ -250,7 +250,7 @@ def test_read_only_without_quorum_is_not_a_second_finding() -> None:
     assert not [code for code, _ in codes(status_report(world.facts())) if code.startswith("PMX")]
 
 
-def test_a_link_lost_towards_everybody_is_the_nodes_finding() -> None:
+def test_a_link_that_is_down_between_one_node_and_all_peers_is_reported_for_that_node() -> None:
     world = World(3)
     world.cut.add(("pve02", 1))
 
@@ -262,21 +262,21 @@ def test_a_link_lost_towards_everybody_is_the_nodes_finding() -> None:
     assert down == {("pve01", "pve02"), ("pve02", "pve01"), ("pve02", "pve03"), ("pve03", "pve02")}
 
 
-def test_a_link_that_is_down_everywhere_is_one_finding() -> None:
+def test_a_corosync_link_that_is_down_on_all_nodes_is_one_finding() -> None:
     world = World(3)
     world.cut |= {("pve01", 0), ("pve02", 0), ("pve03", 0)}
 
     assert codes(status_report(world.facts())) == [("LNK-W-0001", "link0")]
 
 
-def test_links_towards_a_dead_node_are_not_findings_of_their_own() -> None:
+def test_corosync_links_to_a_dead_node_are_not_reported_separately() -> None:
     world = World(5)
     world.kill("pve05")
 
     assert codes(status_report(world.facts())) == [("NOD-E-0001", "pve05")]
 
 
-def test_running_versions_that_differ_are_found_although_every_file_is_the_same() -> None:
+def test_status_reports_differing_running_corosync_config_versions_despite_equal_files() -> None:
     world = World(3)
     world["pve03"].config_version = 2
 
@@ -287,7 +287,7 @@ def test_running_versions_that_differ_are_found_although_every_file_is_the_same(
     assert report.config_version is None
 
 
-def test_copies_of_corosync_conf_that_differ_are_found() -> None:
+def test_status_reports_differing_copies_of_corosync_conf() -> None:
     world = World(3)
     world["pve02"].record_version = 4
 
@@ -304,7 +304,7 @@ def test_a_member_that_hosts_toml_does_not_list_is_shown_as_not_seen() -> None:
     assert states(report)["pve03"] is NodeState.NOT_SEEN
 
 
-def test_another_clusters_node_is_critical() -> None:
+def test_a_node_that_belongs_to_another_cluster_is_a_critical_finding() -> None:
     world = World(3)
     facts = world.facts()
     world.name = "other"
@@ -316,7 +316,7 @@ def test_another_clusters_node_is_critical() -> None:
     assert ("CFG-E-0004", "pve03") in codes(status_report(mixed))
 
 
-def test_a_machine_with_another_name_is_critical() -> None:
+def test_a_node_with_an_unexpected_host_name_is_a_critical_finding() -> None:
     world = World(3)
     world["pve02"].hostname = "pve07"
     world.left.append("pve07")
@@ -333,7 +333,7 @@ def test_a_machine_with_another_name_is_critical() -> None:
         ("pvebox", "box", "Correct the address of pve02 in hosts.toml. If the address is correct, set pve_name"),
     ],
 )
-def test_what_has_to_be_put_right_follows_from_the_nodelist_of_the_machine(
+def test_the_fix_for_a_host_name_mismatch_depends_on_the_nodes_corosync_nodelist(
     host_name: str, pve_name: str, fix: str
 ) -> None:
     world = World(3)
@@ -341,26 +341,28 @@ def test_what_has_to_be_put_right_follows_from_the_nodelist_of_the_machine(
     facts = world.facts()
     nodes = tuple(replace(node, pve_name=pve_name) if node.name == "pve02" else node for node in facts.nodes)
 
-    (found,) = (one for one in status_report(replace(facts, nodes=nodes)).findings if one.code == "NOD-E-0011")
+    (mismatch,) = (
+        finding for finding in status_report(replace(facts, nodes=nodes)).findings if finding.code == "NOD-E-0011"
+    )
 
-    assert fix in found.fix
+    assert fix in mismatch.fix
 
 
-def test_a_clock_that_is_off_is_found_beyond_the_doubt_of_the_measurement() -> None:
+def test_status_reports_clock_skew_that_exceeds_the_measurement_uncertainty() -> None:
     world = World(3)
     world["pve02"].clock = 4.0
 
     assert codes(status_report(world.facts())) == [("CLK-W-0001", "pve02")]
 
 
-def test_different_versions_are_a_warning() -> None:
+def test_status_warns_about_different_proxmox_ve_versions() -> None:
     world = World(3)
     world["pve02"].version = "9.1.2"
 
     assert codes(status_report(world.facts())) == [("VER-W-0001", "lab")]
 
 
-def test_expected_votes_set_by_hand_are_found() -> None:
+def test_status_warns_about_manually_lowered_expected_votes() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
@@ -372,7 +374,7 @@ def test_expected_votes_set_by_hand_are_found() -> None:
     assert report.quorum.quorate is True
 
 
-def test_output_that_is_not_understood_ends_with_13_and_the_rest_is_reported() -> None:
+def test_status_exits_with_13_for_unparsable_output_and_reports_the_other_nodes() -> None:
     world = World(3)
     world["pve02"].overrides["quorum"] = (0, "Quorum-Informationen\n", "")
 
@@ -383,14 +385,14 @@ def test_output_that_is_not_understood_ends_with_13_and_the_rest_is_reported() -
     assert report.quorum.seen_by == ("pve01", "pve03")
 
 
-def test_a_source_that_fails_is_named() -> None:
+def test_status_warns_about_a_fact_source_that_fails_on_a_node() -> None:
     world = World(3)
     world["pve02"].overrides["pveversion"] = (1, "", "boom")
 
     assert codes(status_report(world.facts())) == [("OUT-W-0002", "pve02")]
 
 
-def test_a_host_on_its_own_is_well() -> None:
+def test_status_reports_a_single_standalone_host_as_healthy() -> None:
     world = World(1)
     world["pve01"].corosync = "absent"
 
@@ -399,7 +401,7 @@ def test_a_host_on_its_own_is_well() -> None:
     assert (report.findings, report.exit_code) == ((), ExitCode.OK)
 
 
-def test_nodes_in_no_cluster_are_told_apart_from_stopped_corosync() -> None:
+def test_status_distinguishes_unclustered_nodes_from_stopped_corosync() -> None:
     world = World(3)
     for node in world.nodes.values():
         node.corosync = "absent"
@@ -411,7 +413,7 @@ def test_nodes_in_no_cluster_are_told_apart_from_stopped_corosync() -> None:
     assert report.quorum.quorate is None
 
 
-def test_no_node_at_all_ends_with_11_and_shows_nothing_as_well() -> None:
+def test_status_exits_with_11_and_shows_nothing_as_healthy_if_no_node_is_reachable() -> None:
     world = World(3)
     for name in world.nodes:
         world.kill(name)
@@ -424,7 +426,7 @@ def test_no_node_at_all_ends_with_11_and_shows_nothing_as_well() -> None:
     assert set(states(report).values()) == {NodeState.NOT_SEEN}
 
 
-def test_one_nodes_own_view_marks_every_other_node_as_not_seen() -> None:
+def test_status_run_on_one_node_marks_every_other_node_as_not_seen() -> None:
     world = World(3)
     world["pve02"].vms = {100: "running"}
     world.kill("pve03")
@@ -442,7 +444,7 @@ def test_one_nodes_own_view_marks_every_other_node_as_not_seen() -> None:
     assert ("LNK-W-0001", "pve03/link0") not in codes(report)
 
 
-def test_the_smaller_reports_speak_of_their_own_findings_only() -> None:
+def test_a_link_failure_affects_the_links_report_but_not_the_nodes_report() -> None:
     world = World(3)
     world.cut.add(("pve02", 1))
 

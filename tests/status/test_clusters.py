@@ -1,4 +1,4 @@
-"""``cluster.list``."""
+"""Tests for ``cluster.list``."""
 
 from __future__ import annotations
 
@@ -17,25 +17,28 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.waiting import HANGS
 
 
-def test_each_has_a_line_and_all_are_read_at_once() -> None:
-    together = threading.Barrier(6, timeout=HANGS)
+def test_cluster_list_polls_all_clusters_concurrently_and_prints_one_row_for_each() -> None:
+    barrier = threading.Barrier(6, timeout=HANGS)
 
     @dataclass
     class Waiting(Wired):
         def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-            together.wait()
+            barrier.wait()
             return Wired.run(self, argv, timeout=timeout, stdin=stdin)
 
-    well, hurt = ReplicationWorld(3), ReplicationWorld(3)
-    for node in well.nodes.values():
-        # The world's network storages are not mounted, which would cause a second poll.
+    healthy, degraded = ReplicationWorld(3), ReplicationWorld(3)
+    for node in healthy.nodes.values():
+        # The network storages of the cluster model are not mounted, which would cause a second poll.
         node.overrides["replication-storages"] = (0, "dir: local\n\tpath /var/lib/vz\n", "")
-    hurt.name = "prod"
-    hurt.kill("pve02")
-    fleets = [replace(fleet_of(one), nodes=tuple(Waiting(one, name) for name in one.nodes)) for one in (well, hurt)]
+    degraded.name = "prod"
+    degraded.kill("pve02")
+    fleets = [
+        replace(fleet_of(world), nodes=tuple(Waiting(world, name) for name in world.nodes))
+        for world in (healthy, degraded)
+    ]
 
-    # The worlds have a time of their own.
-    fleets = [replace(one, policy=Policy(clock_skew_seconds=inf)) for one in fleets]
+    # The cluster models use a fixed clock, so the clock skew check is disabled.
+    fleets = [replace(fleet, policy=Policy(clock_skew_seconds=inf)) for fleet in fleets]
 
     report = list_clusters(replace(fleets[0], clusters=tuple(fleets)))
 

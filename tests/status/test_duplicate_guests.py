@@ -25,7 +25,7 @@ def codes(world: SnapshotWorld) -> list[str]:
 
 
 @pytest.mark.parametrize("second_node", ["pve01", "pve03"])
-def test_status_advises_stopping_the_instance_that_is_not_on_the_owner(second_node: str) -> None:
+def test_status_advises_stopping_the_duplicate_guest_instance_that_is_not_on_the_owner(second_node: str) -> None:
     report = cluster_status(fleet_of(running_twice(second_node)))
 
     finding = report.findings[0]
@@ -34,14 +34,16 @@ def test_status_advises_stopping_the_instance_that_is_not_on_the_owner(second_no
     assert objection(finding) == ""
 
 
-def test_a_guest_with_a_migration_task_is_not_reported() -> None:
+def test_a_migrating_guest_is_not_reported_as_running_on_two_nodes() -> None:
     world = running_twice()
     world.task("pve02", "qmigrate", 104)
 
     assert "GST-E-0002" not in codes(world)
 
 
-def test_an_instance_that_ends_before_the_second_poll_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_duplicate_guest_instance_that_ends_before_the_second_poll_is_not_reported(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world, poll = running_twice(), Fleet.facts
 
     def poll_and_end_the_migration(fleet, *sections):
@@ -54,14 +56,14 @@ def test_an_instance_that_ends_before_the_second_poll_is_not_reported(monkeypatc
     assert "GST-E-0002" not in codes(world)
 
 
-def test_status_is_not_ok_if_the_tasks_of_a_node_with_a_second_instance_are_unknown() -> None:
+def test_status_is_not_ok_if_the_tasks_of_a_node_with_a_duplicate_guest_are_unknown() -> None:
     world = running_twice()
     world["pve01"].overrides["machine-states"] = TIMED_OUT
 
     assert codes(world) == ["OUT-W-0002"]
 
 
-def test_a_standalone_host_may_use_the_same_vmid() -> None:
+def test_the_same_vmid_on_a_standalone_host_is_not_a_duplicate_guest() -> None:
     world = SnapshotWorld()
     world.vm(104, "pve02", status="running")
     world.newcomer("pve04").vms[104] = "running"

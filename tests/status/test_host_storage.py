@@ -1,4 +1,4 @@
-"""Root disks, hung mounts and usage in ``cluster.status``, and what ``cluster.check`` and the alerts make of them."""
+"""Tests for root disks, hung mounts and usage in ``cluster.status``, ``cluster.check`` and the alerts."""
 
 from __future__ import annotations
 
@@ -94,7 +94,9 @@ def test_a_share_that_hangs_on_several_nodes_is_one_finding_with_its_guests() ->
         ("/mnt/my\\040media", None, [("STO-W-0005", "pve01")]),
     ],
 )
-def test_the_result_of_a_probe_decides(directory: str, result: str | None, expected: list[tuple[str, str]]) -> None:
+def test_the_mount_probe_result_determines_the_storage_finding(
+    directory: str, result: str | None, expected: list[tuple[str, str]]
+) -> None:
     world = with_share()
     mount_share(world["pve01"], directory=directory, result=result)
     assert keys(status(world).findings) == expected

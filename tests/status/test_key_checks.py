@@ -16,7 +16,9 @@ from tests.support.backup_world import backed_up, of_backups
     ("exported", "problems"),
     [("", ["has never been exported"]), ("b", ["has changed since it was last exported"]), ("a", [])],
 )
-def test_only_an_export_of_the_current_key_clears_the_finding(exported: str, problems: list[str]) -> None:
+def test_only_an_export_of_the_current_backup_encryption_key_clears_the_warning(
+    exported: str, problems: list[str]
+) -> None:
     world = backed_up()
     world.encrypt("pbs", "a", exported)
 
@@ -25,7 +27,7 @@ def test_only_an_export_of_the_current_key_clears_the_finding(exported: str, pro
     assert messages == [f"the encryption key of backup storage pbs {problem}" for problem in problems]
 
 
-def test_source_prints_digests_and_fails_without_pmxcfs(tmp_path: Path) -> None:
+def test_the_backup_keys_source_prints_digests_and_fails_without_pmxcfs(tmp_path: Path) -> None:
     def read() -> tuple[int, str]:
         script = BACKUP_KEYS.sources[0].shell.replace("/etc/pve", str(tmp_path))
         script = script.replace("/var/lib/pvefleet", str(tmp_path))

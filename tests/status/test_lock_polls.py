@@ -52,7 +52,9 @@ def status(
     return [finding.code for finding in cluster_status(fleet_of(world)).findings], len(polls)
 
 
-def test_a_running_backup_and_a_stopped_onboot_guest_cost_no_second_poll(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_needs_no_second_poll_for_a_running_backup_or_a_stopped_onboot_guest(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     world = GuestWorld()
     world.vm(100, "pve01", "onboot: 1\n")
     backup_runs(world)
@@ -68,7 +70,7 @@ def test_a_lock_without_a_task_in_both_polls_is_stale(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("change", [backup_runs, snapshot_ends, next_snapshot_starts, snapshot_has_run])
-def test_a_task_that_a_poll_has_missed_causes_no_alarm(
+def test_a_lock_whose_task_the_first_poll_missed_is_not_reported_as_stale(
     monkeypatch: pytest.MonkeyPatch, change: Callable[[GuestWorld], None]
 ) -> None:
     world = GuestWorld()

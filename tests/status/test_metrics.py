@@ -1,4 +1,7 @@
-"""The Prometheus metrics and their file. tests/system/test_prometheus.py checks the same text with promtool."""
+"""Tests for the Prometheus metrics and their file.
+
+tests/system/test_prometheus.py checks the same text with promtool.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +36,11 @@ def facts_of(world: World, here: str = "") -> ClusterFacts:
 def values(text: str) -> dict[str, int]:
     """Return each value by its series, without the prefix, the cluster label and quotes."""
     samples = [line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#")]
-    found = {re.sub(r'^pvefleet_|\{cluster="lab"\}|cluster="lab",|"', "", name): int(value) for name, value in samples}
-    assert len(found) == len(samples), "a series occurs twice"
-    return found
+    metrics = {
+        re.sub(r'^pvefleet_|\{cluster="lab"\}|cluster="lab",|"', "", name): int(value) for name, value in samples
+    }
+    assert len(metrics) == len(samples), "a series occurs twice"
+    return metrics
 
 
 def exported(world: World, *waivers: Waiver, here: str = "") -> dict[str, int]:
@@ -56,34 +61,34 @@ def write(path: Path, world: World, taken_at: str = "2026-11-21T00:00:00Z") -> i
     return int(datetime.fromisoformat(taken_at).timestamp())
 
 
-def test_a_dead_node_is_exported_as_down_and_what_only_it_knows_has_no_series() -> None:
+def test_metrics_export_a_dead_node_as_down_and_omit_the_series_that_it_would_supply() -> None:
     world = World(3)
     world.kill("pve02")
 
-    found = exported(world)
+    metrics = exported(world)
 
-    assert [found[name] for name in ("quorate", "votes", "expected_votes", "quorum_votes")] == [1, 2, 3, 2]
-    assert found["findings{code=NOD-E-0001,severity=critical}"] == 1
-    assert (found["node_reachable{node=pve02}"], found["node_member{node=pve02}"]) == (0, 0)
-    assert (found["node_reachable{node=pve01}"], found["node_member{node=pve01}"]) == (1, 1)
-    assert found["node_state{node=pve02,state=offline}"] == 1
-    assert found["link_up{link=0,source=pve01,target=pve02}"] == 0
-    assert found["link_up{link=0,source=pve01,target=pve03}"] == 1
-    assert "node_quorate{node=pve02}" not in found
-    assert not [series for series in found if "source=pve02" in series]
+    assert [metrics[name] for name in ("quorate", "votes", "expected_votes", "quorum_votes")] == [1, 2, 3, 2]
+    assert metrics["findings{code=NOD-E-0001,severity=critical}"] == 1
+    assert (metrics["node_reachable{node=pve02}"], metrics["node_member{node=pve02}"]) == (0, 0)
+    assert (metrics["node_reachable{node=pve01}"], metrics["node_member{node=pve01}"]) == (1, 1)
+    assert metrics["node_state{node=pve02,state=offline}"] == 1
+    assert metrics["link_up{link=0,source=pve01,target=pve02}"] == 0
+    assert metrics["link_up{link=0,source=pve01,target=pve03}"] == 1
+    assert "node_quorate{node=pve02}" not in metrics
+    assert not [series for series in metrics if "source=pve02" in series]
 
 
-def test_lost_quorum_is_exported_as_zero() -> None:
+def test_metrics_export_lost_quorum_as_zero() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
 
-    found = exported(world)
+    metrics = exported(world)
 
-    assert (found["quorate"], found["node_quorate{node=pve01}"], found["check_success"]) == (0, 0, 1)
+    assert (metrics["quorate"], metrics["node_quorate{node=pve01}"], metrics["check_success"]) == (0, 0, 1)
 
 
-def test_quorum_and_membership_that_timed_out_have_no_series() -> None:
+def test_metrics_omit_quorum_and_membership_if_the_quorum_query_timed_out() -> None:
     world = World(3)
     for node in world.nodes.values():
         node.overrides["quorum"] = (124, "", "")
@@ -94,37 +99,37 @@ def test_quorum_and_membership_that_timed_out_have_no_series() -> None:
 
 
 def test_a_node_that_was_not_polled_is_not_exported_as_unreachable() -> None:
-    found = exported(World(3), here="pve01")
+    metrics = exported(World(3), here="pve01")
 
-    assert "node_reachable{node=pve02}" not in found
-    assert found["node_member{node=pve02}"] == 1
+    assert "node_reachable{node=pve02}" not in metrics
+    assert metrics["node_member{node=pve02}"] == 1
 
 
-def test_a_waived_finding_is_counted_separately() -> None:
+def test_metrics_count_waived_findings_separately() -> None:
     world = World(3)
     world.kill("pve02")
 
-    found = exported(world, Waiver("NOD-E-0001", "pve02", "ops", "repair", "2099-01-01"))
+    metrics = exported(world, Waiver("NOD-E-0001", "pve02", "ops", "repair", "2099-01-01"))
 
-    assert found["waived_findings{code=NOD-E-0001,severity=critical}"] == 1
-    assert "findings{code=NOD-E-0001,severity=critical}" not in found
+    assert metrics["waived_findings{code=NOD-E-0001,severity=critical}"] == 1
+    assert "findings{code=NOD-E-0001,severity=critical}" not in metrics
 
 
-def test_ha_and_replication_are_exported_and_a_missing_replica_has_no_time() -> None:
+def test_metrics_include_ha_and_replication_but_no_timestamp_for_a_missing_replica() -> None:
     world = Cluster(3)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
     world.job("100-0", "pve02", synced=2 * HOUR)
     world.job("101-0", "pve03", synced=None)
 
-    found = exported(world)
+    metrics = exported(world)
 
-    assert found["ha_state{state=armed}"] == found["ha_manager_state{state=active}"] == 1
-    assert found["ha_resource_state{resource=vm:100,state=started}"] == 1
-    assert found["ha_node_state{node=pve01,state=online}"] == 1
-    assert found["replica_timestamp_seconds{vmid=100,target=pve02}"] == int(NOW - 2 * HOUR)
-    assert found["replication_state{vmid=101,target=pve03,state=never}"] == 1
-    assert "replica_timestamp_seconds{vmid=101,target=pve03}" not in found
+    assert metrics["ha_state{state=armed}"] == metrics["ha_manager_state{state=active}"] == 1
+    assert metrics["ha_resource_state{resource=vm:100,state=started}"] == 1
+    assert metrics["ha_node_state{node=pve01,state=online}"] == 1
+    assert metrics["replica_timestamp_seconds{vmid=100,target=pve02}"] == int(NOW - 2 * HOUR)
+    assert metrics["replication_state{vmid=101,target=pve03,state=never}"] == 1
+    assert "replica_timestamp_seconds{vmid=101,target=pve03}" not in metrics
 
 
 def test_unread_ha_files_are_exported_as_unknown() -> None:
@@ -133,12 +138,12 @@ def test_unread_ha_files_are_exported_as_unknown() -> None:
     for node in world.nodes.values():
         node.pmxcfs = "hung"
 
-    found = [series for series in exported(world) if series.startswith("ha_")]
+    metrics = [series for series in exported(world) if series.startswith("ha_")]
 
-    assert found == ["ha_state{state=unknown}", "ha_manager_state{state=unknown}"]
+    assert metrics == ["ha_state{state=unknown}", "ha_manager_state{state=unknown}"]
 
 
-def test_only_a_backup_that_was_found_has_a_time() -> None:
+def test_metrics_include_a_backup_timestamp_only_for_a_known_backup() -> None:
     world = backed_up(2)
     del world.backups["pbs", 101]
 
@@ -154,7 +159,7 @@ def test_only_a_backup_that_was_found_has_a_time() -> None:
     assert backups() == {"backup_state{vmid=100,state=unknown}": 1, "backup_state{vmid=101,state=unknown}": 1}
 
 
-def test_labels_are_escaped() -> None:
+def test_prometheus_label_values_are_escaped() -> None:
     facts = facts_of(World(3))
 
     text = metrics_text(facts, replace(check_report(facts), cluster='a"b\\c\nd\x1b'))
@@ -162,23 +167,25 @@ def test_labels_are_escaped() -> None:
     assert 'pvefleet_quorate{cluster="a\\"b\\\\c\\nd?"} 1\n' in text
 
 
-def test_the_file_keeps_the_last_success_while_no_node_can_be_read(tmp_path: Path) -> None:
+def test_the_metrics_file_keeps_the_last_success_time_while_no_node_can_be_read(tmp_path: Path) -> None:
     path = tmp_path / "pve.prom"
     success = write(path, World(3))
     write(path, unreachable(), "2026-11-21T00:05:00Z")
     attempt = write(path, unreachable(), "2026-11-21T00:10:00Z")
 
-    found = values(path.read_text())
+    metrics = values(path.read_text())
 
-    assert (found["check_success"], found["check_timestamp_seconds"]) == (0, attempt)
-    assert found["check_last_success_timestamp_seconds"] == success
-    assert not [series for series in found if series.startswith(("quorate", "link", "node_member", "ha_"))]
+    assert (metrics["check_success"], metrics["check_timestamp_seconds"]) == (0, attempt)
+    assert metrics["check_last_success_timestamp_seconds"] == success
+    assert not [series for series in metrics if series.startswith(("quorate", "link", "node_member", "ha_"))]
 
 
 @pytest.mark.parametrize(
     "previous", [None, b"\xff\x00", b'pvefleet_check_last_success_timestamp_seconds{cluster="b"} 5']
 )
-def test_the_last_success_is_not_invented(tmp_path: Path, previous: bytes | None) -> None:
+def test_the_metrics_file_has_no_last_success_time_without_a_valid_earlier_value(
+    tmp_path: Path, previous: bytes | None
+) -> None:
     path = tmp_path / "pve.prom"
     if previous:
         path.write_bytes(previous)
@@ -188,7 +195,7 @@ def test_the_last_success_is_not_invented(tmp_path: Path, previous: bytes | None
     assert "last_success" not in path.read_text()
 
 
-def test_the_file_is_readable_by_all_whatever_the_umask(tmp_path: Path) -> None:
+def test_the_metrics_file_is_world_readable_regardless_of_the_umask(tmp_path: Path) -> None:
     umask = os.umask(0o077)
     try:
         write(tmp_path / "pve.prom", World(3))
@@ -198,7 +205,9 @@ def test_the_file_is_readable_by_all_whatever_the_umask(tmp_path: Path) -> None:
     assert [(path.name, path.stat().st_mode & 0o777) for path in tmp_path.iterdir()] == [("pve.prom", 0o644)]
 
 
-def test_a_full_disk_leaves_the_old_file_and_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_keeps_the_old_metrics_file_and_leaves_no_temporary_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "pve.prom"
     path.write_text("old\n")
 
@@ -214,7 +223,7 @@ def test_a_full_disk_leaves_the_old_file_and_no_other(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("name", ["directory", "pipe", "link"])
-def test_only_a_regular_file_is_replaced(tmp_path: Path, name: str) -> None:
+def test_writing_metrics_refuses_a_path_that_is_not_a_regular_file(tmp_path: Path, name: str) -> None:
     (tmp_path / "directory").mkdir()
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "link").symlink_to(tmp_path / "pipe")
@@ -223,7 +232,7 @@ def test_only_a_regular_file_is_replaced(tmp_path: Path, name: str) -> None:
         write(tmp_path / name, unreachable())
 
 
-def test_a_file_in_pmxcfs_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writing_metrics_refuses_a_path_in_pmxcfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pvefleet.status.metrics_command._PMXCFS", tmp_path)
 
     with pytest.raises(Undelivered, match="read-only without quorum"):

@@ -35,7 +35,7 @@ def onboot_findings(world: PowerWorld) -> list[Finding]:
     return [finding for finding in findings if finding.code == "GST-W-0025"]
 
 
-def test_one_accepted_command_starts_the_guests_of_a_rejoined_node() -> None:
+def test_status_advises_one_working_command_to_start_a_rejoined_nodes_onboot_guests() -> None:
     world = rejoined(101, 104)
 
     (finding,) = onboot_findings(world)
@@ -52,7 +52,7 @@ def test_one_accepted_command_starts_the_guests_of_a_rejoined_node() -> None:
 @pytest.mark.parametrize(
     "case", ["HA", "ignored by HA", "held", "running", "running elsewhere", "no quorum", "cluster.start is pending"]
 )
-def test_a_guest_that_must_not_be_started_now_is_exempt(case: str) -> None:
+def test_an_onboot_guest_that_must_not_be_started_now_is_not_reported_as_missed(case: str) -> None:
     world = rejoined(104)
     if "HA" in case:
         world.add("vm:104", "pve02", wanted="ignored" if "ignored" in case else "stopped", running=False)
@@ -85,7 +85,7 @@ def test_no_start_is_advised_for_a_guest_of_which_only_a_replica_remains() -> No
     assert [finding.code for finding in report.findings] == ["REP-E-0026"]
 
 
-def test_a_guest_with_a_failed_start_is_reported_once() -> None:
+def test_an_onboot_guest_with_a_failed_start_is_reported_once() -> None:
     world = rejoined(104)
     answer = machine_states_answer({}, failed_starts=[failed_start(104, "no quorum")], missed_after_join=[104])
     world["pve02"].overrides["machine-states"] = answer

@@ -18,14 +18,14 @@ def check(world: World, *dead: str) -> CheckReport:
     return check_report(world.facts())
 
 
-def test_a_healthy_cluster_is_one_line() -> None:
+def test_nagios_output_for_a_healthy_cluster_is_a_single_ok_line() -> None:
     report = nagios_report(check(World(3)))
 
     assert report.line == "PVEFLEET OK - no problems found, 3 of 3 nodes read | critical=0 warning=0 nodes_read=3"
     assert (report.exit_code, report.details) == (NagiosCode.OK, ())
 
 
-def test_the_exit_code_follows_the_worst_finding() -> None:
+def test_the_nagios_exit_code_follows_the_worst_finding() -> None:
     warning = nagios_report(check(World(2)))
     assert warning.exit_code is NagiosCode.WARNING
     assert warning.line.startswith("PVEFLEET WARNING - ")
@@ -38,7 +38,7 @@ def test_the_exit_code_follows_the_worst_finding() -> None:
     assert critical.details[0].startswith("[CRITICAL] NOD-E-0001 pve02")
 
 
-def test_a_cluster_that_cannot_be_read_is_unknown_with_the_reasons() -> None:
+def test_nagios_reports_unknown_with_the_reasons_if_no_node_can_be_read() -> None:
     report = nagios_report(check(World(3), "pve01", "pve02", "pve03"))
 
     assert report.exit_code is NagiosCode.UNKNOWN
@@ -46,7 +46,7 @@ def test_a_cluster_that_cannot_be_read_is_unknown_with_the_reasons() -> None:
     assert report.details
 
 
-def test_many_long_findings_stay_within_the_limits_and_add_no_pipe() -> None:
+def test_nagios_output_for_many_long_findings_fits_the_size_limits_with_one_pipe() -> None:
     finding = LINK_DOWN.finding("a|b" * 50, "é | x\n" * 200, node="pve01", own="a", address="b")
 
     report = nagios_report(replace(check(World(3)), findings=(finding,) * 500))
@@ -61,7 +61,7 @@ def test_many_long_findings_stay_within_the_limits_and_add_no_pipe() -> None:
     assert report.details[-1].startswith(f"{500 - len(report.details) + 1} more not shown")
 
 
-def test_an_error_is_unknown_and_a_long_one_is_repeated_in_the_details() -> None:
+def test_nagios_reports_an_error_as_unknown_and_repeats_a_long_one_in_the_details() -> None:
     short = nagios_unknown(UsageError("a | b"))
     assert (short.line, short.details, short.exit_code) == ("PVEFLEET UNKNOWN - a / b", (), NagiosCode.UNKNOWN)
 

@@ -32,19 +32,19 @@ def stock_cluster() -> World:
     return world
 
 
-def test_the_installers_hosts_file_gives_no_finding() -> None:
+def test_the_installers_default_etc_hosts_causes_no_finding() -> None:
     assert codes(check_report(stock_cluster().facts(HEALTH))) == []
 
 
 @pytest.mark.parametrize("address", ["192.0.2.9", "127.0.1.1"])
-def test_a_wrong_address_for_another_node_is_still_reported(address: str) -> None:
+def test_a_node_name_that_resolves_to_a_wrong_address_on_a_peer_is_reported(address: str) -> None:
     world = stock_cluster()
     world["pve02"].overrides["names"] = (0, f"pve02 10.77.0.2\npve01 {address}\npve03\n", "")
 
     assert codes(check_report(world.facts(HEALTH))) == [("NAM-W-0002", "pve01")]
 
 
-def test_a_name_that_is_a_link_address_must_resolve() -> None:
+def test_a_node_name_used_as_a_corosync_link_address_must_resolve_on_all_nodes() -> None:
     world = stock_cluster()
     conf = world.answer("pve01", "conf-local")[1]
     assert isinstance(conf, str)
@@ -60,7 +60,7 @@ def facts_with_first_node_listed_as(world: World, name: str) -> ClusterFacts:
 
 
 @pytest.mark.parametrize("name", ["PVE01", "first"])
-def test_a_wrong_name_in_the_inventory_is_one_finding(name: str) -> None:
+def test_a_wrong_node_name_in_the_inventory_is_one_finding(name: str) -> None:
     world = cluster_with_guests()
     before = [code for code, _ in codes(check_report(facts_with_first_node_listed_as(world, "pve01")))]
     facts = facts_with_first_node_listed_as(world, name)
@@ -73,7 +73,7 @@ def test_a_wrong_name_in_the_inventory_is_one_finding(name: str) -> None:
     assert list(identity_findings(facts)) == [cause], "changes are still refused"
 
 
-def test_a_misspelled_node_that_is_unreachable_is_neither_to_be_added_nor_joined() -> None:
+def test_status_advises_setting_pve_name_for_a_misspelled_unreachable_node() -> None:
     world = World(3)
     world.kill("pve01")
 
@@ -83,7 +83,7 @@ def test_a_misspelled_node_that_is_unreachable_is_neither_to_be_added_nor_joined
     assert finding.fix.startswith('Set pve_name = "pve01" for PVE01')
 
 
-def test_an_unreachable_node_outside_the_nodelist_is_not_to_be_joined() -> None:
+def test_status_does_not_advise_joining_an_unreachable_node_outside_the_nodelist() -> None:
     world = World(3)
     world.newcomer("pve04")
     world.kill("pve04")
@@ -115,7 +115,7 @@ def test_the_clock_that_differs_from_most_nodes_is_reported(offsets: tuple[float
     assert codes(status_report(world.facts())) == [("CLK-W-0001", subject) for subject in wrong]
 
 
-def test_a_wrong_workstation_clock_is_fixed_on_the_workstation() -> None:
+def test_status_advises_fixing_the_workstation_clock_if_all_nodes_agree() -> None:
     world = World(3)
     for node in world.nodes.values():
         node.clock = 95

@@ -79,7 +79,7 @@ def test_a_new_check_reports_its_finding_live_and_from_a_recording(
     assert findings(replay(tmp_path / "new")) == [(DEGRADED, "pve02")]
 
 
-def test_a_check_that_does_not_declare_its_section_raises(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_health_check_that_reads_an_undeclared_section_raises(monkeypatch: pytest.MonkeyPatch) -> None:
     add(replace(CHECK, reads=()), monkeypatch)
 
     with pytest.raises(SectionNotRequested, match="example"):
@@ -120,7 +120,7 @@ def test_a_recording_without_the_new_section_replays_it_as_unknown(
     assert report.exit_code is ExitCode.WARNING
 
 
-def test_every_check_runs_with_only_the_sections_that_it_declares() -> None:
+def test_every_health_check_runs_with_only_the_sections_that_it_declares() -> None:
     world = Cluster(3)
     everything = world.facts(*checked_sections())
 

@@ -34,7 +34,7 @@ SUBJECTS = {
 """The subjects of each section that ``cluster.status`` does not always read."""
 
 
-def test_the_line_has_the_subjects_of_every_section_that_status_omits() -> None:
+def test_the_status_footer_lists_every_subject_that_only_cluster_check_covers() -> None:
     omitted = checked_sections().difference(STATUS_SECTIONS)
 
     listed = ONLY_IN_CHECK.partition(": ")[2].removesuffix(".").split(", ")

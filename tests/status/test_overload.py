@@ -68,7 +68,7 @@ class Watched(Wired):
 
 def watching(world: World, cap: float = 60.0) -> tuple[Fleet, Watched]:
     fleet, node = fleet_of(world), Watched(world, "pve02")
-    # The fleet has the real clock, and the world a fixed one.
+    # The fleet uses the real clock, and the cluster model uses a fixed clock.
     policy = Policy(slow_node_seconds=cap, clock_skew_seconds=inf)
     return replace(fleet, nodes=(fleet.nodes[0], node, fleet.nodes[2]), policy=policy), node
 
@@ -103,10 +103,10 @@ def test_overload_adds_only_the_load_finding_to_a_cluster_with_ha_and_replicatio
 
     after = codes(check_report(world.facts(*all_sections().values())))
 
-    assert [found for found in after if found not in before] == [("NOD-W-0015", name) for name in names]
+    assert [code for code in after if code not in before] == [("NOD-W-0015", name) for name in names]
 
 
-def test_the_load_finding_lists_the_unread_sources() -> None:
+def test_the_overload_finding_lists_the_sources_that_were_not_read() -> None:
     report = status_report(cluster_with(OVERLOADED, delay=999, sources=("pmxcfs", "quorum")).facts())
 
     assert report.findings[0].evidence == (
@@ -150,7 +150,7 @@ def test_a_short_burst_of_runnable_tasks_does_not_extend_the_timeouts() -> None:
 
 
 def test_sources_are_read_again_if_the_load_shows_only_after_they_timed_out() -> None:
-    # The double defers only for runnable tasks, so this node starts its sources with the normal timeouts.
+    # The test double defers sources only for runnable tasks, so this node starts them with the normal timeouts.
     fleet, node = watching(cluster_with("2 9.00 1 5.00 60.00", delay=10, sources=("pmxcfs",)))
 
     assert codes(status_report(fleet.facts())) == []
@@ -158,7 +158,7 @@ def test_sources_are_read_again_if_the_load_shows_only_after_they_timed_out() ->
 
 
 @pytest.mark.parametrize(("cap", "expected"), [(10.0, [("NOD-W-0015", "pve02")]), (30.0, [])])
-def test_the_policy_caps_the_wait(cap: float, expected: list[tuple[str, str]]) -> None:
+def test_slow_node_seconds_caps_the_wait_for_an_overloaded_node(cap: float, expected: list[tuple[str, str]]) -> None:
     fleet, node = watching(cluster_with(OVERLOADED, delay=12, sources=("pmxcfs",)), cap=cap)
 
     assert codes(status_report(fleet.facts())) == expected
@@ -173,18 +173,18 @@ def test_an_overloaded_node_whose_whole_script_times_out_gets_the_load_finding()
     assert codes(check_report(fleet.facts(*SECTIONS))) == [("NOD-W-0015", "pve02")]
 
 
-def test_the_extended_wait_is_shown_while_it_lasts() -> None:
+def test_the_extended_wait_for_an_overloaded_node_is_shown_while_it_lasts() -> None:
     fleet, node = watching(cluster_with(OVERLOADED))
-    moments: list[WaitSnapshot] = []
-    node.on_run = lambda: moments.append(fleet.waits.now())
+    snapshots: list[WaitSnapshot] = []
+    node.on_run = lambda: snapshots.append(fleet.waits.now())
 
     fleet.facts()
 
-    assert [moment.busy for moment in moments] == [(), (("pve02", node.timeouts[1]),)]
+    assert [snapshot.busy for snapshot in snapshots] == [(), (("pve02", node.timeouts[1]),)]
     assert fleet.waits.now().busy == ()
 
 
-def test_a_recording_keeps_the_load(tmp_path: Path) -> None:
+def test_replaying_a_recording_reproduces_the_overload_finding(tmp_path: Path) -> None:
     recording.save(cluster_with(OVERLOADED, delay=999).look(), tmp_path / "recording")
 
     facts = cluster.assemble(recording.load(tmp_path / "recording", frozenset()))

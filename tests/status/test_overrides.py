@@ -1,4 +1,4 @@
-"""Standing overrides: what somebody set for a time is a line of its own in cluster.status until it is put back."""
+"""Tests that cluster.status lists each temporary override until an operator reverts it."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.world import World
 
 
-def of_ha(world: HaWorld) -> StatusReport:
+def status_with_ha(world: HaWorld) -> StatusReport:
     return status_report(world.facts(GUESTS, HA))
 
 
-def test_a_cluster_as_it_should_be_has_none() -> None:
+def test_status_lists_no_overrides_for_a_cluster_with_normal_settings() -> None:
     assert status_report(World(3).facts()).overrides == ()
     world = HaWorld(3)
     world.add("vm:100", "pve01")
-    assert of_ha(world).overrides == ()
+    assert status_with_ha(world).overrides == ()
 
 
-def test_expected_votes_lowered_by_hand() -> None:
+def test_status_lists_manually_lowered_expected_votes_as_an_override() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
@@ -34,27 +34,27 @@ def test_expected_votes_lowered_by_hand() -> None:
     )
 
 
-def test_expected_votes_left_over_after_a_node_came_back() -> None:
+def test_status_lists_expected_votes_that_remain_lowered_after_a_node_returns() -> None:
     world = World(3)
     world.kill("pve03")
     world.expected = 2
 
-    assert [one.kind for one in status_report(world.facts()).overrides] == [OverrideKind.EXPECTED_VOTES]
+    assert [override.kind for override in status_report(world.facts()).overrides] == [OverrideKind.EXPECTED_VOTES]
 
 
-def test_disarmed_ha_and_a_node_in_maintenance() -> None:
+def test_status_lists_disarmed_ha_and_node_maintenance_as_overrides() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve01")
     world.maintenance("pve02")
     world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
-    assert of_ha(world).overrides == (
+    assert status_with_ha(world).overrides == (
         Override(OverrideKind.HA_DISARMED, ("lab",), "HA is disarmed (resource mode: freeze)"),
         Override(OverrideKind.MAINTENANCE, ("pve02",), "pve02 is in maintenance mode and drained"),
     )
 
 
-def test_one_disabled_job_and_several() -> None:
+def test_status_lists_all_disabled_replication_jobs_as_one_override() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", disable=True)
     only = status_report(world.facts(GUESTS, REPLICATION)).overrides
@@ -64,6 +64,6 @@ def test_one_disabled_job_and_several() -> None:
     assert only == (
         Override(OverrideKind.REPLICATION_DISABLED, ("100-0",), "replication job 100-0 to pve02 is disabled"),
     )
-    assert [(one.subjects, one.message) for one in both] == [
+    assert [(override.subjects, override.message) for override in both] == [
         (("100-0", "101-0"), "2 replication jobs are disabled: 100-0, 101-0")
     ]

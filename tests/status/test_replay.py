@@ -1,4 +1,4 @@
-"""Any report can be made again from a recording, byte for byte: as text and as JSON."""
+"""Tests that replaying a recording reproduces every report byte for byte, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 EVERYTHING = frozenset(all_sections().values())
 
 
-def troubled() -> Cluster:
-    """A cluster with something to say in every report: dead, hung, unreadable and refusing nodes among it."""
+def faulty_cluster() -> Cluster:
+    """Return a cluster with findings for every report, including dead, hung, unparsable and untrusted nodes."""
     world = Cluster(5)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n\n[s1]\ncores: 1\nsnaptime: 1794990000\n", status="running")
@@ -49,31 +49,31 @@ def troubled() -> Cluster:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", REPORTS)
-def test_a_report_of_a_recording_is_the_report_itself(command: str, tmp_path: Path) -> None:
-    look = troubled().look(*all_sections().values())
-    recording.save(look, tmp_path / "rec")
+def test_every_report_replayed_from_a_recording_equals_the_live_report(command: str, tmp_path: Path) -> None:
+    poll = faulty_cluster().look(*all_sections().values())
+    recording.save(poll, tmp_path / "rec")
 
-    again = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
+    replayed = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
 
     make = REPORTS[command]
-    assert printed(make(again)) == printed(make(cluster.assemble(look)))
+    assert printed(make(replayed)) == printed(make(cluster.assemble(poll)))
 
 
-def fleet_of(folder: Path) -> Any:
-    return replay_fleet(Environment({}, interactive=False), folder)
+def fleet_of(directory: Path) -> Any:
+    return replay_fleet(Environment({}, interactive=False), directory)
 
 
-def test_the_nodes_that_were_named_are_those_of_the_replay(tmp_path: Path) -> None:
-    look = troubled().look(GUESTS, GUEST_CONFIGS)
-    recording.save(look, tmp_path / "rec", named=["pve02"])
+def test_a_replay_keeps_the_node_selection_of_the_recorded_command(tmp_path: Path) -> None:
+    poll = faulty_cluster().look(GUESTS, GUEST_CONFIGS)
+    recording.save(poll, tmp_path / "rec", named=["pve02"])
 
-    again = list_guests(fleet_of(tmp_path / "rec"), "@all")
+    replayed = list_guests(fleet_of(tmp_path / "rec"), "@all")
 
-    assert [guest.vmid for guest in again.guests] == [101]
-    assert again == guest_list(cluster.assemble(look), parse("@all"), ("pve02",))
+    assert [guest.vmid for guest in replayed.guests] == [101]
+    assert replayed == guest_list(cluster.assemble(poll), parse("@all"), ("pve02",))
 
 
-def test_a_replay_shows_the_jobs_of_the_guests_that_are_asked_for(tmp_path: Path) -> None:
+def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02")
@@ -84,7 +84,7 @@ def test_a_replay_shows_the_jobs_of_the_guests_that_are_asked_for(tmp_path: Path
     assert [row.job for row in report.jobs] == ["101-0"]
 
 
-def test_the_policy_that_held_then_holds_again(tmp_path: Path) -> None:
+def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
     recording.save(world.look(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
@@ -92,28 +92,28 @@ def test_the_policy_that_held_then_holds_again(tmp_path: Path) -> None:
     fleet = fleet_of(tmp_path / "rec")
     report = replication_report(fleet.facts(REPLICATION), rpo_seconds=fleet.policy.rpo_seconds)
 
-    assert "REP-W-0012" in {one.code for one in report.findings}
+    assert "REP-W-0012" in {finding.code for finding in report.findings}
 
 
-def test_the_whole_log_of_one_job_is_kept_beside_the_look(tmp_path: Path) -> None:
+def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     recording.save(world.look(REPLICATION), tmp_path / "rec")
-    whole = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
-    recording.add_output(tmp_path / "rec", "pve01", "replication-log-100-0", whole)
+    full_log = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
+    recording.add_output(tmp_path / "rec", "pve01", "replication-log-100-0", full_log)
 
     log = read_log(fleet_of(tmp_path / "rec"), "100-0").logs[0]
 
     assert (len(log.lines), log.whole, log.node) == (50, True, "pve01")
 
 
-def test_a_recording_of_an_older_version_lacks_a_source_and_says_so(tmp_path: Path) -> None:
-    look = Cluster(2).look(GUESTS)
-    for outcome in look.outcomes:
+def test_replaying_an_older_recording_warns_about_a_missing_source(tmp_path: Path) -> None:
+    poll = Cluster(2).look(GUESTS)
+    for outcome in poll.outcomes:
         assert outcome.value is not None
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]
-    recording.save(look, tmp_path / "rec")
+    recording.save(poll, tmp_path / "rec")
 
     report = status_report(cluster.assemble(recording.load(tmp_path / "rec", frozenset())))
 
-    assert ("OUT-W-0003", "file") in [(one.code, one.subject) for one in report.findings]
+    assert ("OUT-W-0003", "file") in [(finding.code, finding.subject) for finding in report.findings]

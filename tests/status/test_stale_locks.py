@@ -64,7 +64,7 @@ def test_status_warns_about_a_stale_rollback_lock_and_advises_repeating_the_roll
         ),
     ],
 )
-def test_the_advice_ends_with_the_start_of_a_complete_onboot_guest(config: str, commands: list[str]) -> None:
+def test_stale_lock_advice_ends_with_a_start_only_for_a_complete_onboot_guest(config: str, commands: list[str]) -> None:
     (finding,) = findings_of(locked(config))
 
     assert finding.commands == tuple(f"fab {command}" for command in commands)
@@ -72,7 +72,7 @@ def test_the_advice_ends_with_the_start_of_a_complete_onboot_guest(config: str, 
 
 
 @pytest.mark.parametrize("case", ["running", "HA"])
-def test_no_start_is_advised_for_a_running_guest_or_an_ha_resource(case: str) -> None:
+def test_stale_lock_advice_omits_the_start_for_a_running_guest_or_an_ha_resource(case: str) -> None:
     world = locked("onboot: 1\nlock: backup\n", "running" if case == "running" else "stopped")
     if case == "HA":
         world.add("vm:104", "pve02", state="stopped", wanted="stopped", running=False)
@@ -93,7 +93,9 @@ def test_no_start_is_advised_for_a_running_guest_or_an_ha_resource(case: str) ->
         ("lock: fstrim\n", None),
     ],
 )
-def test_a_lock_in_use_is_not_even_a_suspect(config: str, task: tuple[str, str, int | str] | None) -> None:
+def test_a_guest_lock_that_is_in_use_is_not_suspected_of_being_stale(
+    config: str, task: tuple[str, str, int | str] | None
+) -> None:
     world = locked(config)
     if task:
         world.task(*task)
@@ -102,7 +104,7 @@ def test_a_lock_in_use_is_not_even_a_suspect(config: str, task: tuple[str, str, 
     assert findings_of(world) == []
 
 
-def test_a_console_does_not_hide_a_stale_lock() -> None:
+def test_an_open_console_task_does_not_hide_a_stale_lock() -> None:
     world = locked("lock: backup\n")
     world.task("pve02", "vncproxy", 104)
 
@@ -119,7 +121,7 @@ def test_a_lock_is_stale_only_if_every_node_that_can_hold_it_was_read(lock: str,
     assert bool(findings_of(world)) is is_stale
 
 
-def test_a_lock_is_not_reported_without_quorum() -> None:
+def test_a_guest_lock_is_not_reported_as_stale_without_quorum() -> None:
     world = locked("lock: backup\n")
     world.kill("pve01")
     world.kill("pve03")
@@ -127,14 +129,14 @@ def test_a_lock_is_not_reported_without_quorum() -> None:
     assert findings_of(world) == []
 
 
-def test_a_backup_lock_is_left_to_a_startall_that_has_not_ended() -> None:
+def test_a_backup_lock_is_not_reported_as_stale_while_startall_is_pending() -> None:
     world = locked("lock: backup\n")
     world["pve02"].overrides["machine-states"] = machine_states_answer({}, startall="waiting")
 
     assert findings_of(world) == []
 
 
-def test_the_lock_of_a_restore_test_is_left_to_the_test() -> None:
+def test_the_lock_of_an_active_restore_test_is_not_reported_as_stale() -> None:
     facts = locked("lock: create\n").facts(*STATUS_SECTIONS)
     test = Seen("", ActiveTrial("1f", 100, 104, started=True, timer_active=True))
     nodes = tuple(node.with_value(ACTIVE_RESTORE_TEST, test) for node in facts.nodes)

@@ -32,7 +32,7 @@ def findings_with(*samples: str, late: str = "pmxcfs") -> tuple[Finding, ...]:
 
 
 @pytest.mark.parametrize(("state", "command"), [(STOPPED, "systemctl restart pve-cluster"), (BLOCKED, "dmesg")])
-def test_a_pmxcfs_that_did_not_run_is_hung(state: str, command: str) -> None:
+def test_a_stopped_or_blocked_pmxcfs_on_an_overloaded_node_is_reported_as_hung(state: str, command: str) -> None:
     (finding,) = findings_with(sample(state, 100), sample(state, 130))
 
     assert finding.code == "PMX-E-0002"
@@ -40,7 +40,7 @@ def test_a_pmxcfs_that_did_not_run_is_hung(state: str, command: str) -> None:
     assert finding.commands[0].startswith(command)
 
 
-def test_a_stopped_corosync_is_hung() -> None:
+def test_a_stopped_corosync_process_on_an_overloaded_node_is_reported_as_hung() -> None:
     samples = (sample(STOPPED, uptime, daemon="corosync") for uptime in (100, 130))
 
     (finding,) = findings_with(*samples, late="quorum")
@@ -59,15 +59,15 @@ def test_a_stopped_corosync_is_hung() -> None:
         (sample(STOPPED, 100, daemon="corosync"), sample(STOPPED, 130, daemon="corosync")),
     ],
 )
-def test_a_slow_pmxcfs_is_not_hung(samples: tuple[str, ...]) -> None:
+def test_a_slow_pmxcfs_on_an_overloaded_node_is_not_reported_as_hung(samples: tuple[str, ...]) -> None:
     assert [finding.code for finding in findings_with(*samples)] == ["NOD-W-0015"]
 
 
-def test_a_pmxcfs_that_answers_is_not_hung() -> None:
+def test_a_responding_pmxcfs_is_not_reported_as_hung_despite_blocked_samples() -> None:
     assert findings_with(sample(BLOCKED, 100), sample(BLOCKED, 130), late="") == ()
 
 
-def test_the_script_for_a_busy_node_finds_a_stopped_process(tmp_path: Path) -> None:
+def test_the_poll_script_for_a_busy_node_detects_a_stopped_daemon_process(tmp_path: Path) -> None:
     script = compose_script([Source("wait", "sleep 0.05", HANGS)], WELL, slowdown=2)
     for name in ("pve-cluster.pid", "corosync.pid"):
         script = script.replace(f"/run/{name}", str(tmp_path / name))

@@ -1,4 +1,4 @@
-"""The slow sources that ``cluster.status`` reads only when the cheap ones suggest a storage fault."""
+"""Tests for the slow sources that ``cluster.status`` reads only when the cheap ones suggest a storage fault."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def keys(world: World) -> list[tuple[str, str]]:
 
 @pytest.fixture
 def world() -> World:
-    """A cluster whose share works. ``pvesm status`` would time out on pve01, so that a needless call shows."""
+    """Return a cluster with a working share. ``pvesm status`` times out on pve01, which exposes a needless call."""
     world = with_share()
     for node in world.nodes.values():
         mount_share(node, result="0 ")
@@ -47,11 +47,11 @@ def world() -> World:
     return world
 
 
-def test_a_healthy_cluster_does_not_run_pvesm(world: World) -> None:
+def test_status_does_not_run_pvesm_on_a_healthy_cluster(world: World) -> None:
     assert keys(world) == []
 
 
-def test_a_share_that_blocks_pvestatd_is_named_with_the_backup_that_waits(world: World, tmp_path: Path) -> None:
+def test_a_share_that_blocks_pvestatd_is_reported_with_the_stalled_backup_task(world: World, tmp_path: Path) -> None:
     del world["pve01"].overrides["mounts"]
     world["pve01"].overrides["statistics"] = statistics(world["pve01"], {"nas": (GIB, 0)}, age=200)
     silent_task(world, silent=70)
@@ -62,7 +62,7 @@ def test_a_share_that_blocks_pvestatd_is_named_with_the_backup_that_waits(world:
     assert list(replayed) == live
 
 
-def test_a_hung_mount_is_reported_with_the_backup_that_waits(world: World) -> None:
+def test_a_hung_mount_is_reported_with_the_stalled_backup_task(world: World) -> None:
     mount_share(world["pve01"])
     silent_task(world, silent=70)
     assert keys(world) == [("STO-W-0002", "nas"), ("TSK-W-0001", "pve01")]
@@ -85,7 +85,7 @@ def test_pvestatd_without_entries_is_stalled_unless_it_has_just_started(
     assert keys(world) == expected
 
 
-def test_a_healthy_overloaded_node_does_not_run_pvesm(world: World) -> None:
+def test_status_does_not_run_pvesm_on_an_overloaded_but_healthy_node(world: World) -> None:
     world["pve01"].load = OVERLOADED
     assert keys(world) == []
 
@@ -102,7 +102,7 @@ def test_a_healthy_overloaded_node_does_not_run_pvesm(world: World) -> None:
         (200, TIMEOUT, ["NOD-W-0015"]),
     ],
 )
-def test_missing_statistics_of_an_overloaded_node_are_checked(
+def test_status_runs_pvesm_if_an_overloaded_node_lacks_storage_statistics(
     world: World, age: int, answer: tuple[int, str, str], expected: list[str]
 ) -> None:
     node = world["pve01"]
@@ -149,7 +149,7 @@ def test_an_unmounted_share_of_an_overloaded_node_is_offline_or_unknown(
     assert keys(world) == [expected]
 
 
-def test_a_critical_report_does_not_wait_for_pvesm(world: World) -> None:
+def test_status_skips_pvesm_if_the_report_is_already_critical(world: World) -> None:
     del world["pve01"].overrides["mounts"]
     world.kill("pve03")
     assert keys(world) == [("NOD-E-0001", "pve03")]

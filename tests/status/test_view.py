@@ -1,4 +1,4 @@
-"""What an operator reads: true at every width, without colour in a pipe, nothing unseen shown as well."""
+"""Tests for the cluster.status output: line widths, colours, JSON, and the display of unknown values."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def text(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> st
     return out.getvalue()
 
 
-def faulty() -> World:
+def faulty_cluster() -> World:
     world = World(3)
     world["pve01"].vms = {100: "running", 101: "stopped"}
     world["pve02"].containers = {110: "running"}
@@ -30,8 +30,8 @@ def faulty() -> World:
     return world
 
 
-def test_the_status_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert before_next(text(status_report(faulty().facts()), monkeypatch)) == (
+def test_status_prints_the_expected_text_for_a_faulty_cluster_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert before_next(text(status_report(faulty_cluster().facts()), monkeypatch)) == (
         """\
 CRITICAL  lab: pve02 appears to be down, and 1 more
 
@@ -77,8 +77,10 @@ storages, topology, host settings, TLS, alerts, power loss.
 
 @pytest.mark.parametrize("width", [40, 60, 80, 120, 200])
 @pytest.mark.parametrize("build", [status_report, nodes_report, links_report])
-def test_no_line_is_wider_than_the_terminal(build: object, width: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    report = build(faulty().facts())  # type: ignore[operator]
+def test_no_line_of_the_status_nodes_or_links_report_is_wider_than_the_terminal(
+    build: object, width: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    report = build(faulty_cluster().facts())  # type: ignore[operator]
     # A command is never wrapped, so that it can be pasted.
     commands = {command for finding in report.findings for command in finding.commands}
     lines = [line for line in fitting(text(report, monkeypatch, width)) if line.strip() not in commands]
@@ -87,7 +89,7 @@ def test_no_line_is_wider_than_the_terminal(build: object, width: int, monkeypat
     assert not [line for line in lines if line != line.rstrip()]
 
 
-def test_a_matrix_that_does_not_fit_names_only_what_is_not_connected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_lists_only_disconnected_links_if_the_link_matrix_does_not_fit(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(32)
     world.cut.add(("pve03", 1))
 
@@ -98,7 +100,7 @@ def test_a_matrix_that_does_not_fit_names_only_what_is_not_connected(monkeypatch
     assert "link 0 pve01 -> pve03" not in printed
 
 
-def test_one_nodes_view_never_says_that_the_cluster_is_well(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_run_on_one_node_states_that_the_other_nodes_were_not_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     printed = text(status_report(World(3).facts(here="pve01")), monkeypatch)
 
     assert "No problems found from pve01; the other nodes were not checked." in printed
@@ -107,7 +109,7 @@ def test_one_nodes_view_never_says_that_the_cluster_is_well(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_nodes_without_a_cluster_have_no_quorum_or_config_version(count: int) -> None:
+def test_status_shows_no_quorum_or_config_version_for_standalone_nodes(count: int) -> None:
     world = World(0)
     for number in range(1, count + 1):
         world.newcomer(f"pve0{number}")
@@ -130,9 +132,9 @@ def test_quorum_is_unknown_while_an_unreachable_node_may_be_in_a_cluster() -> No
     assert "unknown: no node reported its quorum state" in out.getvalue()
 
 
-def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
+def test_status_json_is_one_document_with_null_for_unknown_values() -> None:
     out = io.StringIO()
-    present(status_report(faulty().facts()), as_json=True, out=out)
+    present(status_report(faulty_cluster().facts()), as_json=True, out=out)
 
     document = json.loads(out.getvalue())
     assert (document["kind"], document["version"], document["exit_code"]) == ("StatusReport", 1, 5)
@@ -142,7 +144,7 @@ def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:
     assert document["findings"][0]["code"] == "NOD-E-0001"
 
 
-def test_the_device_and_what_stands_have_lines_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_prints_separate_lines_for_the_qdevice_and_for_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(2)
     world.device = Device(states={"pve02": "Connecting"})
     world.expected = 2
@@ -167,7 +169,7 @@ qdevice  partly connected  -       -       -        192.0.2.100:5403
     )
 
 
-def test_why_a_node_was_not_read_is_said_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_prints_the_reason_for_an_unread_node_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(2)
     for name in ("pve01", "pve02"):
         world.kill(name)
@@ -175,14 +177,14 @@ def test_why_a_node_was_not_read_is_said_once(monkeypatch: pytest.MonkeyPatch) -
     assert text(status_report(world.facts()), monkeypatch).count("pve02: no answer") == 1
 
 
-def test_a_coloured_line_ends_with_its_last_word(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_coloured_status_output_equals_the_plain_output_without_escape_codes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
-    coloured = text(status_report(faulty().facts()), monkeypatch)
+    coloured = text(status_report(faulty_cluster().facts()), monkeypatch)
     monkeypatch.delenv("FORCE_COLOR")
 
     plain = re.sub(r"\x1b\[[0-9;]*m", "", coloured)
     assert plain != coloured
-    assert plain == text(status_report(faulty().facts()), monkeypatch)
+    assert plain == text(status_report(faulty_cluster().facts()), monkeypatch)
 
 
 def test_an_ok_status_states_its_scope_and_points_to_the_complete_check(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Waivers accept the usual spellings of a guest, and one that has no effect is reported with the reason."""
+"""Tests that waivers accept the usual spellings of a guest, and that an unused waiver is reported with the reason."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ def printed(report: CheckReport) -> str:
 
 @pytest.mark.parametrize("subject", ["100", "vm:100", "ct:100"])
 @pytest.mark.parametrize("typed", ["100", "vm:100", "ct:100", "VM 100"])
-def test_all_spellings_of_a_guest_are_the_same_subject(typed: str, subject: str) -> None:
+def test_a_waiver_treats_all_spellings_of_a_guest_as_the_same_subject(typed: str, subject: str) -> None:
     assert same_subject(typed, subject)
 
 
 @pytest.mark.parametrize(("typed", "subject"), [("vm:100", "1000"), ("vm:100", "100-0"), ("vm:pve01", "pve01")])
-def test_other_subjects_must_match_exactly(typed: str, subject: str) -> None:
+def test_a_waiver_subject_does_not_match_a_similar_vmid_job_or_node(typed: str, subject: str) -> None:
     assert not same_subject(typed, subject)
 
 

@@ -1,4 +1,4 @@
-"""The waivers file is complete or refused, with file, entry and key."""
+"""Tests for loading the waivers file, and for the errors that name the file and the invalid entry or key."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ expires = 2027-06-30
 """
 
 
-def test_a_complete_entry(tmp_path: Path) -> None:
+def test_load_waivers_parses_a_complete_entry(tmp_path: Path) -> None:
     path = tmp_path / "waivers.toml"
     path.write_text(GOOD)
 
@@ -29,14 +29,14 @@ def test_a_complete_entry(tmp_path: Path) -> None:
     )
 
 
-def test_a_missing_file_is_no_waivers_unless_it_was_named(tmp_path: Path) -> None:
+def test_a_missing_waivers_file_is_an_error_only_if_it_was_named_explicitly(tmp_path: Path) -> None:
     assert load_waivers(tmp_path / "waivers.toml", required=False) == ()
     with pytest.raises(UsageError):
         load_waivers(tmp_path / "waivers.toml", required=True)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "says"),
+    ("old", "new", "expected_text"),
     [
         ('owner = "ops"\n', "", "owner"),
         ('reason = "two nodes are what we have"\n', 'reason = ""\n', "reason"),
@@ -52,11 +52,13 @@ def test_a_missing_file_is_no_waivers_unless_it_was_named(tmp_path: Path) -> Non
         ("[[waiver]]", "[[waiver", "waivers.toml"),
     ],
 )
-def test_what_is_not_complete_is_refused(tmp_path: Path, old: str, new: str, says: str) -> None:
+def test_load_waivers_rejects_an_invalid_entry_and_names_the_file_and_the_problem(
+    tmp_path: Path, old: str, new: str, expected_text: str
+) -> None:
     path = tmp_path / "waivers.toml"
     path.write_text(GOOD.replace(old, new))
 
     with pytest.raises(UsageError) as caught:
         load_waivers(path, required=True)
-    assert says in caught.value.message
+    assert expected_text in caught.value.message
     assert str(path) in caught.value.message
