@@ -95,7 +95,7 @@ def test_a_replication_job_counts_as_running_only_if_pid_and_start_time_match() 
     found = rows(report_of(world))
 
     assert (found["100-0"].running, found["100-0"].next) == (True, NextRun.RUNNING)
-    assert (found["101-0"].running, found["101-0"].next) == (False, NextRun.AT), "another process of the same number"
+    assert (found["101-0"].running, found["101-0"].next) == (False, NextRun.AT), "another process has reused the PID"
 
 
 def test_a_replication_job_is_late_when_overdue_by_more_than_a_period_plus_run_time() -> None:

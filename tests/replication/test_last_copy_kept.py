@@ -202,4 +202,4 @@ def test_no_procedure_destroys_the_last_copy_of_a_guests_data(cluster: Cluster, 
 
     after = cluster.newest_complete_run()
     assert after is not None, "the last copy is gone"
-    assert AGES[after] - AGES[before] <= DAY, "what is left is much older"
+    assert AGES[after] - AGES[before] <= DAY, "the remaining copy is more than a day older"

@@ -51,7 +51,7 @@ def test_replication_status_warns_when_a_guest_was_moved_manually_to_its_target(
     report = report_of(world)
 
     assert ("REP-W-0009", "100-0") in codes(report)
-    assert "REP-E-0007" not in {code for code, _ in codes(report)}, "the scheduler turns it round within a minute"
+    assert "REP-E-0007" not in {code for code, _ in codes(report)}, "the scheduler reverses the job within a minute"
 
 
 def test_replication_status_warns_about_a_job_without_a_source_property() -> None:

@@ -85,7 +85,7 @@ def test_the_replication_table_shows_a_label_for_every_job_state(monkeypatch: py
     }.items():
         assert label in lines[job]
     assert "10 jobs: " in printed
-    assert "due 11-18 08:15" in lines["102-0"], "a late run says since when"
+    assert "due 11-18 08:15" in lines["102-0"], "a late job shows when it was due"
 
 
 def test_a_wide_replication_table_shows_the_failure_reason(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,7 +108,7 @@ def test_replication_output_fits_the_terminal_without_trailing_blanks_or_escape_
     if command != "replication.log":
         assert max(len(line) for line in lines) <= width, command
     assert not [line for line in lines if line != line.rstrip()]
-    assert not [line for line in lines if "\x1b" in line], "what an operator wrote moves no cursor"
+    assert not [line for line in lines if "\x1b" in line], "escape codes in a job comment must not be printed"
 
 
 def test_replication_log_does_not_wrap_long_lines(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -293,7 +293,7 @@ def test_walking_any_snapshot_tree_yields_each_snapshot_once_after_its_parent(
     assert sorted(entry.name for entry, _, _ in placed) == sorted(entry.name for entry in conf.snapshots)
     depths: dict[str, int] = {}
     for entry, depth, parent in placed:
-        assert depth == (0 if parent is None else depths[parent] + 1), "its parent came before"
+        assert depth == (0 if parent is None else depths[parent] + 1), "a parent precedes its children"
         assert parent in (None, entry.parent)
         depths[entry.name] = depth
 

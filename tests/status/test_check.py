@@ -138,7 +138,7 @@ def test_a_link_outage_during_the_peers_reboot_is_not_reported_as_flapping() -> 
     assert codes(world) == []
 
     set_corosync_log(world, "pve01", (-900.0, link(2, 1, "down")), (-890.0, link(2, 1, "up")), *links_down, *links_up)
-    assert codes(world) == [("LNK-W-0002", "pve01-pve02/link1")], "this one was up again before the reboot"
+    assert codes(world) == [("LNK-W-0002", "pve01-pve02/link1")], "link 1 recovered before the reboot"
     assert "went down once" in check(world).findings[0].message
 
 

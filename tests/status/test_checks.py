@@ -62,7 +62,7 @@ def test_a_dead_node_is_one_critical_finding_that_names_its_guests() -> None:
     guest = report.guests[0]
     assert (guest.vmid, guest.node, guest.state) == (100, "pve02", GuestState.UNKNOWN)
     dead = next(row for row in report.nodes if row.name == "pve02")
-    assert (dead.vms, dead.vms_running) == (1, None), "what was not seen is not shown as stopped"
+    assert (dead.vms, dead.vms_running) == (1, None), "a guest in an unknown state is not counted as stopped"
     assert dead.version is None
 
 
@@ -76,7 +76,7 @@ def test_a_node_unreachable_over_ssh_but_seen_by_its_peers_is_only_a_warning() -
     assert states(report)["pve02"] is NodeState.UNREACHED
     assert report.exit_code is ExitCode.WARNING
     row = next(row for row in report.links if (row.source, row.target) == ("pve02", "pve01"))
-    assert row.state is LinkState.UNKNOWN, "its own view was not seen"
+    assert row.state is LinkState.UNKNOWN, "the links of pve02 were not read"
 
 
 @pytest.mark.parametrize(
@@ -321,7 +321,7 @@ def test_a_node_with_an_unexpected_host_name_is_a_critical_finding() -> None:
     world["pve02"].hostname = "pve07"
     world.left.append("pve07")
 
-    assert codes(status_report(world.facts())) == [("NOD-E-0011", "pve02")], "its new directory is not left over"
+    assert codes(status_report(world.facts())) == [("NOD-E-0011", "pve02")], "the pve07 directory is not a leftover"
 
 
 @pytest.mark.parametrize(

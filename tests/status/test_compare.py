@@ -74,15 +74,13 @@ def test_compare_lists_the_changes_that_an_isolated_node_would_lose() -> None:
     assert comparison.sides[1].undone == (
         Undone("storage.cfg", None),
         Undone("user.cfg", AT[LATER]),
-    ), "what it deleted comes back, what it wrote goes; what the others wrote since is no loss of its"
+    ), "pve02 loses its deletion and its write; later writes on the other nodes are not losses"
     assert (codes(comparison), comparison.exit_code) == ([("PMX-W-0006", "pve02")], 4)
 
 
 def test_compare_reports_a_conflicting_write_as_lost_only_if_it_is_the_later_one() -> None:
-    for majority_writes, pve02_time, is_lost in ((LATER, LAST, True), (LAST, LATER, False)):
-        comparison = report(
-            partitioned((*OLD, ("user.cfg", 30, majority_writes)), (*OLD, ("user.cfg", 13, pve02_time)))
-        )
+    for majority_time, pve02_time, is_lost in ((LATER, LAST, True), (LAST, LATER, False)):
+        comparison = report(partitioned((*OLD, ("user.cfg", 30, majority_time)), (*OLD, ("user.cfg", 13, pve02_time))))
         assert bool(comparison.sides[1].undone) is is_lost
 
 
