@@ -45,7 +45,7 @@ class Command:
 
 
 @dataclass(frozen=True, slots=True)
-class Ran:
+class TimedResult:
     """The result of one measured command.
 
     Attributes:
@@ -67,7 +67,7 @@ def tool(name: str) -> Path:
     return Path(sys.executable).with_name(name)
 
 
-def run(command: Command, *, seconds: float) -> Ran:
+def run(command: Command, *, seconds: float) -> TimedResult:
     """Run *command*, and kill it after *seconds*.
 
     Raises:
@@ -109,7 +109,7 @@ def run(command: Command, *, seconds: float) -> Ran:
     if not report:
         raise BenchError(f"{command.argv[0]} could not be started: {_last_line(stderr)}")
     figures = json.loads(report)
-    result = Ran(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
+    result = TimedResult(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
     if result.exit not in command.good:
         raise BenchError(f"`{command.shown}` ended with {result.exit}: {_last_line(stderr) or _last_line(stdout)}")
     text, times = command.expected

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from benchmarks import native
-from benchmarks.commands import BenchError, Command, Ran, run, tool
+from benchmarks.commands import BenchError, Command, TimedResult, run, tool
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table
 from benchmarks.sampling import Sample
@@ -44,7 +44,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     _run_on(lab, _NODE, _CREATE_GUESTS, str(_FIRST_VMID), str(_LAST_VMID))
     native_seconds = _time_migrations(lab, [_NODE], others)
     _time_migrations(lab, others, [_NODE])
-    native.note(lab, _NODE, "qm", "pct")
+    native.install_wrappers(lab, _NODE, "qm", "pct")
     began = native.now()
     drained = _fab(lab, "node.drain")
     busy = native.seconds(lab, [_NODE], began, native.now())
@@ -78,7 +78,7 @@ def _run_on(lab: Lab, node: str, text: str, *arguments: str) -> None:
         raise BenchError(f"{node}: {err.decode(errors='replace').strip()}")
 
 
-def _fab(lab: Lab, task: str) -> Ran:
+def _fab(lab: Lab, task: str) -> TimedResult:
     argv = [tool("fab"), task, _NODE, "--yes", "--json"]
     variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(lab.hosts_toml.parent / "runs")}
     return run(Command(f"fab {task}", argv, variables=variables), seconds=_TIMEOUT)

@@ -13,7 +13,7 @@ from typing import ClassVar, TypeVar
 from benchmarks.commands import BenchError
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table, at_most
-from benchmarks.rivals import short_folder
+from benchmarks.rivals import short_temp_directory
 from benchmarks.sampling import Sample
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -61,7 +61,7 @@ def measure(plan: Plan) -> Findings:
 
 
 def _time_per_step(count: int) -> float:
-    with short_folder() as name:
+    with short_temp_directory() as name:
         cluster = _Cluster(count, Path(name))
         _Steps.cluster = cluster
         began = time.perf_counter()
@@ -74,7 +74,7 @@ def _time_per_step(count: int) -> float:
 
 def _time_resume(count: int) -> float:
     steps = _ENTRIES // 2 + 1
-    with short_folder() as name:
+    with short_temp_directory() as name:
         cluster = _Cluster(count, Path(name))
         _Steps.cluster = cluster
         cluster.acted = steps - 1

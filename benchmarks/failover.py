@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from benchmarks import native
-from benchmarks.commands import BenchError, Command, Ran, run, tool
+from benchmarks.commands import BenchError, Command, TimedResult, run, tool
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table, at_most
 from benchmarks.sampling import Sample
@@ -55,7 +55,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     last = _FIRST_VMID + _GUESTS - 1
     for number, node in enumerate(targets):
         _run_on(lab, node, _CREATE_REPLICAS, str(_FIRST_VMID + number), str(last), str(len(targets)))
-        native.note(lab, node, *_NATIVE)
+        native.install_wrappers(lab, node, *_NATIVE)
     _run_on(lab, _LOST, _CREATE_GUESTS, str(_FIRST_VMID), str(last), *targets)
     lab.kill(_LOST)
     _wait_for_membership_change(lab, targets)
@@ -109,7 +109,7 @@ def _run_on(lab: Lab, node: str, text: str, *arguments: str) -> str:
     return out.decode()
 
 
-def _fab(lab: Lab, *arguments: str) -> Ran:
+def _fab(lab: Lab, *arguments: str) -> TimedResult:
     argv = [tool("fab"), "guest.failover", "--lost", _LOST, "--guests", _VMID_RANGE, *arguments]
     variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(lab.hosts_toml.parent / "runs")}
     return run(Command("fab guest.failover", argv, variables=variables), seconds=_TIMEOUT)

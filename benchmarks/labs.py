@@ -8,7 +8,7 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError
 from benchmarks.plan import Plan
-from benchmarks.rivals import short_folder
+from benchmarks.rivals import short_temp_directory
 from lab.client import Lab
 from lab.errors import LabError
 from lab.launch import free_block
@@ -37,7 +37,7 @@ def running(nodes: int, plan: Plan, *, blank: bool = False) -> Iterator[tuple[La
     Raises:
         BenchError: the lab failed to start.
     """
-    with short_folder() as name:
+    with short_temp_directory() as name:
         directory = Path(name)
         lab = _start_lab(directory, nodes, plan, blank=blank)
         try:

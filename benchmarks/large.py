@@ -11,8 +11,8 @@ from benchmarks import worlds
 from benchmarks.commands import Command, tool
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Goal, Row, Table, at_most
-from benchmarks.rivals import short_folder
-from benchmarks.sampling import in_turns
+from benchmarks.rivals import short_temp_directory
+from benchmarks.sampling import run_alternately
 
 _REPORT_EXIT_CODES = frozenset({0, 4, 5})
 _NODES = 16
@@ -119,13 +119,13 @@ def measure(plan: Plan) -> Findings:
     """Generate each recording, and time the report that is produced from it."""
     rows: list[Row] = []
     goals: list[Goal] = []
-    with short_folder() as name:
+    with short_temp_directory() as name:
         for report in _REPORTS:
             plan.report(f"{report.name}: {report.size}")
             directory = Path(name) / str(len(rows))
             report.record(directory)
             command = _command(report, directory)
-            sample = in_turns({report.name: command}, rounds=plan.rounds, budget=plan.budget)[report.name]
+            sample = run_alternately({report.name: command}, rounds=plan.rounds, budget=plan.budget)[report.name]
             rows.append(Row(f"{report.name}: {report.size}", sample, command.shown))
             if report.limit is not None:
                 median = sample.median if sample.values else None

@@ -98,7 +98,7 @@ def _time_pvefleet_setup(lab: Lab, directory: Path) -> tuple[tuple[float, float]
     """Build the cluster with pvefleet. Return the seconds of each stage, and of the native commands within it."""
     first, second, *others = lab.names
     for name in lab.names:
-        native.note(lab, name, "pvecm")
+        native.install_wrappers(lab, name, "pvecm")
 
     def fab(hosts: str, *arguments: str) -> tuple[float, float]:
         variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(directory / "runs")}

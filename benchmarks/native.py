@@ -30,7 +30,7 @@ done
 """
 
 
-def note(lab: Lab, node: str, *names: str) -> None:
+def install_wrappers(lab: Lab, node: str, *names: str) -> None:
     """Wrap the named commands on a node, so that they log their start and end times."""
     _sh(lab, node, _INSTALL, _WRAPPER, *names)
 

@@ -6,7 +6,7 @@ from benchmarks.commands import Command, tool
 from benchmarks.labs import running
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table, at_most
-from benchmarks.sampling import in_turns
+from benchmarks.sampling import run_alternately
 
 _SMALL, _LARGE = 3, 16
 """The number of nodes in a quick run and in a full run."""
@@ -30,7 +30,7 @@ def measure(plan: Plan) -> Findings:
             good=_REPORT_EXIT_CODES,
             expected=(b'"heard": true', paths),
         )
-        sample = in_turns({"preflight": command}, rounds=plan.rounds, budget=plan.budget)["preflight"]
+        sample = run_alternately({"preflight": command}, rounds=plan.rounds, budget=plan.budget)["preflight"]
     goal = at_most(
         f"{size} nodes: `fab cluster.preflight` within {_MAX_SECONDS:g} s",
         sample.median if sample.values else None,

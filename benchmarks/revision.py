@@ -21,7 +21,7 @@ from benchmarks.commands import ROOT, BenchError, Command, run, tool
 from benchmarks.labs import running
 from benchmarks.plan import thorough
 from benchmarks.processes import STRACE, ProcessCount, count_processes
-from benchmarks.sampling import in_turns
+from benchmarks.sampling import run_alternately
 from lab.client import Lab
 
 _CHECKOUT = "this checkout"
@@ -58,7 +58,7 @@ def main() -> None:
         _start_vms(lab, options.vms)
         trees = {options.revision: export(options.revision, directory / "revision"), _CHECKOUT: ROOT}
         commands = {name: _status_command(lab, tree) for name, tree in trees.items()}
-        samples = in_turns(commands, rounds=options.rounds, budget=math.inf)
+        samples = run_alternately(commands, rounds=options.rounds, budget=math.inf)
         counts = _count_per_command(lab, commands)
     for name, sample in samples.items():
         if sample.failure:

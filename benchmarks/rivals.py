@@ -161,6 +161,6 @@ class Rivals:
         return str(self._directory / "master")
 
 
-def short_folder() -> tempfile.TemporaryDirectory[str]:
+def short_temp_directory() -> tempfile.TemporaryDirectory[str]:
     """Return a temporary directory whose path is short enough to contain a Unix socket."""
     return tempfile.TemporaryDirectory(prefix="pvefleet-bench-", ignore_cleanup_errors=True)

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from benchmarks.commands import BenchError, Command, Ran, run
+from benchmarks.commands import BenchError, Command, TimedResult, run
 
 _TIMEOUT = 90.0
 """The seconds after which one run of a command is killed."""
@@ -46,7 +46,7 @@ class Sample:
         return max(self.values)
 
 
-def in_turns(commands: Mapping[str, Command], *, rounds: int, budget: float) -> dict[str, Sample]:
+def run_alternately(commands: Mapping[str, Command], *, rounds: int, budget: float) -> dict[str, Sample]:
     """Run every command once to warm up, then *rounds* times alternately. Run a slow command at most three times.
 
     Args:
@@ -57,7 +57,7 @@ def in_turns(commands: Mapping[str, Command], *, rounds: int, budget: float) -> 
     Returns:
         The wall-clock seconds of each command. A command that fails is skipped in the remaining rounds.
     """
-    runs: dict[str, list[Ran]] = {}
+    runs: dict[str, list[TimedResult]] = {}
     failures: dict[str, str] = {}
     deadline = time.monotonic() + budget
     for number in range(rounds + 1):
@@ -79,7 +79,7 @@ def in_turns(commands: Mapping[str, Command], *, rounds: int, budget: float) -> 
     return {name: _sample(runs.get(name, []), failures.get(name, "")) for name in commands}
 
 
-def _sample(runs: list[Ran], failure: str) -> Sample:
+def _sample(runs: list[TimedResult], failure: str) -> Sample:
     if failure:
         return Sample((), failure)
     return Sample(tuple(result.seconds for result in runs), peak_mib=max(result.peak_mib for result in runs))

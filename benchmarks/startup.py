@@ -8,8 +8,8 @@ from pathlib import Path
 from benchmarks.commands import Command, run, tool
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Goal, Row, Table, at_most, ratio
-from benchmarks.rivals import short_folder
-from benchmarks.sampling import in_turns
+from benchmarks.rivals import short_temp_directory
+from benchmarks.sampling import run_alternately
 
 _STOCK = "fab --list with an empty fabfile"
 _OURS = "fab --list"
@@ -21,7 +21,7 @@ _FACTOR = 4
 def measure(plan: Plan) -> Findings:
     """Measure ``--list`` of ``fab`` and ``inv``."""
     plan.report("fab --list, inv --list")
-    with short_folder() as name:
+    with short_temp_directory() as name:
         empty = Path(name)
         (empty / "fabfile.py").write_text("")
         commands = {
@@ -30,7 +30,7 @@ def measure(plan: Plan) -> Findings:
             _OURS: Command("fab --list", [tool("fab"), "--list"]),
             "inv --list": Command("inv --list", [tool("inv"), "--list"]),
         }
-        samples = in_turns(commands, rounds=plan.rounds * _FACTOR, budget=plan.budget)
+        samples = run_alternately(commands, rounds=plan.rounds * _FACTOR, budget=plan.budget)
     rows = [Row(name, samples[name], command.shown) for name, command in commands.items()]
     loaded = _imported_heavy_libraries()
     goals = (

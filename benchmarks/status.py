@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
-from benchmarks.elsewhere import WORKS, working
+from benchmarks.dedicated_cpus import SCRIPT_SECONDS, replay_script_output
 from benchmarks.labs import logins
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Goal, Row, Table, at_least, at_most, ratio
 from benchmarks.rivals import Rivals
-from benchmarks.sampling import Sample, in_turns
+from benchmarks.sampling import Sample, run_alternately
 from lab.client import Lab
 from lab.errors import LabError
 
@@ -23,7 +23,7 @@ _GOAL_NODES = 32
 _MAX_MIB = 120.0
 _SAME_SCRIPT = "All tools run the same script on every node. Only pvefleet also parses and evaluates the output."
 _DEDICATED_CPUS = (
-    f"As above, but each node waits {WORKS:g} s and replays the script's earlier output. This removes the nodes' "
+    f"As above, but each node waits {SCRIPT_SECONDS:g} s and replays the script's earlier output. This removes the nodes' "
     "competition for the host's cores. Logins, channels and data are real."
 )
 _TIMEOUT = 90.0
@@ -42,7 +42,7 @@ def measure(lab: Lab, directory: Path, plan: Plan) -> Findings:
     if size == max(plan.sizes):
         label = f"{size} nodes with simulated dedicated CPUs"
         plan.report(f"cluster.status on {label}")
-        with working(lab, script):
+        with replay_script_output(lab, script):
             dedicated, _ = _compare_tools(lab, rivals, plan)
         tables.insert(1, Table(f"Status of {label}", dedicated, base=_OURS, remark=_DEDICATED_CPUS))
         compared.append((label, dedicated))
@@ -72,7 +72,7 @@ def _fab(lab: Lab, *arguments: str) -> Command:
 def _compare_tools(lab: Lab, rivals: Rivals, plan: Plan) -> tuple[list[Row], float | None]:
     """Return a row for `fab cluster.status` and for each other tool, and pvefleet's peak memory in MiB."""
     commands = {_OURS: _fab(lab, "cluster.status", "--json"), **rivals.script()}
-    samples = in_turns(commands, rounds=plan.rounds, budget=plan.budget)
+    samples = run_alternately(commands, rounds=plan.rounds, budget=plan.budget)
     rows = [Row(name, samples[name], command.shown) for name, command in commands.items()]
     return rows, samples[_OURS].peak_mib if samples[_OURS].values else None
 
@@ -95,7 +95,7 @@ def _login_table(lab: Lab, rivals: Rivals, plan: Plan) -> Table:
     shown = _fab(lab, "-H", "NODES", "cluster.exec", "--", "true").shown
     ours = _fab(lab, "-H", ",".join(lab.names), "cluster.exec", "--", "true")
     commands = {name: ours, **rivals.login()}
-    samples = in_turns(commands, rounds=plan.rounds, budget=plan.budget / 2)
+    samples = run_alternately(commands, rounds=plan.rounds, budget=plan.budget / 2)
     rows = [
         Row(label, samples[label], shown if label == name else command.shown) for label, command in commands.items()
     ]

@@ -76,7 +76,7 @@ class BmcService:
         """Return the current fault of a node's BMC, one of ``BMC_FAULTS``."""
         return self._faults[node]
 
-    def break_(self, node: str, fault: str) -> None:
+    def set_fault(self, node: str, fault: str) -> None:
         """Inject a fault into a node's BMC, or clear the fault with ``ok``.
 
         Raises:

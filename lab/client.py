@@ -18,7 +18,7 @@ from typing import Any
 from lab import host, processes, rootfs
 from lab.control import Client
 from lab.errors import LabError
-from lab.launch import Bubble, Listeners, launch, open_listeners
+from lab.launch import Listeners, Sandbox, launch, open_listeners
 from lab.program import LAB_PROGRAM
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
@@ -46,7 +46,7 @@ class Lab:
         disturbed: the number of faults that this object has injected or cleared.
     """
 
-    def __init__(self, state: StateDir, spec: LabSpec, sandbox: Bubble | None = None) -> None:
+    def __init__(self, state: StateDir, spec: LabSpec, sandbox: Sandbox | None = None) -> None:
         self.disturbed = 0
         self.state = state
         self.spec = spec
@@ -134,7 +134,7 @@ class Lab:
         return cls(state, LabSpec.from_json(state.spec_file.read_text()))
 
     @staticmethod
-    def lives_in(state_dir: Path) -> bool:
+    def is_running_in(state_dir: Path) -> bool:
         """Return whether a lab is running in *state_dir*."""
         return StateDir(Path(state_dir).absolute()).alive()
 
@@ -165,9 +165,9 @@ class Lab:
             wait_for_exit = _exit_waiter(sandbox_pid, stack)
             with contextlib.suppress(LabError, TimeoutError):
                 self._client.ask("down", within=5)
-            if not self.state.wait_gone(_DOWN_SECONDS):
+            if not self.state.wait_until_stopped(_DOWN_SECONDS):
                 os.kill(sandbox_pid, signal.SIGKILL)
-                if not self.state.wait_gone(_DOWN_SECONDS):
+                if not self.state.wait_until_stopped(_DOWN_SECONDS):
                     raise LabError(f"the lab in {self.state.path} (pid {sandbox_pid}) did not stop")
             # A process releases its locks shortly before it exits.
             wait_for_exit(_DOWN_SECONDS)

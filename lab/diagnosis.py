@@ -14,7 +14,7 @@ _LINES = 12
 _UNITS = ("corosync", "pve-cluster", "storage-vm")
 
 
-def written(site: Site, file: Path) -> str:
+def write_report(site: Site, file: Path) -> str:
     """Write the status and the logs of every node to a file, to help diagnose a failed start.
 
     Args:

@@ -72,7 +72,7 @@ ORDERS: dict[str, Callable[..., object]] = {
 """The handler of each order. A handler takes the lab, followed by the order's arguments as strings."""
 
 
-def obey(lab: Lab, order: Sequence[str]) -> None:
+def run_order(lab: Lab, order: Sequence[str]) -> None:
     """Run an order, given as its name followed by its arguments.
 
     Raises:
@@ -103,7 +103,7 @@ def main(directory: str, spec: str = "") -> None:
     _respond()
     for line in sys.stdin:
         try:
-            obey(lab, json.loads(line))
+            run_order(lab, json.loads(line))
         except LabError as error:
             _respond(error)
         else:

@@ -14,7 +14,7 @@ from lab import host, state
 from lab.errors import LabError, TimedOut
 from lab.machine import Machine
 from lab.site import Site
-from lab.spec import LINKS, SMALL, SSH_PORT, LabSpec
+from lab.spec import LINKS, MAX_SMALL_LAB_NODES, SSH_PORT, LabSpec
 
 HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
 _POLL_SECONDS = 0.1
@@ -40,7 +40,7 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
         nodes += ["  node {", *fields, "  }"]
     interfaces = [line for link in spec.rings for line in ("  interface {", f"    linknumber: {link}", "  }")]
     # At corosync's default rate of 20 per second, the join messages of 32 nodes saturate two cores indefinitely.
-    join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > SMALL else []
+    join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > MAX_SMALL_LAB_NODES else []
     # By default, the token rotates 30 times after each message before it is held. Accelerated daemons send many
     # messages.
     token_hold = ["  seqno_unchanged_const: 3"] if spec.haste > 1 else []
@@ -138,7 +138,7 @@ def node_record(spec: LabSpec, machine: Machine, authorized_key: str) -> dict[st
         "ha_scale": spec.ha_scale,
         "haste": spec.haste,
         "token": spec.token_ms,
-        "spare": not spec.protects,
+        "spare": not spec.has_ha_guests,
         "peers": [{"name": node.name, "links": [node.address(link) for link in LINKS]} for node in spec.members],
     }
 
@@ -191,7 +191,7 @@ def _check_node(machine: Machine, spec: LabSpec) -> str:
     return "" if _sshd_responds(machine) else "does not respond to SSH"
 
 
-def lacking_votes(machine: Machine, nodes: int) -> str:
+def votes_problem(machine: Machine, nodes: int) -> str:
     """Return an empty string if a node counts *nodes* votes, whether or not it is quorate; otherwise the problem."""
     text = machine.run(["corosync-quorumtool", "-s"], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)

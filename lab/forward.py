@@ -17,7 +17,7 @@ from lab.spec import SSH_PORT
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _MAX_PENDING_BYTES = 65536
-HELD_MOST = 64
+MAX_CONNECTIONS = 64
 
 
 @dataclass(slots=True, eq=False)
@@ -40,7 +40,7 @@ class Route:
     listener: socket.socket
     port: int = SSH_PORT
     cut: bool = False
-    joints: list[Relay] = field(default_factory=list)
+    relays: list[Relay] = field(default_factory=list)
 
 
 class Relay:
@@ -55,9 +55,9 @@ class Relay:
 
     def opened(self) -> None:
         """Register a new client. At the limit, reset the oldest connection: clients pile up while a node is down."""
-        self.route.joints.append(self)
-        if len(self.route.joints) > HELD_MOST:
-            self.route.joints[0].reset()
+        self.route.relays.append(self)
+        if len(self.route.relays) > MAX_CONNECTIONS:
+            self.route.relays[0].reset()
         self.update()
 
     def update(self) -> None:
@@ -86,15 +86,15 @@ class Relay:
         """Cancel a pending connection attempt, and remove this relay from its route."""
         if self._connecting is not None:
             self._connecting.cancel()
-        if self in self.route.joints:
-            self.route.joints.remove(self)
+        if self in self.route.relays:
+            self.route.relays.remove(self)
 
 
 class _Side(asyncio.Protocol):
     """One of the two connections of a relay."""
 
     def __init__(self, relay: Relay) -> None:
-        self.joint = relay
+        self.relay = relay
         self.other: _Side
         self.transport: asyncio.Transport | None = None
         self._pending = bytearray()
@@ -108,18 +108,18 @@ class _Side(asyncio.Protocol):
         for option, value in ((socket.TCP_KEEPIDLE, 120), (socket.TCP_KEEPINTVL, 30), (socket.TCP_KEEPCNT, 6)):
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        if self is self.joint.outer:
-            self.joint.opened()
+        if self is self.relay.outer:
+            self.relay.opened()
         elif self.other.transport is None or self.other.transport.is_closing():
             transport.close()
         else:
-            self.joint.update()
+            self.relay.update()
         # Up to Python 3.11.2, asyncio starts reading after this method even if reading was paused, so update again.
-        asyncio.get_running_loop().call_soon(self.joint.update)
+        asyncio.get_running_loop().call_soon(self.relay.update)
 
     def flush_pending(self) -> None:
         """Forward the data that the other side received before this side was connected, or while the route was cut."""
-        if self.transport is None or self.joint.route.cut:
+        if self.transport is None or self.relay.route.cut:
             return
         if self.other._pending:
             self.transport.write(bytes(self.other._pending))
@@ -128,7 +128,7 @@ class _Side(asyncio.Protocol):
             self.transport.write_eof()
 
     def data_received(self, data: bytes) -> None:
-        if self.other.transport is None or self.joint.route.cut:
+        if self.other.transport is None or self.relay.route.cut:
             # Data can still arrive if reading began, or the connection was made, just before the cut.
             self._pending += data
             self.update_reading()
@@ -145,11 +145,11 @@ class _Side(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         if error is not None:
-            self.joint.reset()
+            self.relay.reset()
             return
         if self.other.transport is not None:
             self.other.transport.close()
-        self.joint.forget()
+        self.relay.forget()
 
     def pause_writing(self) -> None:
         self._full = True
@@ -163,7 +163,7 @@ class _Side(asyncio.Protocol):
         """Resume reading, or pause it so that incoming data stays in the kernel's buffers."""
         if self.transport is None or self.transport.is_closing():
             return
-        waiting = self.joint.route.cut and self.other.transport is not None
+        waiting = self.relay.route.cut and self.other.transport is not None
         if waiting or self.other._full or len(self._pending) > _MAX_PENDING_BYTES:
             self.transport.pause_reading()
         else:
@@ -202,7 +202,7 @@ class Forwarder:
         for server in self._servers:
             server.close()
         for route in self.routes:
-            for relay in list(route.joints):
+            for relay in list(route.relays):
                 relay.reset()
         # Closed transports release their sockets in the next iteration of the event loop.
         await asyncio.sleep(0)
@@ -218,7 +218,7 @@ class Forwarder:
         for route in self.routes:
             if route.node == node and route.link in links:
                 route.cut = cut
-                for relay in list(route.joints):
+                for relay in list(route.relays):
                     relay.update()
 
     def cut_links(self, node: str) -> tuple[int, ...]:

@@ -16,7 +16,7 @@ _WATCHDOG_SECONDS = 10.0
 _MIN_WATCHDOG_SECONDS = 5.0
 
 
-def attend(site: Site) -> None:
+def start_monitor(site: Site) -> None:
     """Start a thread that monitors the nodes for watchdog expiry and reboot requests."""
     watchdog_timeout = max(_MIN_WATCHDOG_SECONDS, _WATCHDOG_SECONDS * site.spec.ha_scale)
     threading.Thread(target=_monitor, args=(site, watchdog_timeout), name="hardware", daemon=True).start()

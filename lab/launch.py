@@ -27,7 +27,7 @@ _reservations: dict[int, socket.socket] = {}
 
 
 @dataclass(slots=True)
-class Bubble:
+class Sandbox:
     """A handle on the lab's outer process. Closing ``owner`` without calling ``release`` stops the lab."""
 
     process: subprocess.Popen[bytes]
@@ -113,7 +113,7 @@ def launch(
     report: Callable[[str], None],
     *,
     image: Path | None = None,
-) -> Bubble:
+) -> Sandbox:
     """Start the sandbox and report its progress until it is ready. *image* is the boot image of the storage VMs."""
     read_end, report_end = os.pipe()
     owner_end, owner = os.pipe()
@@ -131,7 +131,7 @@ def launch(
     path = f"{os.environ.get('PATH', '')}:{host.SEARCH_PATH}"
     with state_dir.log.open("wb") as log:
         process = subprocess.Popen(
-            [*argv, sys.executable, "-m", "lab.bubble", json.dumps(config)],
+            [*argv, sys.executable, "-m", "lab.sandbox", json.dumps(config)],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -151,7 +151,7 @@ def launch(
         process.kill()
         process.wait()
         raise
-    return Bubble(process, owner)
+    return Sandbox(process, owner)
 
 
 def _wait_until_ready(read_end: int, state_dir: StateDir, report: Callable[[str], None]) -> None:

@@ -10,7 +10,7 @@ _PR_CAPBSET_DROP = 24
 _CAP_SYS_NICE = 23
 
 
-def give_up_real_time() -> None:
+def drop_real_time_priority() -> None:
     """Prevent all programs that this process starts from running at real-time priority.
 
     corosync requests real-time priority and continues without it, as it does for an unprivileged user. With a few
@@ -25,7 +25,7 @@ def give_up_real_time() -> None:
         raise OSError(error, f"prctl: {os.strerror(error)}")
 
 
-def open_many_files() -> None:
+def raise_open_file_limit() -> None:
     """Raise the limit on open files to the hard limit, because each forwarded connection needs two descriptors."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

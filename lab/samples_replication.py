@@ -9,7 +9,7 @@ from lab import guests
 from lab.errors import LabError
 from lab.machine import Machine
 from lab.site import Site
-from lab.spec import SMALL, LabSpec
+from lab.spec import MAX_SMALL_LAB_NODES, LabSpec
 
 _TIMEOUT = 90
 # A job needs the host keys of both nodes in /etc/pve. Each node writes its key there after it has booted.
@@ -102,7 +102,7 @@ def make(site: Site) -> int:
         LabError: a command failed.
     """
     spec, machines = site.spec, list(site.machines.values())
-    job_commands = jobs(spec) if spec.nodes <= SMALL else []
+    job_commands = jobs(spec) if spec.nodes <= MAX_SMALL_LAB_NODES else []
     if not job_commands:
         return 0
     waits = [_WAIT_FOR_GUEST.format(guest=job.guest) for job in _JOBS if job.guest in node_index_by_vmid(spec)]

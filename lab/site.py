@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from lab import bmc, lies, load, packages
+from lab import bmc, load, packages, simulated_output
 from lab.errors import LabError
 from lab.forward import Forwarder
 from lab.machine import DISK_SIZE, DISK_SIZE_WITH_POOL, Machine
@@ -136,7 +136,7 @@ class Site:
             "hung": machine.hung,
             "delay": load.delay(machine.root),
             "uninstalled": list(packages.removed(machine.root)),
-            **asdict(lies.told(machine.root)),
+            **asdict(simulated_output.read_simulation(machine.root)),
         }
 
     def kill(self, node: str) -> None:
@@ -182,19 +182,21 @@ class Site:
     def bmc_fault(self, node: str, fault: str) -> None:
         """Inject one of ``lab.spec.BMC_FAULTS`` into a node's BMC; ``ok`` clears the fault."""
         self.machine(node)
-        self._bmcs.break_(node, fault)
+        self._bmcs.set_fault(node, fault)
 
     def skew(self, node: str, seconds: float) -> None:
         """Offset the output of a node's `date` command by *seconds*; 0 clears the offset."""
         root = self.machine(node).root
         with self.changing:
-            lies.tell(root, replace(lies.told(root), date_skew=seconds))
+            simulated_output.apply_simulation(root, replace(simulated_output.read_simulation(root), date_skew=seconds))
 
     def latency(self, node: str, milliseconds: float | None) -> None:
         """Make a node's `ping` report this round-trip time; None clears the fault."""
         root = self.machine(node).root
         with self.changing:
-            lies.tell(root, replace(lies.told(root), ping_ms=milliseconds))
+            simulated_output.apply_simulation(
+                root, replace(simulated_output.read_simulation(root), ping_ms=milliseconds)
+            )
 
     def slow(self, node: str, seconds: float) -> None:
         """Make a node report an overload and delay its status commands; 0 ends the fault."""

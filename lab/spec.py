@@ -15,7 +15,7 @@ QNETD, QNETD_ID = "qnetd", 250
 MIN_NODES, MAX_NODES = 2, 32
 # Up to this number of nodes, corosync has the settings of a real cluster, except for its token timeout. Larger labs are
 # tuned to use less CPU time.
-SMALL = 8
+MAX_SMALL_LAB_NODES = 8
 MIN_BLOCK, MAX_BLOCK = 2, 254
 SSH_PORT = 22
 OUTSIDE_PORT = 2222
@@ -133,8 +133,8 @@ class LabSpec:
             raise LabError(f"a lab has at most {MAX_OSDS} OSDs on each node, not {self.ceph}")
         if self.ceph and self.blank:
             raise LabError("Ceph needs a cluster, so a blank lab cannot have it")
-        if self.zfs and self.nodes > SMALL:
-            raise LabError(f"a lab with real ZFS has at most {SMALL} nodes, not {self.nodes}")
+        if self.zfs and self.nodes > MAX_SMALL_LAB_NODES:
+            raise LabError(f"a lab with real ZFS has at most {MAX_SMALL_LAB_NODES} nodes, not {self.nodes}")
 
     @property
     def token_ms(self) -> int:
@@ -142,14 +142,14 @@ class LabSpec:
         return max(3000 if self.ceph or self.zfs else 1000, 125 * self.nodes) if self.token is None else self.token
 
     @property
-    def protects(self) -> bool:
+    def has_ha_guests(self) -> bool:
         """Whether some sample guests are added to HA when the lab starts."""
-        return self.ha and self.guests > 0 and not self.blank and self.nodes <= SMALL
+        return self.ha and self.guests > 0 and not self.blank and self.nodes <= MAX_SMALL_LAB_NODES
 
     @property
     def ha_scale(self) -> float:
         """The factor applied to HA delays. A large lab uses the real delays, to limit the load of the HA rounds."""
-        return self.scale if self.nodes <= SMALL else max(1.0, self.scale)
+        return self.scale if self.nodes <= MAX_SMALL_LAB_NODES else max(1.0, self.scale)
 
     @property
     def suite(self) -> str:

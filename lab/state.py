@@ -136,7 +136,7 @@ class StateDir:
         finally:
             os.close(descriptor)
 
-    def wait_gone(self, seconds: float) -> bool:
+    def wait_until_stopped(self, seconds: float) -> bool:
         """Wait until the lab has stopped. Return False if it is still running after *seconds*."""
         deadline = time.monotonic() + seconds
         while self.alive():

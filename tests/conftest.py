@@ -30,7 +30,7 @@ os.environ["TZ"] = "UTC"
 time.tzset()
 
 # These modules contain assertions, whose failure messages must show the compared values.
-pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
+pytest.register_assert_rewrite("tests.lab.pve.captures", "tests.support")
 
 pytest_plugins = ["tests.runner.plugin", "tests.support.real_time"]
 

@@ -43,7 +43,7 @@ def _list_accounts(_args: list[str], _options: Options) -> int:
 
 
 def _register(args: list[str], options: Options) -> int:
-    arguments.count(args, "pvenode acme account register [<name>] <contact> [OPTIONS]", least=1, most=2)
+    arguments.check_count(args, "pvenode acme account register [<name>] <contact> [OPTIONS]", least=1, most=2)
     name, contact = args if len(args) == 2 else ("default", args[0])
     directory = options.get("directory", "")
     if not directory:
@@ -89,7 +89,7 @@ def _prompt_for_binding() -> tuple[str, str]:
 
 def _run_task(kind: str, work: tasks.Body) -> int:
     """Run a task, print its status as `pvenode` does, and return the exit code."""
-    status = tasks.status_of(kind, "", work, tag="pvenode")
+    status = tasks.run_for_status(kind, "", work, tag="pvenode")
     print(f"Task {status}")
     return 0 if status == "OK" else 255
 
@@ -118,7 +118,7 @@ def _save_plugins(configured: dict[str, tuple[str, dict[str, str]]]) -> None:
 
 
 def _add_plugin(args: list[str], options: Options) -> int:
-    arguments.count(args, "pvenode acme plugin add <type> <id> [OPTIONS]", least=2)
+    arguments.check_count(args, "pvenode acme plugin add <type> <id> [OPTIONS]", least=2)
     kind, name = args
     configured = plugins()
     if name in configured:
@@ -179,7 +179,7 @@ def _load_account(name: str) -> dict[str, Any]:
 
 
 def _order(_args: list[str], options: Options) -> int:
-    if pvenode.custom()[0].exists() and options.get("force", "0") == "0":
+    if pvenode.custom_certificate_files()[0].exists() and options.get("force", "0") == "0":
         raise CommandError(
             "400 Parameter verification failed.\nforce: Custom certificate exists but 'force' is not set."
         )
@@ -187,7 +187,7 @@ def _order(_args: list[str], options: Options) -> int:
 
 
 def _renew(_args: list[str], _options: Options) -> int:
-    if not pvenode.custom()[0].exists():
+    if not pvenode.custom_certificate_files()[0].exists():
         raise CommandError("No current (custom) certificate found, please order a new certificate!")
     return _issue("acmerenew")
 
@@ -208,7 +208,7 @@ def _issue(kind: str) -> int:
                 raise CommandError(f"validating challenge '{directory}' failed - status: invalid")
             print(f"Status is 'valid', domain '{domain}' OK!", flush=True)
         print("\nAll domains validated!\n\nCreating CSR\nChecking order status\nvalid!\n\nDownloading certificate")
-        chain, key = certificates.of_another_authority(list(domains), _ISSUERS[directory])
+        chain, key = certificates.issue_from_external_ca(list(domains), _ISSUERS[directory])
         print("Setting pveproxy certificate and key", flush=True)
         pvenode.install(chain, key, force=True)
         pvenode.reload_proxy()
@@ -218,14 +218,14 @@ def _issue(kind: str) -> int:
 
 def _revoke(_args: list[str], _options: Options) -> int:
     name, _ = _read_domains()
-    certificate, _ = pvenode.custom()
+    certificate, _ = pvenode.custom_certificate_files()
     if not certificate.exists():
         raise CommandError(f"can't open '{certificate}' - No such file or directory", errno.ENOENT)
 
     def work(_task: tasks.Task) -> None:
         _load_account(name)
         print("Revoking old certificate\nDeleting certificate files", flush=True)
-        for path in pvenode.custom():
+        for path in pvenode.custom_certificate_files():
             path.unlink(missing_ok=True)
         pvenode.reload_proxy("Restarting pveproxy to revert to self-signed certificates")
 

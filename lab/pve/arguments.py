@@ -22,7 +22,7 @@ def split(argv: list[str]) -> tuple[list[str], dict[str, str]]:
     return args, options
 
 
-def count(args: list[str], usage: str, *, least: int, most: int | None = None) -> None:
+def check_count(args: list[str], usage: str, *, least: int, most: int | None = None) -> None:
     """Check the number of positional arguments.
 
     Raises:

@@ -27,7 +27,7 @@ def node_files(name: str) -> tuple[Path, Path]:
     return directory / "pve-ssl.pem", directory / "pve-ssl.key"
 
 
-def make_authority() -> None:
+def make_ca() -> None:
     """Create the cluster CA unless it exists. The caller must hold a cluster-wide lock.
 
     Raises:
@@ -66,7 +66,7 @@ def make_node_certificate(name: str, domain: str, address: str, *, force: bool) 
     _create_in_cfs(["-subj", subject, "-days", str(NODE_DAYS), *signing, *extensions], certificate, key)
 
 
-def of_another_authority(names: list[str], issuer: str) -> tuple[str, str]:
+def issue_from_external_ca(names: list[str], issuer: str) -> tuple[str, str]:
     """Return a certificate chain and its key, as an ACME CA issues them. The CA's certificate is last in the chain.
 
     Args:

@@ -31,7 +31,7 @@ def run(command: Callable[[], int]) -> int:
     A closed output pipe (`qm list | head -1`) gives exit code 141 without a message.
     """
     try:
-        require()
+        require_pmxcfs()
         code = command()
         sys.stdout.flush()
     except CommandError as error:
@@ -72,7 +72,7 @@ def _decoded(data: bytes) -> str:
         return data.decode("latin-1")
 
 
-def require() -> None:
+def require_pmxcfs() -> None:
     """Contact pmxcfs, as every PVE command does at startup. The call hangs if pmxcfs hangs.
 
     Raises:
@@ -133,7 +133,7 @@ def log(message: str, *, tag: str) -> None:
     syslog.syslog(syslog.LOG_INFO, f"<root@pam> {message}")
 
 
-def replace_by(argv: list[str]) -> NoReturn:
+def exec_program(argv: list[str]) -> NoReturn:
     """Replace this process by another program, as `pvecm status` does with corosync-quorumtool."""
     sys.stdout.flush()
     os.execvp(argv[0], argv)

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from .cfs import CommandError
 
-_TOP = Path("/var/lib/pvelab/volumes")
-PLACES = {"lvmthin": "vgname", "rbd": "pool"}
+_ROOT = Path("/var/lib/pvelab/volumes")
+POOL_OPTIONS = {"lvmthin": "vgname", "rbd": "pool"}
 """The storage types without a path, each with the option that names its volume group or pool."""
-TYPES = (*PLACES, "btrfs")
+TYPES = (*POOL_OPTIONS, "btrfs")
 """The storage types that can roll back to any snapshot and keep the newer snapshots."""
 _NAMES = {"lvmthin": "snap_{}_{}", "rbd": "{}@{}", "btrfs": "{}@{}"}
 _ERRORS = {
@@ -27,9 +27,9 @@ _ERRORS = {
 _NOT_FOUND = "not found"
 
 
-def folder(kind: str, options: dict[str, str]) -> Path:
+def volume_directory(kind: str, options: dict[str, str]) -> Path:
     """Return the directory that holds the volumes of a storage whose type is in :data:`POOL_OPTIONS`."""
-    return _TOP / kind / options.get(PLACES[kind], "rbd")
+    return _ROOT / kind / options.get(POOL_OPTIONS[kind], "rbd")
 
 
 def name(kind: str, volume: str, snapshot: str) -> str:
@@ -59,7 +59,7 @@ def drop(kind: str, volume: Path, snapshot: Path) -> None:
     shutil.rmtree(snapshot) if snapshot.is_dir() else snapshot.unlink()
 
 
-def go_back(kind: str, volume: Path, snapshot: Path) -> None:
+def roll_back(kind: str, volume: Path, snapshot: Path) -> None:
     """Roll a volume back to a snapshot. LVM-thin removes the volume before it checks that the snapshot exists.
 
     Raises:
@@ -78,7 +78,7 @@ def main(argv: list[str]) -> int:
     """List the volumes of a group as `lvs --noheadings -o lv_name GROUP` does, or of a pool as `rbd -p POOL ls -l`."""
     is_lvs = Path(sys.argv[0]).name == "lvs"
     pool = argv[-1] if is_lvs else argv[argv.index("-p") + 1] if "-p" in argv else "rbd"
-    directory = _TOP / ("lvmthin" if is_lvs else "rbd") / pool
+    directory = _ROOT / ("lvmthin" if is_lvs else "rbd") / pool
     if not directory.is_dir():
         message = f'Volume group "{pool}" not found' if is_lvs else f"rbd: error opening pool '{pool}'"
         print(f"  {message}" if is_lvs else message, file=sys.stderr)

@@ -55,7 +55,7 @@ def load(kind: Kind, vmid: int, code: int = 2) -> Options:
 
 def vmid(args: list[str], usage: str) -> int:
     """Parse the VMID from the only positional argument."""
-    arguments.count(args, usage, least=1)
+    arguments.check_count(args, usage, least=1)
     return arguments.vmid(args[0], usage)
 
 

@@ -14,7 +14,7 @@ _NEEDS_ESCAPE = re.compile(r"[\x00-\x1f%:\x7f]|[^\x00-\x7f]")
 _ESCAPE = re.compile(r"(?:%[0-9a-fA-F]{2})+")
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 _MOUNT = re.compile(r"rootfs|mp\d+")
-OWN_KEYS = frozenset(
+SECTION_LOCAL_KEYS = frozenset(
     {
         *("snaptime", "parent", "snapstate", "vmstate", "description", "lock"),
         *("runningmachine", "runningcpu", "running-nets-host-mtu"),

@@ -27,7 +27,7 @@ def set_command_line(args: list[str]) -> None:
     ctypes.CDLL(None).prctl(PR_SET_NAME, args[0].rpartition("/")[2].encode(), 0, 0, 0)
 
 
-class Machine:
+class VmState:
     """The state of a VM.
 
     Attributes:
@@ -75,7 +75,7 @@ class Machine:
 class Server:
     """A socket with at most one accepted client. Further clients wait in the kernel's queue."""
 
-    def __init__(self, path: Path, machine: Machine) -> None:
+    def __init__(self, path: Path, machine: VmState) -> None:
         self.machine, self.is_monitor = machine, path.suffix == ".qmp"
         path.unlink(missing_ok=True)
         self.listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -119,7 +119,7 @@ class Server:
 
 def serve(path: Path) -> None:
     """Answer QMP at *path*, and the guest agent next to it, until the VM is shut down."""
-    vm = Machine()
+    vm = VmState()
     servers = [Server(path.with_suffix(".qga"), vm), Server(path, vm)]
     while not vm.ended:
         for server in select.select(servers, [], [])[0]:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from . import quick
+from . import fast_paths
 from .ceph_config import ALWAYS_ON_MODULES
 from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
@@ -275,9 +275,9 @@ def _install_commands(root: Path, names: Sequence[str]) -> None:
         path = root / ("usr/sbin" if name in IN_SBIN else "usr/bin") / name
         module = MODULES.get(command, command.replace("-", "_"))
         text = _shim(module, arguments)
-        if name in quick.COMMANDS:
+        if name in fast_paths.COMMANDS:
             _write(root / LIB / name, text, 0o755)
-            text = quick.front(name, f"/{LIB}/{name}")
+            text = fast_paths.wrapper_script(name, f"/{LIB}/{name}")
         _write(path, text, 0o755)
 
 

@@ -82,7 +82,7 @@ def _parse_options(argv: list[str]) -> tuple[dict[str, list[str]], set[str]]:
     return values, flags
 
 
-def query(argv: list[str], now: float) -> Query:
+def parse_query(argv: list[str], now: float) -> Query:
     """Parse a command line into a query.
 
     Raises:
@@ -128,7 +128,7 @@ def _limit_to_boot(request: Query, which: str) -> None:
         request.until = min(request.until, boots[index + 1][1])
 
 
-def short(record: Record, form: str = "short", utc: bool = False, only: frozenset[str] = frozenset()) -> str:
+def format_record(record: Record, form: str = "short", utc: bool = False, only: frozenset[str] = frozenset()) -> str:
     """Format a record as journalctl does in the output mode *form*."""
     date = time.gmtime(record.when) if utc else time.localtime(record.when)
     micros = round(record.when * 1e6) % 1_000_000
@@ -173,7 +173,7 @@ def _fields(record: Record) -> dict[str, str]:
 
 def _print(records: list[Record], request: Query) -> None:
     for record in records:
-        print(short(record, request.output, "utc" in request.flags, request.fields))
+        print(format_record(record, request.output, "utc" in request.flags, request.fields))
     sys.stdout.flush()
 
 
@@ -199,7 +199,7 @@ def _list_boots(request: Query) -> None:
 def main(argv: list[str]) -> int:
     """Run one journalctl command."""
     try:
-        request = query(argv, time.time())
+        request = parse_query(argv, time.time())
     except ValueError as error:
         print(str(error), file=sys.stderr)
         return 1

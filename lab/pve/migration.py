@@ -14,13 +14,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from . import arguments, cfs, guest_config, guests, identity, locking, migration_scan, parcel, storage, tasks
+from . import arguments, cfs, guest_config, guests, identity, locking, migration_scan, storage, tasks, volume_stream
 from .cfs import CommandError
 from .guest_cli import Command, Options, load, program, refuse_locked
 from .guest_config import GuestConfig
 from .guests import QEMU, Kind
 from .layout import ETC_PVE, node_name
-from .migration_scan import Found
+from .migration_scan import LocalVolume
 from .replication import config, run, state, volumes
 from .replication.remote import Remote, address
 from .replication.state import Due
@@ -40,7 +40,7 @@ def migrate(kind: Kind) -> Command:
     usage = f"{program(kind)} migrate <vmid> <target> [OPTIONS]"
 
     def command(args: list[str], options: Options) -> int:
-        arguments.count(args, usage, least=2)
+        arguments.check_count(args, usage, least=2)
         vmid, target = arguments.vmid(args[0], usage), args[1]
         live = {"online", "restart"} & options.keys()
         cfs.require_quorum()
@@ -63,7 +63,7 @@ def migrate(kind: Kind) -> Command:
     return command
 
 
-def by_ha(kind: Kind, vmid: int, target: str, start: Callable[[], None]) -> bool:
+def migrate_for_ha(kind: Kind, vmid: int, target: str, start: Callable[[], None]) -> bool:
     """Migrate a guest as the LRM does, and return whether the migration succeeded.
 
     Missing volumes are skipped, so a guest that HA has recovered here without its local disks can be moved back.
@@ -73,7 +73,7 @@ def by_ha(kind: Kind, vmid: int, target: str, start: Callable[[], None]) -> bool
         start: the callback that starts the guest on the target if it was running here.
     """
     migration = _Migration(kind, vmid, target, local_disks=True, start=start)
-    return tasks.status_of(_TASKS[kind.name], str(vmid), migration.work, tag="pve-ha-lrm") == "OK"
+    return tasks.run_for_status(_TASKS[kind.name], str(vmid), migration.work, tag="pve-ha-lrm") == "OK"
 
 
 def _require_replication_target(vmid: int, target: str) -> None:
@@ -111,7 +111,7 @@ class _Migration:
         with locking.guest(self._vmid, 10):
             try:
                 full_config = guest_config.load(self._kind, self._vmid)
-                migration_scan.refuse(self._kind, full_config, self._target, running=self._running)
+                migration_scan.check_local_resources(self._kind, full_config, self._target, running=self._running)
                 self._connect()
                 if identity.is_enabled() and (self._kind is not QEMU or identity.uid_of(full_config.to_text())):
                     identity.refuse_older_target(self._target, self._remote.run(["pveversion"], _log))
@@ -184,7 +184,7 @@ class _Migration:
         for disk in unreplicated:
             storage.free(disk.volume, ZfsPlugin())
 
-    def _scan(self, full_config: GuestConfig, *, job: bool) -> list[Found]:
+    def _scan(self, full_config: GuestConfig, *, job: bool) -> list[LocalVolume]:
         """Log and return the local volumes to migrate.
 
         Raises:
@@ -218,7 +218,7 @@ class _Migration:
             time.sleep(0.05)
         run.run_locked(Due(due.job, due.entry, 0, self._kind.name), int(time.time()), verbose=_log)
 
-    def _copy(self, unreplicated: list[Found]) -> None:
+    def _copy(self, unreplicated: list[LocalVolume]) -> None:
         """Copy volumes in full. The attached zvols of a running VM are sent as in a live storage migration."""
         for disk in unreplicated:
             volume = disk.volume
@@ -227,7 +227,7 @@ class _Migration:
             elif volume.storage.has_files:
                 options = ["-with-snapshots", str(int(volume.name.endswith(".qcow2")))]
                 command = ["pvesm", "import", volume.id, "tar", "-", *options]
-                with parcel.packed(volume) as stream:
+                with volume_stream.packed(volume) as stream:
                     self._remote.run(command, _log, stdin=stream)
                 _log(f"successfully imported '{volume.id}'")
             _log(f"volume '{volume.id}' is '{volume.id}' on the target")
@@ -259,7 +259,7 @@ class _Migration:
             self._remote.run([*command, shlex.quote(state_json)], _log)
         path = ETC_PVE / guests.path(self._kind, self._vmid)
         path.rename(ETC_PVE / "nodes" / self._target / guests.DIRECTORIES[self._kind.name] / path.name)
-        with config.changed() as jobs:
+        with config.edit() as jobs:
             for job in jobs.values():
                 if job.guest == self._vmid:
                     if job.target == self._target:

@@ -26,7 +26,7 @@ _TYPES = ("dir", "btrfs", "zfspool", "lvmthin", "lvm")
 
 
 @dataclass(slots=True)
-class Found:
+class LocalVolume:
     """A local volume that a migration must transfer.
 
     Attributes:
@@ -52,7 +52,7 @@ class Found:
         return f"found local{', replicated' if self.replicated else ''} disk '{self.volume.id}' ({where})"
 
 
-def refuse(
+def check_local_resources(
     kind: Kind, config: GuestConfig, target: str, *, running: bool, mappings: Path = ETC_PVE / "mapping"
 ) -> None:
     """Check a guest's resources other than volumes: a VM's devices and clipboard, or a container's host mount points.
@@ -113,7 +113,7 @@ def scan(
     running: bool,
     job: bool,
     local_disks: bool,
-) -> tuple[list[Found], list[str]]:
+) -> tuple[list[LocalVolume], list[str]]:
     """Check every volume that the guest or one of its snapshots references.
 
     Args:
@@ -127,7 +127,7 @@ def scan(
     Returns:
         The local volumes, and an error message for each volume that blocks the migration.
     """
-    found: dict[str, Found] = {}
+    found: dict[str, LocalVolume] = {}
     errors: dict[str, str] = {}
     for snapshot, key, value in _iter_drives(config):
         properties = value.split(",")
@@ -149,7 +149,7 @@ def scan(
         elif not volume.storage.is_shared and "media=cdrom" in properties:
             errors[name] = _format_error(kind, name, "local cdrom image")
         elif not volume.storage.is_shared:
-            disk = found.setdefault(name, Found(volume))
+            disk = found.setdefault(name, LocalVolume(volume))
             disk.replicated |= job and volume.storage.is_zfs and "replicate=0" not in properties
             disk.unused |= key.startswith("unused")
             disk.attached |= not snapshot and not key.startswith("unused")
@@ -170,7 +170,7 @@ def _format_error(kind: Kind, name: str, reason: str) -> str:
     return f"can't migrate local {'disk' if kind is QEMU else 'volume'} '{name}': {reason}"
 
 
-def _find_blocker(kind: Kind, vmid: int, disk: Found, *, running: bool, local_disks: bool) -> str:
+def _find_blocker(kind: Kind, vmid: int, disk: LocalVolume, *, running: bool, local_disks: bool) -> str:
     """Return why a local volume cannot be migrated, or an empty string if it can."""
     volume, type_ = disk.volume, disk.volume.storage.type
     if volume.owner != vmid:

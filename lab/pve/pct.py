@@ -32,7 +32,7 @@ def _status(args: list[str], _options: dict[str, str]) -> int:
 
 def _create(args: list[str], options: dict[str, str]) -> int:
     usage = "pct create <vmid> <ostemplate> [OPTIONS]"
-    arguments.count(args, usage, least=2)
+    arguments.check_count(args, usage, least=2)
     vmid = arguments.vmid(args[0], usage)
     cfs.require_quorum()
     owner = guests.owner(vmid)
@@ -80,7 +80,7 @@ def _restore(args: list[str], options: dict[str, str]) -> int:
     usage = "pct restore <vmid> <ostemplate> [OPTIONS]"
     if "delete" in options:
         raise CommandError(f"Unknown option: delete\n400 unable to parse option\n{usage}", 2)
-    arguments.count(args, usage, least=2)
+    arguments.check_count(args, usage, least=2)
     return restore(LXC, arguments.vmid(args[0], usage), args[1], options)
 
 

@@ -85,7 +85,7 @@ def parents() -> dict[int, tuple[int, int]]:
     return table
 
 
-def family(main: int) -> list[int]:
+def unit_processes(main: int) -> list[int]:
     """Return the PIDs of a unit: its main process, the members of that process's session, and all their descendants."""
     table = parents()
     members = {pid for pid, (_, session) in table.items() if session == main} | ({main} & table.keys())

@@ -8,7 +8,7 @@ from typing import Any
 from . import unitfiles
 
 
-def stamp(epoch: float) -> str:
+def format_timestamp(epoch: float) -> str:
     """Format a timestamp as systemd does. Return an empty string for 0."""
     return time.strftime("%a %Y-%m-%d %H:%M:%S %Z", time.localtime(epoch)) if epoch else ""
 
@@ -29,7 +29,7 @@ def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
         "ExecMainPID": str(state.get("main_pid") or state.get("last_pid", 0)),
         "ExecMainCode": {"": "0", "exited": "1", "killed": "2"}[state.get("exit_code", "")],
         "ExecMainStatus": str(state.get("exit_status", 0)),
-        "ExecMainStartTimestamp": stamp(state["started_at"]),
+        "ExecMainStartTimestamp": format_timestamp(state["started_at"]),
         "Id": state["name"],
         "Names": state["name"],
         "Description": state["description"],
@@ -39,13 +39,13 @@ def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
         "FragmentPath": state["path"] or f"/run/systemd/transient/{state['name']}",
         "UnitFileState": "transient" if state["transient"] else unitfiles.enablement(state["name"]),
         "Transient": "yes" if state["transient"] else "no",
-        "ActiveEnterTimestamp": stamp(state["started_at"]),
-        "InactiveEnterTimestamp": stamp(state["ended_at"]),
+        "ActiveEnterTimestamp": format_timestamp(state["started_at"]),
+        "InactiveEnterTimestamp": format_timestamp(state["ended_at"]),
     }
     if "target" in state:
         values |= {
             "Unit": state["target"],
-            "NextElapseUSecRealtime": stamp(state["next_at"] or 0.0),
-            "LastTriggerUSec": stamp(state["last_trigger"]),
+            "NextElapseUSecRealtime": format_timestamp(state["next_at"] or 0.0),
+            "LastTriggerUSec": format_timestamp(state["last_trigger"]),
         }
     return values

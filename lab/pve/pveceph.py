@@ -293,7 +293,7 @@ def main(argv: list[str]) -> int:
         for command, (function, positional) in _COMMANDS.items():
             if tuple(args[: len(command)]) == command:
                 given = args[len(command) :]
-                arguments.count(given, " ".join(("pveceph", *command, *positional)), least=len(positional))
+                arguments.check_count(given, " ".join(("pveceph", *command, *positional)), least=len(positional))
                 return function(options, *given)
         raise CommandError(f"ERROR: unknown command 'pveceph {' '.join(args)}'")
 

@@ -62,17 +62,17 @@ def information(conf: str) -> str:
 
 def _status(_args: list[str], _options: dict[str, str]) -> int:
     print(information(_read_conf()), end="")
-    cfs.replace_by(["corosync-quorumtool", "-siH"])
+    cfs.exec_program(["corosync-quorumtool", "-siH"])
 
 
 def _nodes(_args: list[str], _options: dict[str, str]) -> int:
     _read_conf()
-    cfs.replace_by(["corosync-quorumtool", "-l"])
+    cfs.exec_program(["corosync-quorumtool", "-l"])
 
 
 def _expected(args: list[str], _options: dict[str, str]) -> int:
     usage = "pvecm expected <expected>"
-    arguments.count(args, usage, least=1)
+    arguments.check_count(args, usage, least=1)
     text = args[0]
     if not text.isdigit():
         raise CommandError(
@@ -83,7 +83,7 @@ def _expected(args: list[str], _options: dict[str, str]) -> int:
             f"400 Parameter verification failed.\nexpected: value must have a minimum value of 1\n{usage}"
         )
     _read_conf()
-    cfs.replace_by(["corosync-quorumtool", "-e", text])
+    cfs.exec_program(["corosync-quorumtool", "-e", text])
 
 
 def _apiver(_args: list[str], _options: dict[str, str]) -> int:
@@ -98,21 +98,21 @@ def _updatecerts(_args: list[str], options: dict[str, str]) -> int:
 
 
 def _create(args: list[str], options: dict[str, str]) -> int:
-    arguments.count(args, "pvecm create <clustername> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvecm create <clustername> [OPTIONS]", least=1)
     from .membership import create
 
     return create.run(args[0], options)
 
 
 def _add(args: list[str], options: dict[str, str]) -> int:
-    arguments.count(args, "pvecm add <hostname> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvecm add <hostname> [OPTIONS]", least=1)
     from .membership import join
 
     return join.run(args[0], options)
 
 
 def _addnode(args: list[str], options: dict[str, str]) -> int:
-    arguments.count(args, "pvecm addnode <node> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvecm addnode <node> [OPTIONS]", least=1)
     from .membership import member
 
     member.add(args[0], options)
@@ -120,7 +120,7 @@ def _addnode(args: list[str], options: dict[str, str]) -> int:
 
 
 def _delnode(args: list[str], _options: dict[str, str]) -> int:
-    arguments.count(args, "pvecm delnode <node>", least=1)
+    arguments.check_count(args, "pvecm delnode <node>", least=1)
     from .membership import member
 
     member.delete(args[0])
@@ -134,12 +134,12 @@ def _qdevice(args: list[str], options: dict[str, str]) -> int:
         return qdevice.remove()
     if args[:1] != ["setup"]:
         raise CommandError(f"ERROR: unknown command 'pvecm qdevice {' '.join(args)}'\n{USAGE}")
-    arguments.count(args[1:], qdevice.USAGE, least=1)
+    arguments.check_count(args[1:], qdevice.USAGE, least=1)
     return qdevice.setup(args[1], force=options.get("force", "0") != "0")
 
 
 def _keygen(args: list[str], _options: dict[str, str]) -> int:
-    arguments.count(args, "pvecm keygen <filename>", least=1)
+    arguments.check_count(args, "pvecm keygen <filename>", least=1)
     from .membership import create
 
     return create.keygen(Path(args[0]))

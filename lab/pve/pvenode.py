@@ -23,7 +23,7 @@ def node_directory() -> Path:
     return ETC_PVE / "nodes" / node_name()
 
 
-def custom() -> tuple[Path, Path]:
+def custom_certificate_files() -> tuple[Path, Path]:
     """Return the paths of the custom certificate and key, which pveproxy serves instead of the node's certificate."""
     return node_directory() / "pveproxy-ssl.pem", node_directory() / "pveproxy-ssl.key"
 
@@ -34,7 +34,7 @@ def install(chain: str, key: str, *, force: bool) -> None:
     Raises:
         CommandError: a custom certificate or key exists, and *force* is not set.
     """
-    certificate, key_file = custom()
+    certificate, key_file = custom_certificate_files()
     for path, label in ((certificate, "file"), (key_file, "key file")):
         if path.exists() and not force:
             raise CommandError(f"Custom certificate {label} exists but force flag is not set.\n")
@@ -90,14 +90,14 @@ def _show(result: Any, options: dict[str, str]) -> None:
 
 
 def _info(_args: list[str], options: dict[str, str]) -> int:
-    paths = (ETC_PVE / "pve-root-ca.pem", node_directory() / "pve-ssl.pem", custom()[0])
+    paths = (ETC_PVE / "pve-root-ca.pem", node_directory() / "pve-ssl.pem", custom_certificate_files()[0])
     _show([info(path) for path in paths if path.exists()], options)
     return 0
 
 
 def _set(args: list[str], options: dict[str, str]) -> int:
-    arguments.count(args, "pvenode cert set <certificates> [<key>] [OPTIONS]", least=1, most=2)
-    if len(args) == 1 and not custom()[1].exists():
+    arguments.check_count(args, "pvenode cert set <certificates> [<key>] [OPTIONS]", least=1, most=2)
+    if len(args) == 1 and not custom_certificate_files()[1].exists():
         raise CommandError(
             "400 Parameter verification failed.\nkey: Attempted to upload custom certificate without (existing) key."
         )
@@ -110,14 +110,14 @@ def _set(args: list[str], options: dict[str, str]) -> int:
         install(chain, "".join(key), force=options.get("force", "0") != "0")
         if options.get("restart", "0") != "0":
             reload_proxy()
-    _show(info(custom()[0]), options)
+    _show(info(custom_certificate_files()[0]), options)
     return 0
 
 
 def _delete(args: list[str], options: dict[str, str]) -> int:
     with locking.held(CERTIFICATES_LOCK, _LOCK_SECONDS):
         print("Deleting custom certificate files", flush=True)
-        for path in custom():
+        for path in custom_certificate_files():
             path.unlink(missing_ok=True)
         if (options.get("restart") or "".join(args) or "0") != "0":
             reload_proxy()
@@ -150,7 +150,7 @@ def _list_tasks(_args: list[str], options: dict[str, str]) -> int:
     """List the running tasks, without the table's borders and times."""
     if options.get("source") != "active":
         raise CommandError("the lab lists only active tasks")
-    tasks.collect()
+    tasks.update_lists()
     for line in (tasks.DIRECTORY / "active").read_text().splitlines():
         upid, _, saved = line.partition(" ")
         if saved == "0":

@@ -73,11 +73,11 @@ def volumes_on(entry: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
     """Return the volumes of a storage with their sizes in bytes."""
     if entry.is_zfs:
         return [(Volume(entry, name), number) for name, number in zfs.volume_sizes(entry.options["pool"]).items()]
-    if entry.type in copies.PLACES:
-        paths = copies.folder(entry.type, entry.options).glob("*")
+    if entry.type in copies.POOL_OPTIONS:
+        paths = copies.volume_directory(entry.type, entry.options).glob("*")
         sized = [(Volume(entry, path.name), path.stat().st_size) for path in sorted(paths)]
         return [(volume, number) for volume, number in sized if volume.owner and "@" not in volume.name]
-    if entry.type not in storage.OF_FILES:
+    if entry.type not in storage.FILE_BASED:
         return []
     images = Volume(entry, "0/x").path.parent.parent
     files = sorted(path for path in images.glob("*/*") if not path.name.startswith("."))
@@ -87,7 +87,7 @@ def volumes_on(entry: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
 def _list(args: list[str], options: Options) -> int:
     from . import archives
 
-    arguments.count(args, "pvesm list <storage> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvesm list <storage> [OPTIONS]", least=1)
     target = storage.read().get(args[0])
     if target is None:
         raise CommandError(f"storage '{args[0]}' does not exist")
@@ -119,7 +119,7 @@ def _list_for_perl(args: list[str], _options: Options) -> int:
 
 
 def _path(args: list[str], _options: Options) -> int:
-    arguments.count(args, "pvesm path <volume>", least=1)
+    arguments.check_count(args, "pvesm path <volume>", least=1)
     print(storage.volume(args[0]).path)
     return 0
 
@@ -127,13 +127,13 @@ def _path(args: list[str], _options: Options) -> int:
 def _extract_config(args: list[str], _options: Options) -> int:
     from . import archives
 
-    arguments.count(args, "pvesm extractconfig <volume>", least=1)
+    arguments.check_count(args, "pvesm extractconfig <volume>", least=1)
     print(archives.configuration(args[0]))
     return 0
 
 
 def _alloc(args: list[str], _options: Options) -> int:
-    arguments.count(args, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
+    arguments.check_count(args, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
     volume = storage.volume(f"{args[0]}:{args[2]}")
     text = args[3] if not args[3].isdigit() else f"{args[3]}K"
     storage.allocate(volume, size(text), ZfsPlugin())
@@ -142,7 +142,7 @@ def _alloc(args: list[str], _options: Options) -> int:
 
 
 def _free(args: list[str], _options: Options) -> int:
-    arguments.count(args, "pvesm free <volume> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvesm free <volume> [OPTIONS]", least=1)
     volume, zfs = storage.volume(args[0]), ZfsPlugin()
     if not storage.exists(volume, zfs):
         raise CommandError(f"zfs error: cannot open '{volume.dataset}': dataset does not exist", 2)
@@ -152,12 +152,12 @@ def _free(args: list[str], _options: Options) -> int:
 
 
 def _import(args: list[str], options: Options) -> int:
-    from . import parcel
+    from . import volume_stream
 
-    arguments.count(args, "pvesm import <volume> <format> <filename> [OPTIONS]", least=3)
+    arguments.check_count(args, "pvesm import <volume> <format> <filename> [OPTIONS]", least=3)
     volume, zfs = storage.volume(args[0]), ZfsPlugin()
     if not volume.storage.is_zfs:
-        parcel.unpack(volume, sys.stdin.buffer)
+        volume_stream.unpack(volume, sys.stdin.buffer)
         return 0
     zfs.receive(volume.dataset, options.get("base"))
     print(f"successfully imported '{volume.id}'")
@@ -167,7 +167,7 @@ def _import(args: list[str], options: Options) -> int:
 def _add(args: list[str], options: Options) -> int:
     from . import backup_server
 
-    arguments.count(args, "pvesm add <type> <storage> [OPTIONS]", least=2)
+    arguments.check_count(args, "pvesm add <type> <storage> [OPTIONS]", least=2)
     storage_type, name = args
     if name in storage.read():
         raise CommandError(f"create storage failed: storage ID '{name}' already defined")
@@ -183,7 +183,7 @@ def _add(args: list[str], options: Options) -> int:
 
 
 def _set(args: list[str], options: Options) -> int:
-    arguments.count(args, "pvesm set <storage> [OPTIONS]", least=1)
+    arguments.check_count(args, "pvesm set <storage> [OPTIONS]", least=1)
     storage.change(args[0], options)
     return 0
 

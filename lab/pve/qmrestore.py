@@ -17,7 +17,7 @@ def main(argv: list[str]) -> int:
         args, options = arguments.split(argv)
         if unknown := sorted(options.keys() - OWN_OPTIONS):
             raise CommandError(f"Unknown option: {unknown[0]}\n400 unable to parse option\n{_USAGE}", 2)
-        arguments.count(args, _USAGE, least=2)
+        arguments.check_count(args, _USAGE, least=2)
         return restore(QEMU, arguments.vmid(args[1], _USAGE), args[0], options)
 
     return cfs.run(body)

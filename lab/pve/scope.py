@@ -47,7 +47,7 @@ class Scope:
 
     async def stop(self) -> None:
         """Send SIGTERM to the unit's processes, and SIGKILL after the stop timeout."""
-        members = process.family(self.main_pid)
+        members = process.unit_processes(self.main_pid)
         process.kill(members, signal.SIGTERM)
         done, _ = await asyncio.wait({self._ended}, timeout=STOP_SECONDS)
         if not done:

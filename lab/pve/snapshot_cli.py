@@ -35,7 +35,7 @@ def _snapname(kind: Kind, action: str, args: list[str], options: Options) -> tup
     with_memory = {"vmstate"} if kind is QEMU and action == "snapshot" else set[str]()
     for option in options.keys() - _ALLOWED_OPTIONS[action] - with_memory:
         raise CommandError(f"Unknown option: {option}\n400 unable to parse option\n{usage}")
-    arguments.count(args, usage, least=2)
+    arguments.check_count(args, usage, least=2)
     number, name = arguments.vmid(args[0], usage), args[1]
     if not _NAME.fullmatch(name):
         problem = f"snapname: invalid format - invalid configuration ID '{name}'\n"

@@ -9,7 +9,7 @@ from functools import partial
 
 from . import guest_cli, guest_config, guests, locking, storage
 from .cfs import CommandError
-from .guest_config import OWN_KEYS, GuestConfig, Options
+from .guest_config import SECTION_LOCAL_KEYS, GuestConfig, Options
 from .guests import QEMU, Kind
 from .replication import config as replication_config
 from .storage import Volume
@@ -61,7 +61,7 @@ class Snapshots:
         if paths or not all(disk.can_snapshot for disk in disks.values()):
             raise CommandError("snapshot feature is not available")
         ram = ram and self._kind is QEMU and guests.pid(QEMU, self._vmid) > 0
-        section = {key: value for key, value in config.options.items() if key not in OWN_KEYS}
+        section = {key: value for key, value in config.options.items() if key not in SECTION_LOCAL_KEYS}
         section |= {"snaptime": str(int(time.time())), "snapstate": "prepare"}
         section |= {"description": description} if description else {}
         section |= {"parent": config.options["parent"]} if "parent" in config.options else {}
@@ -90,7 +90,7 @@ class Snapshots:
         target = vmstate_storage(config.options)
         target_storage = storage.volume(f"{target}:x").storage
         basename = f"vm-{self._vmid}-state-{name}"
-        file = f"{self._vmid}/{basename}.raw" if target_storage.type in storage.OF_FILES else basename
+        file = f"{self._vmid}/{basename}.raw" if target_storage.type in storage.FILE_BASED else basename
         volume = Volume(target_storage, file)
         print(f"saving VM state and RAM using storage '{target}'", flush=True)
         size = (2 * int(config.options.get("memory", "512")) + _VMSTATE_MIB) << 20
@@ -242,7 +242,7 @@ class Snapshots:
 
     def _restore(self, config: GuestConfig, name: str) -> None:
         current, saved = config.options, config.snapshots[name]
-        options = {key: value for key, value in saved.items() if key not in OWN_KEYS} | {"parent": name}
+        options = {key: value for key, value in saved.items() if key not in SECTION_LOCAL_KEYS} | {"parent": name}
         options |= {key: current[key] for key in current if key == "description" or re.fullmatch(r"unused\d+", key)}
         used = guest_config.all_volumes(self._kind, GuestConfig(options))
         spare = (number for number in range(256) if f"unused{number}" not in options)
@@ -265,7 +265,7 @@ def vmstate_storage(options: Options) -> str:
     if "vmstatestorage" in options:
         return options["vmstatestorage"]
     used = [volume.storage for volume in _volumes(QEMU, options).values()]
-    used.sort(key=lambda candidate: (not candidate.is_shared, candidate.type not in storage.OF_FILES))
+    used.sort(key=lambda candidate: (not candidate.is_shared, candidate.type not in storage.FILE_BASED))
     return used[0].name if used else "local"
 
 

@@ -43,7 +43,7 @@ def _start_all(_task: tasks.Task) -> None:
 
 def _is_quorate() -> bool:
     try:
-        cfs.require()
+        cfs.require_pmxcfs()
         return cfs.is_quorate()
     except (CommandError, OSError):
         return False

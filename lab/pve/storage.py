@@ -18,7 +18,7 @@ from .cfs import CommandError
 from .layout import ETC_PVE
 from .zfs_plugin import ZfsPlugin
 
-OF_FILES = ("dir", "nfs", "cifs", "cephfs", "btrfs")
+FILE_BASED = ("dir", "nfs", "cifs", "cephfs", "btrfs")
 SHARED = ("nfs", "cifs", "cephfs", "rbd", "iscsi", "pbs")
 REPLICATION = "__replicate_"
 _SECTION = re.compile(r"^(\w+):\s*(\S+)\s*$")
@@ -41,7 +41,7 @@ class Storage:
     @property
     def has_files(self) -> bool:
         """Whether the lab keeps the storage's volumes as files."""
-        return self.type in OF_FILES or self.type in copies.PLACES
+        return self.type in FILE_BASED or self.type in copies.POOL_OPTIONS
 
     @property
     def is_shared(self) -> bool:
@@ -128,8 +128,8 @@ class Volume:
         """The path of the volume's file, device or mount point."""
         if self.storage.is_zfs:
             return Path("/", self.dataset) if self.is_file_system else Path("/dev/zvol", self.dataset)
-        if self.storage.type in copies.PLACES:
-            return copies.folder(self.storage.type, self.storage.options) / self.name
+        if self.storage.type in copies.POOL_OPTIONS:
+            return copies.volume_directory(self.storage.type, self.storage.options) / self.name
         root = Path(self.storage.options.get("path", f"/mnt/pve/{self.storage.name}"))
         kind, _, rest = self.name.partition("/")
         directories = {"iso": "template/iso", "vztmpl": "template/cache", "backup": "dump", "snippets": "snippets"}
@@ -148,7 +148,7 @@ class Volume:
     @property
     def can_snapshot(self) -> bool:
         """Whether the volume's storage and format support snapshots."""
-        in_file = self.storage.type in OF_FILES and self.name.endswith(".qcow2")
+        in_file = self.storage.type in FILE_BASED and self.name.endswith(".qcow2")
         return self.storage.is_zfs or self.has_copies or in_file
 
 
@@ -260,7 +260,7 @@ def rollback(volume: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     if volume.storage.is_zfs:
         zfs.roll_back(volume.dataset, snapshot, subvol=volume.is_file_system)
     elif volume.has_copies:
-        copies.go_back(volume.storage.type, volume.path, _snapshot_path(volume, snapshot))
+        copies.roll_back(volume.storage.type, volume.path, _snapshot_path(volume, snapshot))
     else:
         shutil.copyfile(_snapshot_path(volume, snapshot), volume.path)
 

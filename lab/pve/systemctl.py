@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from . import client, journal, unitfiles
-from .properties import properties, stamp
+from .properties import format_timestamp, properties
 
 VALUE_OPTIONS = (
     "-p",
@@ -257,10 +257,10 @@ def _print_status(state: dict[str, Any], options: Options) -> None:
         enabled = unitfiles.enablement(state["name"])
         print(f"     Loaded: loaded ({state['path']}; {enabled}; preset: enabled)")
     detail = f"(Result: {state['result']})" if state["active"] == "failed" else f"({state['sub']})"
-    since = stamp(state["started_at"] if state["active"] == "active" else state["ended_at"])
+    since = format_timestamp(state["started_at"] if state["active"] == "active" else state["ended_at"])
     print(f"     Active: {state['active']} {detail}{f' since {since}' if since else ''}")
     if state.get("next_at"):
-        print(f"    Trigger: {stamp(state['next_at'])}\n   Triggers: ● {state['target']}")
+        print(f"    Trigger: {format_timestamp(state['next_at'])}\n   Triggers: ● {state['target']}")
     elif state.get("main_pid"):
         print(f"   Main PID: {state['main_pid']} ({_comm(state['main_pid'])})")
     elif state.get("last_pid"):
@@ -269,10 +269,10 @@ def _print_status(state: dict[str, Any], options: Options) -> None:
     lines = int((options.list("-n", "--lines") or ["10"])[0])
     records = journal.read((state["name"].removesuffix(".service"),))[-lines:] if lines else []
     if records:
-        from .journalctl import short
+        from .journalctl import format_record
 
         print()
-        print("\n".join(short(record) for record in records))
+        print("\n".join(format_record(record) for record in records))
 
 
 def _comm(pid: int) -> str:
@@ -327,7 +327,7 @@ def _list_timers(_verb: str, _patterns: list[str], options: Options) -> int:
     timers = [
         state for state in client.ask({"op": "list"})["units"] if "target" in state and state["active"] == "active"
     ]
-    rows = [(stamp(state["next_at"] or 0.0) or "-", state["name"], state["target"]) for state in timers]
+    rows = [(format_timestamp(state["next_at"] or 0.0) or "-", state["name"], state["target"]) for state in timers]
     _table(("NEXT", "UNIT", "ACTIVATES"), rows, options)
     if not options.flag("--no-legend"):
         print(f"\n{len(rows)} timers listed.")
@@ -379,7 +379,7 @@ def _kill(_verb: str, units: list[str], options: Options) -> int:
             print("Failed to kill unit: No process to kill", file=sys.stderr)
             return 1
         main = state["main_pid"]
-        process.kill([main] if options.list("--kill-whom") == ["main"] else process.family(main), number)
+        process.kill([main] if options.list("--kill-whom") == ["main"] else process.unit_processes(main), number)
     return 0
 
 

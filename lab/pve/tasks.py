@@ -23,7 +23,7 @@ from .cfs import CommandError
 from .layout import node_name
 
 DIRECTORY = Path("/var/log/pve/tasks")
-KEPT = 25
+MAX_RECENT = 25
 UNEXPECTED = "unexpected status"
 _USER = "root@pam"
 _WARNINGS = re.compile(r"WARNINGS: (\d+)")
@@ -110,10 +110,10 @@ def run(kind: str, ident: str, body: Body, *, tag: str) -> int:
     Returns:
         The command's exit code.
     """
-    return _report_status(status_of(kind, ident, body, tag=tag))
+    return _report_status(run_for_status(kind, ident, body, tag=tag))
 
 
-def status_of(kind: str, ident: str, body: Body, *, tag: str) -> str:
+def run_for_status(kind: str, ident: str, body: Body, *, tag: str) -> str:
     """Run a task as :func:`run` does, and return its status: `OK`, `WARNINGS: N`, or an error message."""
     sys.stdout.flush()
     reader, writer = os.pipe()
@@ -131,7 +131,7 @@ def status_of(kind: str, ident: str, body: Body, *, tag: str) -> str:
     with os.fdopen(reader) as pipe:
         status = pipe.read() or UNEXPECTED
     os.waitpid(worker, 0)
-    collect()
+    update_lists()
     return status
 
 
@@ -150,7 +150,7 @@ def _abort_worker(worker: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(worker, signal.SIGKILL)
     os.waitpid(worker, 0)
-    collect()
+    update_lists()
     print("received interrupt", file=sys.stderr, flush=True)
     os._exit(128 + number)
 
@@ -163,7 +163,7 @@ def _run_worker(kind: str, ident: str, body: Body, tag: str) -> str:
     file = log_file(task.upid)
     file.parent.mkdir(parents=True, exist_ok=True)
     log = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
-    collect(task.upid)
+    update_lists(task.upid)
     _log_to_cluster(f"starting task {task.upid}", tag)
     sys.stdout = sys.stderr = _Tee(log)
     status = _run_body(task, body)
@@ -192,7 +192,7 @@ def _log_to_cluster(message: str, tag: str) -> None:
         cfs.log(message, tag=tag)
 
 
-def collect(new: str = "", directory: Path = DIRECTORY) -> None:
+def update_lists(new: str = "", directory: Path = DIRECTORY) -> None:
     """Update the task lists. Finished tasks are appended to `index`, and `active` lists running and recent tasks.
 
     Args:
@@ -215,7 +215,7 @@ def collect(new: str = "", directory: Path = DIRECTORY) -> None:
                 with (directory / "index").open("a") as index:
                     index.write(f"{upid} {when:08X} {status}\n")
         temporary = directory / "active.tmp"
-        temporary.write_text("".join(f"{line}\n" for line in [*(f"{upid} 0" for upid in running), *ended[:KEPT]]))
+        temporary.write_text("".join(f"{line}\n" for line in [*(f"{upid} 0" for upid in running), *ended[:MAX_RECENT]]))
         temporary.rename(active)
 
 

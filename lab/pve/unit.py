@@ -149,7 +149,7 @@ class Unit:
         try:
             result = await asyncio.wait_for(asyncio.shield(future), None if seconds == float("inf") else seconds)
         except TimeoutError:
-            process.kill(process.family(pid), signal.SIGKILL)
+            process.kill(process.unit_processes(pid), signal.SIGKILL)
             await future
             raise StartError("timeout") from None
         return Exit("exited", 0) if ignore else result
@@ -288,7 +288,7 @@ class Unit:
             if not done:
                 self.result = "timeout"
                 self.log(f"{self.name}: Service reached runtime time limit. Stopping.", 4)
-                process.kill(process.family(self.main_pid), signal.SIGTERM)
+                process.kill(process.unit_processes(self.main_pid), signal.SIGTERM)
         self.exit = await future
         self.last_pid, self.main_pid, self.ended_at = self.main_pid, 0, time.time()
         if self.result == SUCCESS and not self.exit.clean:
@@ -373,7 +373,7 @@ class Unit:
         if not pid:
             return
         only_main = self.file.get("Service", "KillMode") == "process"
-        members = [pid] if only_main else process.family(pid)
+        members = [pid] if only_main else process.unit_processes(pid)
         process.kill(members, signal.SIGTERM)
         try:
             await asyncio.wait_for(self.ended.wait(), seconds)

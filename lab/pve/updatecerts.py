@@ -51,14 +51,14 @@ def run(*, force: bool, silent: bool) -> int:
 
 def _child(*, force: bool, silent: bool) -> int:
     try:
-        put_in(force=force, silent=silent)
+        ensure_node_files(force=force, silent=silent)
     except cfs.CommandError as error:
         print(error, file=sys.stderr, flush=True)
         return error.code
     return 0
 
 
-def put_in(*, force: bool, silent: bool = False) -> None:
+def ensure_node_files(*, force: bool, silent: bool = False) -> None:
     """Create the missing files as soon as /etc/pve is writable. With *force*, also replace the node's certificate.
 
     A message is printed only if a certificate is generated.
@@ -101,12 +101,12 @@ def _create_node_files(*, force: bool) -> None:
         directory.mkdir(parents=True, exist_ok=True)
     with _locked("file-authorized_keys"):
         _merge_keys(name, address)
-        certificates.make_authority()
+        certificates.make_ca()
     certificates.make_node_certificate(name, DOMAIN, address, force=force)
-    _see_directories(node)
+    _verify_directories(node)
 
 
-def _see_directories(node: Path) -> None:
+def _verify_directories(node: Path) -> None:
     """Raise OSError if one of the node's directories is missing.
 
     While booting nodes synchronize /etc/pve, this node's tree may be replaced between two mkdir calls. The directories

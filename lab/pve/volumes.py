@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from .layout import ETC_PVE
-from .storage import OF_FILES
+from .storage import FILE_BASED
 
 _NEW_DISK = re.compile(r"([a-zA-Z][\w-]*):(\d+(?:\.\d+)?)((?:,[^,]+)*)")
 _CLOUDINIT = re.compile(r"([a-zA-Z][\w-]*):cloudinit")
@@ -29,7 +29,7 @@ def allocate(
     types = {name: kind for kind, name in _SECTION.findall(storage_cfg.read_text())}
     cloudinit = _CLOUDINIT.fullmatch(value)
     if cloudinit and not container:
-        file_based = types.get(cloudinit[1]) in OF_FILES
+        file_based = types.get(cloudinit[1]) in FILE_BASED
         name = f"{vmid}/vm-{vmid}-cloudinit.qcow2" if file_based else f"vm-{vmid}-cloudinit"
         return f"{cloudinit[1]}:{name},media=cdrom"
     match = _NEW_DISK.fullmatch(value)
@@ -38,7 +38,7 @@ def allocate(
     storage, size, rest = match.groups()
     options = [option for option in rest.split(",") if option and not option.startswith("format=")]
     form = next((option[7:] for option in rest.split(",") if option.startswith("format=")), "raw")
-    if types.get(storage) not in OF_FILES:
+    if types.get(storage) not in FILE_BASED:
         volume = f"{'subvol' if container and types.get(storage) == 'zfspool' else 'vm'}-{vmid}-disk-{number}"
     elif container and float(size) == 0:
         volume = f"{vmid}/subvol-{vmid}-disk-{number}.subvol"

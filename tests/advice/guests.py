@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from lab.pve.cfs import CommandError
-from lab.pve.guest_config import OWN_KEYS, GuestConfig
+from lab.pve.guest_config import SECTION_LOCAL_KEYS, GuestConfig
 from tests.advice.model import Disk, Model
 from tests.support.world import NOW
 
@@ -89,7 +89,7 @@ def _own_disk(model: Model, vmid: int) -> Disk:
 def snapshot(model: Model, node: str, vmid: int, name: str) -> None:
     """Take a snapshot of a guest."""
     config = owned_config(model, node, vmid)
-    settings = {key: value for key, value in config.options.items() if key not in OWN_KEYS - {"parent"}}
+    settings = {key: value for key, value in config.options.items() if key not in SECTION_LOCAL_KEYS - {"parent"}}
     config.snapshots[name] = settings | {"snaptime": str(int(model.now))}
     config.options["parent"] = name
     snapshot_disk(model, _own_disk(model, vmid), name)

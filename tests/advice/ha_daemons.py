@@ -12,7 +12,7 @@ from typing import Any
 from lab.pve.cfs import CommandError
 from lab.pve.ha import cli
 from lab.pve.ha.cli_context import Context
-from lab.pve.ha.crm import ERROR, SUCCESS, WRONG_NODE, Manager, Seen
+from lab.pve.ha.crm import ERROR, SUCCESS, WRONG_NODE, Manager, RoundInputs
 from lab.pve.ha.files import Files
 from lab.pve.ha.lrm import Agent
 from lab.pve.ha.placement import from_rules
@@ -141,7 +141,9 @@ class HaDaemons:
         for sid, options in resources.items():
             options |= {"node": owner} if (owner := model.owner(int(sid[3:]))) else {}
         members, commands = files.members(name), files.take_commands()
-        self.manager.round(Seen(model.now, members, model.ha.agents, resources, from_rules(files.rules()), commands))
+        self.manager.round(
+            RoundInputs(model.now, members, model.ha.agents, resources, from_rules(files.rules()), commands)
+        )
         self.watchdogs[name, CRM] = self.written_at[_MANAGER_LOCK] = model.now
         if (self.manager.disarm or {}).get("state") == "disarmed":
             del self.watchdogs[name, CRM]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.commands import BenchError, Command, run
-from benchmarks.sampling import in_turns
+from benchmarks.sampling import run_alternately
 
 pytestmark = pytest.mark.clocked
 
@@ -71,17 +71,17 @@ def test_what_steers_the_tool_here_does_not_reach_what_is_measured(monkeypatch: 
 def test_commands_take_turns_after_one_run_that_does_not_count(tmp_path: Path) -> None:
     log = tmp_path / "log"
     commands = {name: shell(f"echo {name} >>{log}") for name in ("a", "b")}
-    samples = in_turns(commands, rounds=2, budget=60)
+    samples = run_alternately(commands, rounds=2, budget=60)
     assert log.read_text().split() == ["a", "b"] * 3
     assert [len(sample.values) for sample in samples.values()] == [2, 2]
 
 
 def test_one_that_fails_is_left_out_and_the_others_go_on() -> None:
-    samples = in_turns({"good": shell("true"), "bad": shell("exit 7")}, rounds=2, budget=60)
+    samples = run_alternately({"good": shell("true"), "bad": shell("exit 7")}, rounds=2, budget=60)
     assert len(samples["good"].values) == 2
     assert samples["bad"].values == ()
     assert "ended with 7" in samples["bad"].failure
 
 
 def test_no_round_begins_once_the_budget_is_spent() -> None:
-    assert len(in_turns({"one": shell("true")}, rounds=50, budget=0.0)["one"].values) == 1
+    assert len(run_alternately({"one": shell("true")}, rounds=50, budget=0.0)["one"].values) == 1

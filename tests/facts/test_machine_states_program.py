@@ -290,7 +290,7 @@ def test_running_tasks_are_listed_and_the_latest_task_of_a_guest_even_if_it_has_
 def test_lab_vm_answers_as_real_qemu_does() -> None:
     capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp/io-error.qmp"
     _, _, status, disks = (json.loads(line).get("return") for line in capture.read_text().splitlines())
-    vm = guest_process.Machine()
+    vm = guest_process.VmState()
     vm.monitor("x-lab-set", {"full_disk": "virtio0"})
 
     assert vm.monitor("query-status", {}) == status

@@ -47,7 +47,7 @@ def shared_machine(certificate: Path) -> Iterator[Machine]:
 def machine(shared_machine: Machine) -> Machine:
     """Return a simulated server that is powered on and has a healthy BMC."""
     shared_machine.power = "on"
-    shared_machine.service.break_("pve02", "ok")
+    shared_machine.service.set_fault("pve02", "ok")
     return shared_machine
 
 
@@ -80,7 +80,7 @@ class TestRedfish:
         self, machine: Machine, changes: dict[str, object]
     ) -> None:
         # The BMC hangs on every request, so a request that was sent would cause a different error.
-        machine.service.break_("pve02", "hang")
+        machine.service.set_fault("pve02", "hang")
         with pytest.raises(BmcError, match="failed TLS certificate verification") as caught:
             machine.bmc(**changes).status()  # type: ignore[arg-type]
         assert "fingerprint or cafile" in caught.value.hint
@@ -104,7 +104,7 @@ class TestRedfish:
         assert calls == [1]
 
     def test_faulty_simulated_bmc_reports_off_while_the_server_keeps_running(self, machine: Machine) -> None:
-        machine.service.break_("pve02", "lie")
+        machine.service.set_fault("pve02", "lie")
         bmc = machine.bmc()
         bmc.off()
         assert (machine.power, bmc.status().power) == ("on", Power.OFF)

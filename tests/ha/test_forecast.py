@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from lab.pve.ha import section
-from lab.pve.ha.crm import Manager, Seen
+from lab.pve.ha.crm import Manager, RoundInputs
 from lab.pve.ha.placement import from_rules
 from lab.pve.ha.timing import Timing
 from pvefleet.ha.forecast import OutcomeKind, simulate_crm
@@ -70,7 +70,7 @@ def lab_crm_nodes(case: Case) -> dict[str, str]:
         modes = {node: "maintenance" if node in case["drained"] else "active" for node in case["nodes"]}
         agents = {node: {"mode": modes[node], "results": results[node]} for node in case["nodes"]}
         resources = {sid: resource | {"node": owners[sid]} for sid, resource in options.items()}
-        manager.round(Seen(10.0 * number, members, agents, resources, from_rules(section.parse(case["rules"]))))
+        manager.round(RoundInputs(10.0 * number, members, agents, resources, from_rules(section.parse(case["rules"]))))
         results = defaultdict(dict)
         for sid, service in manager.services.items():
             if members[service["node"]] and service["state"] in ("migrate", "relocate", "request_stop"):

@@ -36,5 +36,5 @@ def state_dir(tmp_path: Path) -> Iterator[Path]:
     """Yield a state directory for the test's own lab, and stop that lab afterwards if it is still running."""
     directory = tmp_path / "state"
     yield directory
-    if Lab.lives_in(directory):
+    if Lab.is_running_in(directory):
         Lab.attach(directory).down()

@@ -83,21 +83,21 @@ def test_lab_bmc_rejects_unknown_paths_and_invalid_resets_without_switching_powe
 
 
 def test_lab_bmc_with_the_lie_fault_reports_off_while_the_node_stays_on(bmc: Bmc) -> None:
-    bmc.service.break_("pve01", "lie")
+    bmc.service.set_fault("pve01", "lie")
     assert bmc.ask("POST", RESET, {"ResetType": "ForceOff"})[0] == 204
     assert (bmc.power, bmc.ask("GET", SYSTEM)[1]["PowerState"]) == ("on", "Off")
 
 
 def test_lab_bmc_with_the_deny_fault_rejects_valid_credentials_until_cleared(bmc: Bmc) -> None:
-    bmc.service.break_("pve01", "deny")
+    bmc.service.set_fault("pve01", "deny")
     assert bmc.ask("GET", SYSTEM)[0] == 401
-    bmc.service.break_("pve01", "ok")
+    bmc.service.set_fault("pve01", "ok")
     assert bmc.ask("GET", SYSTEM)[0] == 200
 
 
 def test_lab_bmc_rejects_an_unknown_fault_name_and_lists_the_valid_ones(bmc: Bmc) -> None:
     with pytest.raises(LabError, match="unknown BMC fault 'explode'; choose from ok, hang, deny, lie"):
-        bmc.service.break_("pve01", "explode")
+        bmc.service.set_fault("pve01", "explode")
 
 
 def test_lab_inventory_lists_bmcs_only_when_a_certificate_fingerprint_is_given() -> None:

@@ -28,7 +28,7 @@ def ceph(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         subprocess.run([sys.executable, "-m", "invoke", "lab.up", *options], cwd=Path(__file__).parents[2], check=True)
         yield Lab.attach(state)
     finally:
-        if Lab.lives_in(state):
+        if Lab.is_running_in(state):
             Lab.attach(state).down()
 
 

@@ -21,4 +21,4 @@ def test_demo_ends_with_the_vm_back_on_its_original_node_and_stops_its_lab() -> 
 
     assert result.returncode == 0, result.stdout + result.stderr
     assert "VM 101 is back on pve02" in result.stdout
-    assert not Lab.lives_in(TREE / ".lab" / "demo")
+    assert not Lab.is_running_in(TREE / ".lab" / "demo")

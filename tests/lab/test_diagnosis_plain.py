@@ -29,7 +29,7 @@ class Node:
 def write_diagnosis(tmp_path: Path, node: Node) -> str:
     site: Any = SimpleNamespace(machines={"pve03": node})
     file = tmp_path / "diagnosis.txt"
-    assert diagnosis.written(site, file) == f"the nodes' status and logs are in {file}"
+    assert diagnosis.write_report(site, file) == f"the nodes' status and logs are in {file}"
     return file.read_text()
 
 

@@ -67,7 +67,7 @@ def test_lab_down_returns_only_after_all_lab_processes_have_exited(state_dir: Pa
 
     assert len(pids) > 3 * 3
     assert have_exited(pids)
-    assert not Lab.lives_in(state_dir)
+    assert not Lab.is_running_in(state_dir)
     assert not lab.state.control.exists()
     assert free_block(lab.spec.block) == lab.spec.block
 
@@ -89,7 +89,7 @@ def test_new_lab_starts_in_the_state_directory_of_a_killed_lab(state_dir: Path) 
     killed = Lab.up(state_dir, blank=True, block=block)
     old_key = killed.identity.read_bytes()
     os.kill(killed.state.pid(), signal.SIGKILL)
-    assert killed.state.wait_gone(10)
+    assert killed.state.wait_until_stopped(10)
     assert killed.state.control.exists()
     killed.down()
 
@@ -127,7 +127,7 @@ def test_killing_lab_up_during_startup_leaves_no_lab_processes(state_dir: Path) 
         starter.kill()
         starter.wait()
 
-        wait_until(lambda: have_exited(pids) and not Lab.lives_in(state_dir))
+        wait_until(lambda: have_exited(pids) and not Lab.is_running_in(state_dir))
 
 
 def test_second_lab_in_the_same_directory_or_on_the_same_addresses_is_refused(state_dir: Path, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from lab.forward import HELD_MOST, Forwarder, Route, _Side
+from lab.forward import MAX_CONNECTIONS, Forwarder, Route, _Side
 
 pytestmark = pytest.mark.clocked
 
@@ -124,7 +124,7 @@ def test_forwarder_holds_early_data_when_the_link_is_cut_while_connecting(
     original_connection_made = _Side.connection_made
 
     def cut_right_before(side: _Side, transport: asyncio.BaseTransport) -> None:
-        route.cut = side is side.joint.inner
+        route.cut = side is side.relay.inner
         original_connection_made(side, transport)
 
     monkeypatch.setattr(_Side, "connection_made", cut_right_before)
@@ -157,12 +157,12 @@ def test_forwarder_resets_the_oldest_held_connection_when_its_limit_is_exceeded(
     forwarder, route = forwarding
     forwarder.set_cut("pve01", (0,), True)
     first = connect(route)
-    others = [connect(route) for _ in range(HELD_MOST)]
+    others = [connect(route) for _ in range(MAX_CONNECTIONS)]
 
     with pytest.raises(ConnectionResetError):
         first.recv(1)
     assert receives_nothing(others[0])
     assert receives_nothing(others[-1])
-    assert len(route.joints) == HELD_MOST
+    assert len(route.relays) == MAX_CONNECTIONS
     for client in (first, *others):
         client.close()

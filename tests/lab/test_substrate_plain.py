@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from lab.driver import obey
+from lab.driver import run_order
 from lab.errors import LabError
 from lab.formation import corosync_conf
 from lab.guests import sample
@@ -142,4 +142,4 @@ def test_lab_spec_applies_custom_node_names_cluster_name_and_link_count() -> Non
 )
 def test_lab_order_with_an_unknown_action_or_invalid_arguments_is_rejected(words: list[str], reason: str) -> None:
     with pytest.raises(LabError, match=reason):
-        obey(cast("Any", None), words)
+        run_order(cast("Any", None), words)

@@ -124,4 +124,4 @@ def test_lab_node_sees_only_its_own_file_systems_and_processes(lab: Lab) -> None
     text = out.decode()
 
     assert text.splitlines()[:3] == ["overlayfs", "tmpfs", "tmpfs"]
-    assert "lab.bubble" not in text
+    assert "lab.sandbox" not in text

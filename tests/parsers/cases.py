@@ -36,18 +36,18 @@ class Case:
     def text(self) -> str:
         return self.path.read_bytes().decode()
 
-    def beside(self, suffix: str) -> Path:
+    def sibling_file(self, suffix: str) -> Path:
         return self.path.with_name(self.path.name.removesuffix(self.path.suffix) + suffix)
 
     def __str__(self) -> str:
         return f"{self.path.parent.name}/{self.path.name}"
 
 
-def understood(parser: str | None = None) -> list[Case]:
+def valid_cases(parser: str | None = None) -> list[Case]:
     """Return the fixtures with valid input for *parser*, or for all parsers if none is given."""
     return [case for case in map(Case, sorted(FIXTURES.glob("*/*.out"))) if parser in (None, case.parser)]
 
 
-def refused() -> list[Case]:
+def invalid_cases() -> list[Case]:
     """Return the fixtures with input that their parser must reject."""
     return [Case(path) for path in sorted(FIXTURES.glob("*/*.bad"))]

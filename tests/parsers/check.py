@@ -49,7 +49,7 @@ def leaves(value: object) -> list[object]:
     return [value]
 
 
-def invented(module: ModuleType, result: object, text: str) -> list[object]:
+def invented_values(module: ModuleType, result: object, text: str) -> list[object]:
     """Return the strings and numbers in a parser's result that do not occur in its input *text*.
 
     A string that the parser supplies itself must be among the constants of its module.

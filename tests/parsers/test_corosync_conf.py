@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from parsers import corosync_conf
 from parsers.errors import ParseError
-from tests.parsers.cases import Case, understood
+from tests.parsers.cases import Case, valid_cases
 from tests.parsers.mutate import Mutation, mutated, some_mutations
 
-CASES = understood("corosync_conf")
+CASES = valid_cases("corosync_conf")
 every_case = pytest.mark.parametrize("case", CASES, ids=str)
 
 

@@ -9,50 +9,50 @@ import pytest
 
 import parsers
 from parsers.errors import ParseError
-from tests.parsers.cases import FIXTURES, Case, refused, understood
+from tests.parsers.cases import FIXTURES, Case, invalid_cases, valid_cases
 
 
-@pytest.mark.parametrize("case", understood(), ids=str)
+@pytest.mark.parametrize("case", valid_cases(), ids=str)
 def test_parser_result_for_each_fixture_matches_its_golden_file(case: Case, write_golden: bool) -> None:
     # The results are compared as text, because 1 == True == 1.0 in Python.
     result = json.dumps(case.module.parse(case.text), indent=1, ensure_ascii=False) + "\n"
-    golden = case.beside(".json")
+    golden = case.sibling_file(".json")
     if write_golden and not golden.exists():
         golden.write_text(result)
     assert result == golden.read_text()
 
 
-@pytest.mark.parametrize("case", understood(), ids=str)
+@pytest.mark.parametrize("case", valid_cases(), ids=str)
 def test_jc_parse_accepts_each_parser_module_and_returns_the_same_result(case: Case) -> None:
     assert jc.parse(case.module, case.text, quiet=True) == case.module.parse(case.text)
 
 
-@pytest.mark.parametrize("case", understood(), ids=str)
+@pytest.mark.parametrize("case", valid_cases(), ids=str)
 def test_raw_parser_result_contains_only_strings_and_none(case: Case) -> None:
     assert {type(leaf) for leaf in _leaves(case.module.parse(case.text, raw=True))} <= {str, type(None)}
 
 
-@pytest.mark.parametrize("case", refused(), ids=str)
+@pytest.mark.parametrize("case", invalid_cases(), ids=str)
 def test_parser_rejects_each_invalid_fixture_with_the_expected_reason(case: Case) -> None:
     with pytest.raises(ParseError) as refusal:
         case.module.parse(case.text)
-    assert case.beside(".why").read_text().strip() in str(refusal.value)
+    assert case.sibling_file(".why").read_text().strip() in str(refusal.value)
     assert refusal.value.parser == case.parser
 
 
 def test_every_parser_has_both_valid_and_invalid_fixtures() -> None:
-    assert {case.parser for case in understood()} == set(parsers.names())
-    assert {case.parser for case in refused()} == set(parsers.names())
+    assert {case.parser for case in valid_cases()} == set(parsers.names())
+    assert {case.parser for case in invalid_cases()} == set(parsers.names())
 
 
 def test_every_valid_parser_fixture_records_the_command_that_produced_it() -> None:
-    assert [str(case) for case in understood() if not case.beside(".cmd").read_text().strip()] == []
+    assert [str(case) for case in valid_cases() if not case.sibling_file(".cmd").read_text().strip()] == []
 
 
 def test_every_parser_fixture_file_has_its_companion_file() -> None:
     needed = {".json": ".out", ".cmd": ".out", ".out": ".json", ".why": ".bad", ".bad": ".why"}
     files = [Case(path) for path in FIXTURES.glob("*/*") if path.is_file()]
-    assert [str(case) for case in files if not case.beside(needed[case.path.suffix]).exists()] == []
+    assert [str(case) for case in files if not case.sibling_file(needed[case.path.suffix]).exists()] == []
 
 
 def test_every_parser_provides_jc_metadata_and_documents_its_schema() -> None:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from parsers import guest_conf
-from tests.parsers.cases import understood
+from tests.parsers.cases import valid_cases
 from tests.support.operations import count_operations
 
-FILE = next(case.text for case in understood("guest_conf") if "pve-9.2/guest_conf--snapshots" in str(case))
+FILE = next(case.text for case in valid_cases("guest_conf") if "pve-9.2/guest_conf--snapshots" in str(case))
 
 
 def test_guest_conf_keeps_snapshot_options_separate_from_current_options() -> None:

@@ -21,9 +21,9 @@ from parsers import (
     zfs_list,
 )
 from parsers.errors import ParseError
-from tests.parsers.cases import understood
+from tests.parsers.cases import valid_cases
 
-CMAP = next(case.text for case in understood("corosync_cmapctl") if "all-onelink" in str(case))
+CMAP = next(case.text for case in valid_cases("corosync_cmapctl") if "all-onelink" in str(case))
 
 
 def test_corosync_cmap_lookup_by_key_returns_the_value_or_none() -> None:
@@ -54,12 +54,12 @@ def test_parsed_vmlist_record_is_immutable() -> None:
 
 
 def test_vmlist_parser_sorts_guests_by_vmid() -> None:
-    text = next(case.text for case in understood("pmxcfs_vmlist") if "qemu-and-lxc" in str(case))
+    text = next(case.text for case in valid_cases("pmxcfs_vmlist") if "qemu-and-lxc" in str(case))
     assert [guest.vmid for guest in pmxcfs_vmlist.read(text).guests] == [100, 101, 110, 111]
 
 
 def test_quorumtool_member_table_parses_as_a_list_but_not_as_a_full_status() -> None:
-    text = next(case.text for case in understood("corosync_quorumtool") if "l-noquorum" in str(case))
+    text = next(case.text for case in valid_cases("corosync_quorumtool") if "l-noquorum" in str(case))
     listed = corosync_quorumtool.read_list(text)
     assert [(member.name, member.local) for member in listed.members] == [("pve1", True)]
     with pytest.raises(ParseError, match="the line 'Quorum' is missing"):
@@ -67,7 +67,7 @@ def test_quorumtool_member_table_parses_as_a_list_but_not_as_a_full_status() -> 
 
 
 def test_knet_link_statistics_are_read_from_the_corosync_stats_map() -> None:
-    stats = next(case.text for case in understood("corosync_cmapctl") if "stats-link1-cut" in str(case))
+    stats = next(case.text for case in valid_cases("corosync_cmapctl") if "stats-link1-cut" in str(case))
     links = corosync_cmapctl.knet_links(corosync_cmapctl.read(stats))
     assert [(link.nodeid, link.link, link.connected, link.down_count) for link in links] == [
         (1, 0, True, 0),
@@ -119,7 +119,7 @@ def test_zfs_list_integer_lookup_of_a_text_column_raises_a_parse_error() -> None
 
 
 def test_task_with_warnings_counts_as_succeeded_but_an_abnormal_exit_does_not() -> None:
-    text = next(case.text for case in understood("task_index") if "odd-ends" in str(case))
+    text = next(case.text for case in valid_cases("task_index") if "odd-ends" in str(case))
     assert [(task.status, task.succeeded) for task in task_index.read(text)] == [
         ("unexpected status", False),
         ("broken pipe", False),
@@ -148,7 +148,7 @@ def test_task_log_counts_task_ok_only_when_it_is_the_last_line() -> None:
 
 
 def test_listsnapshot_parser_finds_the_parent_of_the_current_state_and_of_snapshots() -> None:
-    text = next(case.text for case in understood("guest_listsnapshot") if "qm-tree" in str(case))
+    text = next(case.text for case in valid_cases("guest_listsnapshot") if "qm-tree" in str(case))
     tree = guest_listsnapshot.read(text)
     assert tree.current_parent == "third"
     assert {snapshot.name: snapshot.parent for snapshot in tree.snapshots}["branch2-b"] == "branch2"
@@ -159,19 +159,19 @@ def test_empty_ha_manager_status_file_parses_like_an_empty_json_object() -> None
 
 
 def test_cluster_log_parser_accepts_a_message_that_ends_in_a_backslash() -> None:
-    text = next(case.text for case in understood("pmxcfs_clusterlog") if "backslashes" in str(case))
+    text = next(case.text for case in valid_cases("pmxcfs_clusterlog") if "backslashes" in str(case))
     assert [entry.message[-2:] for entry in pmxcfs_clusterlog.read(text).entries] == ["mp", ":\\", " c"]
 
 
 def test_pveversion_parser_returns_no_version_for_a_package_that_is_not_installed() -> None:
-    text = next(case.text for case in understood("pveversion_v") if "broken" in str(case))
+    text = next(case.text for case in valid_cases("pveversion_v") if "broken" in str(case))
     versions = pveversion_v.read(text)
     assert versions.get("pve-manager") == "8.4.1"
     assert (versions.get("libpve-storage-perl"), versions.get("no-such-package")) == (None, None)
 
 
 def test_storage_cfg_option_lookup_returns_the_value_or_none() -> None:
-    text = next(case.text for case in understood("storage_cfg") if "many" in str(case))
+    text = next(case.text for case in valid_cases("storage_cfg") if "many" in str(case))
     pools = {storage.id: storage.get("pool") for storage in storage_cfg.read(text)}
     assert pools == {"local": None, "local-zfs": "rpool/data", "backup": None, "san": None}
 

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 import parsers
 from parsers.errors import ParseError
-from tests.parsers.cases import Case, understood
-from tests.parsers.check import conforms, hints, invented, leaves
+from tests.parsers.cases import Case, valid_cases
+from tests.parsers.check import conforms, hints, invented_values, leaves
 from tests.parsers.mutate import HOSTILE, Mutation, mutated, random_mutations, some_mutations, translated
 
 ACCEPTS_EMPTY_INPUT = {
@@ -64,7 +64,7 @@ ERROR_MESSAGES = (
 )
 
 every_parser = pytest.mark.parametrize("parser", parsers.names())
-every_case = pytest.mark.parametrize("case", understood(), ids=str)
+every_case = pytest.mark.parametrize("case", valid_cases(), ids=str)
 
 
 def parse_and_validate(parser: str, text: str) -> object | None:
@@ -77,7 +77,7 @@ def parse_and_validate(parser: str, text: str) -> object | None:
         return check_refusal(parser, text, refusal)
     assert conforms(record, hints(module.read)["return"]), record
     json.dumps(result, allow_nan=False)
-    assert invented(module, result, text) == []
+    assert invented_values(module, result, text) == []
     return result
 
 
@@ -141,7 +141,7 @@ def test_parser_rejects_translated_output_or_returns_only_values_from_the_input(
 @every_parser
 def test_parser_rejects_hostile_tokens_or_returns_only_values_from_the_input(parser: str) -> None:
     # Use the longest fixture under 1500 characters, or else the shortest. A longer text would only add run time.
-    texts = sorted((case.text for case in understood(parser)), key=len)
+    texts = sorted((case.text for case in valid_cases(parser)), key=len)
     words = ([text for text in texts if len(text) < 1500] or texts[:1])[-1].split(" ")
     for position in range(0, len(words), max(1, len(words) // 12)):
         for hostile in HOSTILE:
@@ -151,7 +151,7 @@ def test_parser_rejects_hostile_tokens_or_returns_only_values_from_the_input(par
 @pytest.mark.sweep
 @every_parser
 def test_parser_rejects_randomly_mutated_output_or_returns_only_values_from_it(parser: str, mutations: int) -> None:
-    texts = [case.text for case in understood(parser)]
+    texts = [case.text for case in valid_cases(parser)]
     rng = random.Random(parser)
     for _ in range(mutations // len(parsers.names())):
         parse_and_validate(parser, mutated(rng.choice(texts), random_mutations(rng)))
@@ -161,7 +161,7 @@ def test_parser_rejects_randomly_mutated_output_or_returns_only_values_from_it(p
 @every_parser
 def test_hypothesis_finds_no_mutation_that_makes_a_parser_crash_or_invent_values(parser: str) -> None:
     @settings(suppress_health_check=[HealthCheck.too_slow])
-    @given(st.sampled_from([case.text for case in understood(parser)]), some_mutations())
+    @given(st.sampled_from([case.text for case in valid_cases(parser)]), some_mutations())
     def holds(text: str, steps: list[Mutation]) -> None:
         parse_and_validate(parser, mutated(text, steps))
 

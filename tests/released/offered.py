@@ -16,7 +16,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.section import all_sections
 from pvefleet.findings.catalogue import CATALOGUE
-from tests.parsers.cases import understood
+from tests.parsers.cases import valid_cases
 from tests.released.monitoring import alert_fields, metrics
 from tests.released.python_api import python_names
 
@@ -63,7 +63,7 @@ def _names(argument: Argument) -> tuple[str, ...]:
 def parser_keys() -> Iterator[str]:
     """Yield every parser that can ``read`` and ``parse``, and the keys that the latter gives for all golden outputs."""
     yield from (name for name in parsers.names() if callable(parsers.get(name).read))
-    for case in understood():
+    for case in valid_cases():
         yield from _keys(case.module.parse(case.text, quiet=True), case.parser)
 
 

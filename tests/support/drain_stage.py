@@ -279,7 +279,7 @@ class DrainStage(FailoverStage):
 
     def enforce_negative_affinity(self) -> None:
         """Move the first of two guests that violate an enabled negative affinity rule, if a node is free."""
-        rivals = placement.from_rules(section.parse(self.cluster.ha.rules or "")).rivals
+        rivals = placement.from_rules(section.parse(self.cluster.ha.rules or "")).negative_peers
         services = dict(self._services())
         online = {name for name, state in self.manager["node_status"].items() if state == "online"}
         for sid, service in services.items():

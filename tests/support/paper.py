@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from lab.client import Lab
-from lab.driver import PASSWORD, obey
+from lab.driver import PASSWORD, run_order
 from lab.errors import LabError
 
 STEP_TIMEOUT_SECONDS = 240.0
@@ -85,7 +85,7 @@ def follow(lab: Lab, page: str, manual_actions: Mapping[str, Sequence[str]]) -> 
         answers = "".join(f"{line[5:]}\n" for line in manual_actions[number] if line.startswith("type "))
         for line in (action for action in manual_actions[number] if not action.startswith("type ")):
             if line.startswith("lab."):
-                obey(lab, shlex.split(line.removeprefix("lab.")))
+                run_order(lab, shlex.split(line.removeprefix("lab.")))
             else:
                 run_printed_line(lab, line)
         for line in lines.get("Run", ()):

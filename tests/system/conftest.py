@@ -217,7 +217,9 @@ def lab(lab_cluster: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
     if list_guest_configs(lab_cluster) != before:
         replace_later()
     else:
-        everywhere(lab_cluster, "sh", "-c", _STOP_GUESTS + ("" if lab_cluster.spec.protects else _RELEASE_WATCHDOG))
+        everywhere(
+            lab_cluster, "sh", "-c", _STOP_GUESTS + ("" if lab_cluster.spec.has_ha_guests else _RELEASE_WATCHDOG)
+        )
 
 
 _STOP_GUESTS = "for id in 101 104; do [ ! -e /run/qemu-server/$id.pid ] || qm stop $id; done\n"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.changing import Changing
 from tests.support.tls import write_self_signed
 from tests.system.conftest import Operator

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.client import Lab
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.scenarios.lab_check import TRUE_OF_THE_MACHINE
 from tests.system.conftest import Operator
 

@@ -8,7 +8,7 @@ import time
 from lab.pve import arguments
 from lab.pve.cfs import CommandError
 
-from . import orders, schema, status, versions
+from . import crm_commands, schema, status, versions
 from .cli_context import Context, Options
 from .placement import from_groups, from_rules
 from .timing import Timing
@@ -48,14 +48,14 @@ def collect_status_inputs(context: Context) -> status.Inputs:
         agents={node: files.lrm_status(node) for node in nodes},
         resources=resources,
         owners=owners,
-        tells_fencing=context.at_least(versions.DISARM),
+        shows_fencing=context.at_least(versions.DISARM),
     )
 
 
 def move(context: Context, verb: str, args: list[str]) -> int:
     """Run `migrate` or `relocate`. The command is queued before any affinity conflict is reported."""
     usage = MOVE.format(verb=verb)
-    arguments.count(args, usage, least=2)
+    arguments.check_count(args, usage, least=2)
     sid = schema.sid(args[0], context.files, usage)
     _require_managed(context, sid)
     context.refuse_error_state(sid)
@@ -78,9 +78,9 @@ def _warn_of_affinity(context: Context, verb: str, sid: str, node: str) -> int:
     if not context.at_least(versions.RULES):
         affinities = from_groups(context.files.groups(), resources)
     services = context.files.manager_status().get("service_status", {})
-    for mate in sorted(affinities.mates(sid)):
+    for mate in sorted(affinities.positive_peers(sid)):
         print(f"also {verb} resource '{mate}' in positive affinity with resource '{sid}' to target node '{node}'")
-    rivals = [rival for rival in sorted(affinities.rivals(sid)) if services.get(rival, {}).get("node") == node]
+    rivals = [rival for rival in sorted(affinities.negative_peers(sid)) if services.get(rival, {}).get("node") == node]
     if rivals:
         reasons = [
             f"- resource '{rival}' on target node '{node}' in negative affinity with resource '{sid}'"
@@ -92,13 +92,13 @@ def _warn_of_affinity(context: Context, verb: str, sid: str, node: str) -> int:
 
 def stop(context: Context, args: list[str]) -> int:
     """Queue a `stop` command."""
-    arguments.count(args, STOP, least=2)
+    arguments.check_count(args, STOP, least=2)
     sid = schema.sid(args[0], context.files, STOP)
-    schema.numbers({"timeout": args[1]}, ("timeout",), STOP)
+    schema.check_integers({"timeout": args[1]}, ("timeout",), STOP)
     _require_managed(context, sid)
     context.refuse_error_state(sid)
     context.require_quorum()
-    context.files.queue(f"{orders.STOP} {sid} {args[1]}")
+    context.files.queue(f"{crm_commands.STOP} {sid} {args[1]}")
     return 0
 
 
@@ -107,41 +107,41 @@ def maintenance(context: Context, args: list[str]) -> int:
     verb = args[0] if args else ""
     if verb not in ("enable", "disable"):
         raise CommandError("USAGE: ha-manager crm-command node-maintenance <COMMAND> [ARGS]")
-    arguments.count(args[1:], MAINTENANCE.format(verb=verb), least=1)
+    arguments.check_count(args[1:], MAINTENANCE.format(verb=verb), least=1)
     if args[1] not in context.files.members(context.settings.name):
         raise CommandError(f"no such cluster node '{args[1]}'")
     context.require_quorum()
-    context.files.queue(f"{orders.ENABLE if verb == 'enable' else orders.DISABLE} {args[1]}")
+    context.files.queue(f"{crm_commands.ENABLE if verb == 'enable' else crm_commands.DISABLE} {args[1]}")
     return 0
 
 
 def disarm(context: Context, args: list[str]) -> int:
     """Queue a `disarm-ha freeze|ignore` command."""
-    arguments.count(args, DISARM, least=1)
-    schema.one_of("resource-mode", args[0], ("freeze", "ignore"), DISARM)
+    arguments.check_count(args, DISARM, least=1)
+    schema.check_choice("resource-mode", args[0], ("freeze", "ignore"), DISARM)
     context.require_quorum()
-    context.files.queue(f"{orders.DISARM} {args[0]}")
+    context.files.queue(f"{crm_commands.DISARM} {args[0]}")
     return 0
 
 
 def arm(context: Context, args: list[str]) -> int:
     """Queue an `arm-ha` command."""
-    arguments.count(args, ARM, least=0)
+    arguments.check_count(args, ARM, least=0)
     context.require_quorum()
-    context.files.queue(orders.ARM)
+    context.files.queue(crm_commands.ARM)
     return 0
 
 
 def command(context: Context, args: list[str], _options: Options) -> int:
     """Dispatch a subcommand of `crm-command`."""
     verb, *rest = args or [""]
-    if verb in (orders.MIGRATE, orders.RELOCATE):
+    if verb in (crm_commands.MIGRATE, crm_commands.RELOCATE):
         return move(context, verb, rest)
     table = {"stop": stop, "node-maintenance": maintenance}
     if context.at_least(versions.DISARM):
         table |= {"disarm-ha": disarm, "arm-ha": arm}
     if verb not in table:
-        known = [orders.MIGRATE, orders.RELOCATE, *table]
+        known = [crm_commands.MIGRATE, crm_commands.RELOCATE, *table]
         message = f"ERROR: unknown command 'ha-manager crm-command {verb}'" if verb else "ERROR: no command specified"
         raise CommandError("\n".join([message, *(f"USAGE: ha-manager crm-command {name}" for name in sorted(known))]))
     sys.stdout.flush()

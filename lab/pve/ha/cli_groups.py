@@ -32,17 +32,17 @@ def config(context: Context, _args: list[str], _options: Options) -> int:
 
 
 def _validate_options(options: Options, usage: str) -> None:
-    schema.known(options, (*_OPTIONS, "digest", "delete"), usage)
-    schema.flags(options, _FLAGS, usage)
+    schema.check_known_options(options, (*_OPTIONS, "digest", "delete"), usage)
+    schema.normalize_booleans(options, _FLAGS, usage)
     options.pop("type", None)
 
 
 def add(context: Context, args: list[str], options: Options) -> int:
     """Create a group."""
-    arguments.count(args, ADD, least=1)
+    arguments.check_count(args, ADD, least=1)
     _validate_options(options, ADD)
     if "nodes" not in options:
-        raise schema.refused("nodes", "property is missing and it is not optional", ADD)
+        raise schema.parameter_error("nodes", "property is missing and it is not optional", ADD)
     _refuse_migrated(context, "create group")
     context.require_quorum()
     with context.files.locked():
@@ -55,16 +55,16 @@ def add(context: Context, args: list[str], options: Options) -> int:
 
 def change(context: Context, args: list[str], options: Options) -> int:
     """Change a group."""
-    arguments.count(args, SET, least=1)
+    arguments.check_count(args, SET, least=1)
     _validate_options(options, SET)
     _refuse_migrated(context, "update group")
     context.require_quorum()
     with context.files.locked():
-        schema.same_digest(options, context.files, "ha/groups.cfg")
+        schema.check_digest(options, context.files, "ha/groups.cfg")
         groups = context.files.groups()
         if args[0] not in groups:
             raise CommandError(f"no such ha group '{args[0]}'")
-        deleted_keys = schema.removed(options)
+        deleted_keys = schema.pop_deleted_keys(options)
         kept = {key: value for key, value in groups[args[0]].options.items() if key not in deleted_keys}
         context.files.write_groups(groups | {args[0]: Section("group", args[0], kept | options)})
     return 0
@@ -72,7 +72,7 @@ def change(context: Context, args: list[str], options: Options) -> int:
 
 def remove(context: Context, args: list[str], _options: Options) -> int:
     """Remove an unused group. A group that does not exist is not an error."""
-    arguments.count(args, REMOVE, least=1)
+    arguments.check_count(args, REMOVE, least=1)
     _refuse_migrated(context, "delete group")
     context.require_quorum()
     with context.files.locked():

@@ -16,7 +16,7 @@ REMOVE, CONFIG = "ha-manager remove <sid> [OPTIONS]", "ha-manager config [OPTION
 
 def config(context: Context, _args: list[str], options: Options) -> int:
     """Print the explicitly set options of each HA resource."""
-    schema.known(options, ("type",), CONFIG)
+    schema.check_known_options(options, ("type",), CONFIG)
     resources = context.files.resources()
     groups = context.files.groups()
     for sid in sorted(resources):
@@ -32,11 +32,11 @@ def config(context: Context, _args: list[str], options: Options) -> int:
 
 
 def _validate_options(context: Context, options: Options, usage: str) -> None:
-    schema.known(options, (*_OPTIONS, "digest", "delete"), usage)
+    schema.check_known_options(options, (*_OPTIONS, "digest", "delete"), usage)
     if "state" in options:
-        schema.one_of("state", options["state"], schema.STATES, usage)
-    schema.flags(options, ("failback",), usage)
-    schema.numbers(options, ("max_restart", "max_relocate"), usage)
+        schema.check_choice("state", options["state"], schema.STATES, usage)
+    schema.normalize_booleans(options, ("failback",), usage)
+    schema.check_integers(options, ("max_restart", "max_relocate"), usage)
     if "group" in options and context.at_least(versions.RULES):
         raise CommandError("invalid parameter 'group': ha groups have been migrated to rules")
     options.pop("type", None)
@@ -44,7 +44,7 @@ def _validate_options(context: Context, options: Options, usage: str) -> None:
 
 def add(context: Context, args: list[str], options: Options) -> int:
     """Add a guest as an HA resource. Without `--state`, the requested state is `started`."""
-    arguments.count(args, ADD, least=1)
+    arguments.check_count(args, ADD, least=1)
     sid = schema.sid(args[0], context.files, ADD)
     _validate_options(context, options, ADD)
     kind, _, vmid = sid.partition(":")
@@ -65,7 +65,7 @@ def add(context: Context, args: list[str], options: Options) -> int:
 
 def change(context: Context, args: list[str], options: Options) -> int:
     """Change the options of an HA resource."""
-    arguments.count(args, SET, least=1)
+    arguments.check_count(args, SET, least=1)
     sid = schema.sid(args[0], context.files, SET)
     _validate_options(context, options, SET)
     group = options.get("group")
@@ -75,11 +75,11 @@ def change(context: Context, args: list[str], options: Options) -> int:
         context.refuse_error_state(sid)
     context.require_quorum()
     with context.files.locked():
-        schema.same_digest(options, context.files, "ha/resources.cfg")
+        schema.check_digest(options, context.files, "ha/resources.cfg")
         resources = context.files.resources()
         if sid not in resources:
             raise CommandError(f"update resources config failed: no such resource '{sid}'")
-        deleted_keys = schema.removed(options)
+        deleted_keys = schema.pop_deleted_keys(options)
         kept = {key: value for key, value in resources[sid].items() if key not in deleted_keys}
         context.files.write_resources(resources | {sid: kept | options})
     return 0
@@ -87,11 +87,11 @@ def change(context: Context, args: list[str], options: Options) -> int:
 
 def remove(context: Context, args: list[str], options: Options) -> int:
     """Remove an HA resource without stopping the guest. Also remove it from the rules, unless `--purge 0` is given."""
-    arguments.count(args, REMOVE, least=1)
+    arguments.check_count(args, REMOVE, least=1)
     sid = schema.sid(args[0], context.files, REMOVE)
     purges = context.at_least(versions.PURGE)
-    schema.known(options, ("purge",) if purges else (), REMOVE)
-    schema.flags(options, ("purge",), REMOVE)
+    schema.check_known_options(options, ("purge",) if purges else (), REMOVE)
+    schema.normalize_booleans(options, ("purge",), REMOVE)
     context.require_quorum()
     with context.files.locked():
         resources = context.files.resources()

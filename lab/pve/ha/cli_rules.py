@@ -12,7 +12,7 @@ from . import schema, versions
 from .cli_context import Context, Options
 from .feasible import members, problems
 from .placement import priorities
-from .section import Section, decoded, encoded
+from .section import Section, decode_comment, encode_comment
 from .table import table
 
 TYPES = ("node-affinity", "resource-affinity")
@@ -26,9 +26,9 @@ _COLUMNS = ("enabled", "state", "rule", "type", "resources", "comment")
 
 
 def _rows(context: Context, options: Options, usage: str, *, with_state: bool) -> list[dict[str, object]]:
-    schema.known(options, ("type", "resource", "output-format"), usage)
+    schema.check_known_options(options, ("type", "resource", "output-format"), usage)
     if "type" in options:
-        schema.one_of("type", options["type"], TYPES, usage)
+        schema.check_choice("type", options["type"], TYPES, usage)
     rules, digest = context.files.rules(), context.files.digest("ha/rules.cfg")
     errors = problems(rules)
     rows: list[dict[str, object]] = []
@@ -39,7 +39,7 @@ def _rows(context: Context, options: Options, usage: str, *, with_state: bool) -
             continue
         row: dict[str, object] = {"rule": name, "type": rule.type, "order": order, "digest": digest, **rule.options}
         if "comment" in rule.options:
-            row["comment"] = decoded(rule.options["comment"])
+            row["comment"] = decode_comment(rule.options["comment"])
         row |= {key: 1 for key in ("disable", "strict") if rule.options.get(key) == "1"}
         if name in errors:
             row["errors"] = errors[name]
@@ -74,25 +74,25 @@ def config(context: Context, _args: list[str], options: Options) -> int:
 
 
 def _validate_arguments(context: Context, args: list[str], options: Options, usage: str) -> tuple[str, str]:
-    arguments.count(args, usage, least=2)
+    arguments.check_count(args, usage, least=2)
     kind, name = args
-    schema.one_of("type", kind, TYPES, usage)
-    schema.rule_id(name, usage)
+    schema.check_choice("type", kind, TYPES, usage)
+    schema.check_rule_id(name, usage)
     type_options = (
         (*_OPTIONS_BY_TYPE[kind], "affinity") if context.at_least(versions.AVOIDS) else _OPTIONS_BY_TYPE[kind]
     )
     for key in options:
         if key not in (*_COMMON, *type_options, "digest", "delete"):
             reason = "property is not defined in schema and the schema does not allow additional properties"
-            raise schema.refused(key, reason, usage)
-    schema.flags(options, ("disable", "strict"), usage)
+            raise schema.parameter_error(key, reason, usage)
+    schema.normalize_booleans(options, ("disable", "strict"), usage)
     if "affinity" in options:
-        schema.one_of("affinity", options["affinity"], ("positive", "negative"), usage)
+        schema.check_choice("affinity", options["affinity"], ("positive", "negative"), usage)
     sids = [sid for sid in options.get("resources", "").split(",") if sid]
     if any(":" not in sid for sid in sids):
-        raise schema.invalid("resources", "value does not look like a valid ha resource id", usage)
+        raise schema.format_error("resources", "value does not look like a valid ha resource id", usage)
     if "comment" in options:
-        options["comment"] = encoded(
+        options["comment"] = encode_comment(
             _decode_comment(options["comment"], "update HA rules" if usage == SET else "create ha rule")
         )
     return kind, name
@@ -135,7 +135,7 @@ def add(context: Context, args: list[str], options: Options) -> int:
     missing = [key for key in ("resources", "nodes" if kind == TYPES[0] else "affinity") if key not in options]
     if missing:
         key = missing[0] if missing[0] == "resources" else f"oneOf[{kind}].{missing[0]}"
-        raise schema.refused(key, "property is missing and it is not optional", ADD)
+        raise schema.parameter_error(key, "property is missing and it is not optional", ADD)
     _refuse_groups(context, "create")
     context.require_quorum()
     with context.files.locked():
@@ -156,14 +156,14 @@ def change(context: Context, args: list[str], options: Options) -> int:
     _refuse_groups(context, "update")
     context.require_quorum()
     with context.files.locked():
-        schema.same_digest(options, context.files, "ha/rules.cfg")
+        schema.check_digest(options, context.files, "ha/rules.cfg")
         rules = context.files.rules()
         if name not in rules:
             raise CommandError(f"update HA rules failed: HA rule '{name}' does not exist")
         if rules[name].type != kind:
             raise CommandError("update HA rules failed: unexpected property 'type'")
         _refuse_unknown_resources_and_nodes(context, options, "update HA rules")
-        deleted_keys = schema.removed(options)
+        deleted_keys = schema.pop_deleted_keys(options)
         if options.get("disable") == "0":
             del options["disable"]
         kept = {key: value for key, value in rules[name].options.items() if key not in deleted_keys}
@@ -175,7 +175,7 @@ def change(context: Context, args: list[str], options: Options) -> int:
 
 def remove(context: Context, args: list[str], _options: Options) -> int:
     """Remove a rule. A rule that does not exist is not an error."""
-    arguments.count(args, REMOVE, least=1)
+    arguments.check_count(args, REMOVE, least=1)
     context.require_quorum()
     with context.files.locked():
         rules = context.files.rules()

@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from . import orders
+from . import crm_commands
 from .node_states import FENCE, UNKNOWN, NodeStates
-from .placement import Affinities, Question, best_node
+from .placement import Affinities, PlacementRequest, best_node
 from .timing import Timing
 
 Service = dict[str, Any]
@@ -44,7 +44,7 @@ class CrmHost(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class RoundInputs:
     """The inputs of one CRM round: time, membership, LRM statuses, configuration and queued commands."""
 
     now: float
@@ -65,7 +65,7 @@ class Manager:
         status.setdefault("node_status", {})
         status.setdefault("service_status", {})
         self.nodes = NodeStates(status["node_status"], timing, self.log)
-        self._inputs = Seen(0.0, {}, {}, {}, Affinities())
+        self._inputs = RoundInputs(0.0, {}, {}, {}, Affinities())
         self._results: dict[str, Mapping[str, Any]] = {}
 
     @property
@@ -87,7 +87,7 @@ class Manager:
         """Write a warning to the system journal."""
         self._world.log(message, warning=True)
 
-    def round(self, inputs: Seen) -> None:
+    def round(self, inputs: RoundInputs) -> None:
         """Run one round of decisions.
 
         Raises:
@@ -103,7 +103,7 @@ class Manager:
             for uid, result in lrm_status.get("results", {}).items()
         }
         for line in inputs.orders:
-            orders.obey(self, line)
+            crm_commands.apply_command(self, line)
         if not (self.disarm and self.disarm["mode"] == "ignore"):
             self._sync_services_with_configuration()
         if self.disarm:
@@ -192,13 +192,13 @@ class Manager:
 
     def order(self, sid: str, command: list[Any]) -> None:
         """Record an operator's command for a resource."""
-        if command[0] == orders.STOP and not self.disarm:
+        if command[0] == crm_commands.STOP and not self.disarm:
             self._world.set_requested(sid, "stopped")
         self.services[sid]["cmd"] = command
 
-    def rivals_on(self, sid: str, node: str) -> list[str]:
+    def negative_peers_on(self, sid: str, node: str) -> list[str]:
         """Return the resources on *node* that have a negative affinity with *sid*."""
-        rivals = self._inputs.affinities.rivals(sid)
+        rivals = self._inputs.affinities.negative_peers(sid)
         return [other for other in sorted(rivals) if self.services.get(other, {}).get("node") == node]
 
     def _requested(self, sid: str) -> str:
@@ -225,7 +225,7 @@ class Manager:
         placed = {
             other: self._occupied_nodes(other_service) for other, other_service in self.services.items() if other != sid
         }
-        question = Question(
+        question = PlacementRequest(
             sid=sid,
             current="" if ignore_current else service["node"],
             online=self.nodes.online,
@@ -265,7 +265,7 @@ class Manager:
         if self._handle_offline_node(sid, service):
             return
         command = service.pop("cmd", None)
-        if command and command[0] in (orders.MIGRATE, orders.RELOCATE):
+        if command and command[0] in (crm_commands.MIGRATE, crm_commands.RELOCATE):
             self.enter(sid, "relocate", node=service["node"], target=command[1])
         elif requested in WANTS_RUN:
             self.enter(sid, "request_start", node=service["node"])
@@ -275,9 +275,9 @@ class Manager:
             return
         command = service.pop("cmd", None)
         if self._requested(sid) not in WANTS_RUN:
-            timeout = command[1] if command and command[0] == orders.STOP else None
+            timeout = command[1] if command and command[0] == crm_commands.STOP else None
             self.enter(sid, "request_stop", timeout=timeout)
-        elif command and command[0] in (orders.MIGRATE, orders.RELOCATE):
+        elif command and command[0] in (crm_commands.MIGRATE, crm_commands.RELOCATE):
             self.enter(sid, _move_verb(sid, command[0]), node=service["node"], target=command[1])
         else:
             self._keep_running(sid, service)
@@ -300,7 +300,11 @@ class Manager:
         maintenance_node = service["node"] if self.nodes.states.get(service["node"]) == "maintenance" else None
         self.log(f"migrate service '{sid}' to node '{target}' (running)")
         self.enter(
-            sid, _move_verb(sid, orders.MIGRATE), node=service["node"], target=target, maintenance_node=maintenance_node
+            sid,
+            _move_verb(sid, crm_commands.MIGRATE),
+            node=service["node"],
+            target=target,
+            maintenance_node=maintenance_node,
         )
 
     def _start_elsewhere(self, sid: str, service: Service) -> None:
@@ -316,7 +320,9 @@ class Manager:
         else:
             service.pop("maintenance_node", None)
             self.log(f"relocate service '{sid}' to node '{target}'")
-            self.enter(sid, _move_verb(sid, orders.MIGRATE), node=service["node"], target=target, failed_nodes=failed)
+            self.enter(
+                sid, _move_verb(sid, crm_commands.MIGRATE), node=service["node"], target=target, failed_nodes=failed
+            )
 
     def _in_migrate(self, sid: str, service: Service, _mode: str) -> None:
         if self._handle_offline_node(sid, service):
@@ -367,7 +373,7 @@ class Manager:
 
 def _move_verb(sid: str, verb: str) -> str:
     """Return *verb* for a VM and `relocate` for a container, which cannot migrate live."""
-    return orders.RELOCATE if sid.startswith("ct:") else verb
+    return crm_commands.RELOCATE if sid.startswith("ct:") else verb
 
 
 def new_uid() -> str:

@@ -13,7 +13,7 @@ from lab.pve.guests import DIRECTORIES
 from lab.pve.layout import ETC_PVE, NodeSettings
 
 from . import versions
-from .crm import Manager, Seen
+from .crm import Manager, RoundInputs
 from .daemon import Rounds
 from .files import Files
 from .locks import Lock
@@ -148,7 +148,7 @@ class Crm:
             self._lock.release()
         return self._timing.busy_round
 
-    def _collect_inputs(self) -> Seen:
+    def _collect_inputs(self) -> RoundInputs:
         resources, groups = self._files.resources(), self._files.groups()
         for sid, options in resources.items():
             group = groups.get(options.get("group", ""))
@@ -158,7 +158,7 @@ class Crm:
             if owner is not None:
                 options["node"] = owner[0]
         members = self._files.members(self._settings.name)
-        return Seen(
+        return RoundInputs(
             now=time.monotonic(),
             members=members,
             agents={node: self._agent(node) for node in members},

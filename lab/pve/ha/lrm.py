@@ -151,7 +151,7 @@ class Agent:
     def _may_exit(self, status: Mapping[str, Any]) -> bool:
         """Return whether the stopping LRM may exit. Release the lock and the watchdog once nothing is active."""
         self._waited += self._timing.idle_round
-        limit = self._timing.give_up_lost if self.state == LOST else self._timing.give_up_stop
+        limit = self._timing.lost_lock_stop_timeout if self.state == LOST else self._timing.stop_timeout
         guests_pending = self._has_pending_guests(status)
         if self.state != WAIT and (guests_pending or self.busy) and self._waited < limit:
             return False

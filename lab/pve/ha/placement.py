@@ -35,17 +35,17 @@ class Affinities:
     together: tuple[frozenset[str], ...] = ()
     apart: tuple[frozenset[str], ...] = ()
 
-    def mates(self, sid: str) -> frozenset[str]:
+    def positive_peers(self, sid: str) -> frozenset[str]:
         """Return the resources that must run on the same node as *sid*."""
         return frozenset().union(*(group for group in self.together if sid in group)) - {sid}
 
-    def rivals(self, sid: str) -> frozenset[str]:
+    def negative_peers(self, sid: str) -> frozenset[str]:
         """Return the resources that must not share a node with *sid*, directly or through a positive affinity."""
         peers: set[str] = set()
         for group in self.apart:
             if sid in group:
-                peers.update(group, *(self.mates(other) for other in group - {sid}))
-            elif positive_peers := self.mates(sid) & group:
+                peers.update(group, *(self.positive_peers(other) for other in group - {sid}))
+            elif positive_peers := self.positive_peers(sid) & group:
                 peers.update(group - positive_peers)
         return frozenset(peers) - {sid}
 
@@ -99,7 +99,7 @@ def from_groups(groups: Mapping[str, Section], resources: Mapping[str, Mapping[s
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class PlacementRequest:
     """A request to select a node for one resource.
 
     Attributes:
@@ -121,12 +121,14 @@ class Question:
     home: str | None = None
 
 
-def best_node(request: Question, affinities: Affinities) -> str | None:
+def best_node(request: PlacementRequest, affinities: Affinities) -> str | None:
     """Return the node on which the resource should run, or None if no node is eligible."""
     preference = affinities.preferences.get(request.sid, Preference({}, strict=False))
     ranks = {node: rank for node in request.online - request.excluded if (rank := preference.rank(node)) is not None}
-    forbidden_nodes = {node for sid in affinities.rivals(request.sid) for node in request.placed.get(sid, ())}
-    peer_counts = Counter(request.placed[sid][-1] for sid in affinities.mates(request.sid) if request.placed.get(sid))
+    forbidden_nodes = {node for sid in affinities.negative_peers(request.sid) for node in request.placed.get(sid, ())}
+    peer_counts = Counter(
+        request.placed[sid][-1] for sid in affinities.positive_peers(request.sid) if request.placed.get(sid)
+    )
     current = request.current
     if not request.failback and current in ranks and (peer_counts[current] or current not in forbidden_nodes):
         return current

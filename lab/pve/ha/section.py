@@ -47,11 +47,11 @@ def _section(section: Section, flags: tuple[str, ...]) -> str:
     return "\n".join([f"{section.type}: {section.id}", *lines]) + "\n\n"
 
 
-def encoded(comment: str) -> str:
+def encode_comment(comment: str) -> str:
     """Percent-encode a comment so that it fits on one line of the rules file."""
     return quote(comment, safe=" !\"#$&'()*+,-./;<=>?@[\\]^_`{|}~")
 
 
-def decoded(comment: str) -> str:
+def decode_comment(comment: str) -> str:
     """Decode a percent-encoded comment."""
     return unquote(comment)

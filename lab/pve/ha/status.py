@@ -36,7 +36,7 @@ class Inputs:
     agents: Mapping[str, Mapping[str, Any] | None]
     resources: Mapping[str, Mapping[str, str]]
     owners: Mapping[str, str]
-    tells_fencing: bool
+    shows_fencing: bool
 
 
 def lines(inputs: Inputs) -> list[str]:
@@ -48,7 +48,7 @@ def lines(inputs: Inputs) -> list[str]:
     if master:
         tail = f" - {disarm['state']}, resource mode: {disarm['mode']}" if disarm else ""
         output.append(f"master {master} ({state}, {_date(manager['timestamp'])}){tail}")
-    if inputs.tells_fencing:
+    if inputs.shows_fencing:
         output.append(_fencing_line(state if master else "", disarm))
     output += [_lrm_line(node, inputs) for node in sorted(manager.get("node_status", {}))]
     services = manager.get("service_status", {})
@@ -97,7 +97,7 @@ def _lrm_line(node: str, inputs: Inputs) -> str:
         shown = "idle"
     watchdog = "active" if state in _WATCHDOG_STATES and shown != "old timestamp - dead?" else "standby"
     watchdog = "released" if mode == "disarm" else watchdog
-    fields = [shown, *([f"watchdog {watchdog}"] if inputs.tells_fencing else []), _date(lrm_status.get("timestamp", 0))]
+    fields = [shown, *([f"watchdog {watchdog}"] if inputs.shows_fencing else []), _date(lrm_status.get("timestamp", 0))]
     return f"lrm {node} ({', '.join(fields)})"
 
 

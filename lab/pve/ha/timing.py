@@ -58,14 +58,14 @@ class Timing:
         return 30.0
 
     @property
-    def give_up_lost(self) -> float:
+    def lost_lock_stop_timeout(self) -> float:
         """How long a stopping LRM waits after losing its lock. It then exits with the watchdog open, which resets the
         node.
         """
         return 90.0 * self.scale
 
     @property
-    def give_up_stop(self) -> float:
+    def stop_timeout(self) -> float:
         """How long a stopping LRM waits for its guests to be frozen or stopped."""
         return 3600.0 * self.scale
 

@@ -62,7 +62,7 @@ def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
         _stop(kind, vmid)
     elif running:
         time.sleep(MIGRATE_SECONDS * NodeSettings.load().ha_scale)
-    return SUCCESS if migration.by_ha(kind, vmid, target, partial(_start_on, target, vmid)) else ERROR
+    return SUCCESS if migration.migrate_for_ha(kind, vmid, target, partial(_start_on, target, vmid)) else ERROR
 
 
 def _start_on(node: str, vmid: int) -> None:

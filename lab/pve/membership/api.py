@@ -104,7 +104,7 @@ def _handler(api: Api) -> type[BaseHTTPRequestHandler]:
                 status, answer = refusal.status, {"data": None, "message": str(refusal)}
             except (CommandError, OSError) as error:
                 status = HTTPStatus.INTERNAL_SERVER_ERROR
-                errors = error.errors if isinstance(error, member.Invalid) else []
+                errors = error.errors if isinstance(error, member.InvalidConfigError) else []
                 answer = {"data": None, "message": str(error).partition("\n")[0], "errors": errors}
             body = json.dumps(answer).encode()
             self.send_response(status)

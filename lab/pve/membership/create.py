@@ -36,7 +36,7 @@ def run(name: str, options: dict[str, str]) -> int:
             if not AUTHKEY.exists():
                 call(["corosync-keygen"])
             print(f"Writing corosync config to {conf.FILE}")
-            conf.write(first(name, NodeSettings.load(), options))
+            conf.write(initial_config(name, NodeSettings.load(), options))
             print("Restart corosync and cluster filesystem")
             call(["systemctl", "restart", "corosync", "pve-cluster"])
 
@@ -56,12 +56,12 @@ def keygen(file: Path) -> int:
     return 0
 
 
-def first(name: str, node: NodeSettings, options: dict[str, str]) -> Section:
+def initial_config(name: str, node: NodeSettings, options: dict[str, str]) -> Section:
     """Build the configuration of a single-node cluster, with config_version 0.
 
     The lab's token timeout is the only setting that a real cluster does not have.
     """
-    node_links = links.of(options) or {0: links.Link(node.links[0])}
+    node_links = links.from_options(options) or {0: links.Link(node.links[0])}
     member = Section(
         {
             "name": node.name,

@@ -40,7 +40,7 @@ def finish(name: str, corosync_conf: str, authkey: bytes) -> None:
         path.unlink()
     call(["systemctl", "start", "corosync", "pve-cluster"], "starting pve-cluster failed")
     _wait_for_quorum()
-    updatecerts.put_in(force=True)
+    updatecerts.ensure_node_files(force=True)
     print("merge authorized SSH keys")
     print("generated new node certificate, restart pveproxy and pvedaemon services")
     call(["systemctl", "reload-or-restart", "pvedaemon", "pveproxy"])

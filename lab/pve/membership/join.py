@@ -93,7 +93,7 @@ def _is_local(address: str) -> bool:
 
 def _request(node: NodeSettings, options: dict[str, str]) -> dict[str, str]:
     """Return the parameters of the join request. Without explicit links, the node's default address is sent."""
-    given = links.of(options)
+    given = links.from_options(options)
     parameters = {key: options[key] for key in ("nodeid", "votes") if key in options} | links.options(given)
     if not given:
         print(f"No cluster network links passed explicitly, fallback to local node IP '{node.links[0]}'")
@@ -104,7 +104,7 @@ def _request(node: NodeSettings, options: dict[str, str]) -> dict[str, str]:
 def _over_api(host: str, password: str, options: dict[str, str]) -> tuple[str, bytes]:
     """Request the join through a member's API, and return the cluster's corosync.conf and authkey."""
     node, force = NodeSettings.load(), options.get("force", "0") != "0"
-    _check_may_join(node, links.of(options), force=force)
+    _check_may_join(node, links.from_options(options), force=force)
     print(f"Establishing API connection with host '{host}'")
     member = Client(host, options.get("fingerprint", ""))
     member.login(password)
@@ -131,7 +131,7 @@ def _require_version(version: int) -> None:
 def _over_ssh(host: str, options: dict[str, str]) -> tuple[str, bytes]:
     """Run `pvecm addnode --force` on a member over SSH, and return the cluster's corosync.conf and authkey."""
     node = NodeSettings.load()
-    _check_may_join(node, links.of(options), force=options.get("force", "0") != "0")
+    _check_may_join(node, links.from_options(options), force=options.get("force", "0") != "0")
     # ssh-copy-id may have to read a password from the terminal.
     copied = subprocess.run(["ssh-copy-id", "-i", _KEY, f"root@{host}"], capture_output=True, check=False)
     if copied.returncode:

@@ -24,7 +24,7 @@ class Link:
         return f"{self.address},priority={self.priority}" if self.priority else self.address
 
 
-def of(options: dict[str, str]) -> dict[int, Link]:
+def from_options(options: dict[str, str]) -> dict[int, Link]:
     """Return the links in a command's options, by link number."""
     return {number: Link.parse(options[f"link{number}"]) for number in range(MAX_LINKS) if f"link{number}" in options}
 

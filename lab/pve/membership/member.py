@@ -17,7 +17,7 @@ from .create import LOCK, LOCK_SECONDS
 from .links import Link
 
 
-class Invalid(CommandError):
+class InvalidConfigError(CommandError):
     """The existing corosync.conf is invalid. `errors` lists the problems."""
 
     def __init__(self, errors: list[str]) -> None:
@@ -39,13 +39,13 @@ def add(name: str, options: dict[str, str]) -> None:
     """
     cfs.require_quorum()
     with _edit_config() as config:
-        enter(config, name, options)
+        add_to_config(config, name, options)
         for directory in NODE_DIRECTORIES:
             (ETC_PVE / "nodes" / name / directory).mkdir(parents=True, exist_ok=True)
         cfs.log(f"adding node {name} to cluster", tag="pvecm")
 
 
-def enter(config: Section, name: str, options: dict[str, str]) -> None:
+def add_to_config(config: Section, name: str, options: dict[str, str]) -> None:
     """Add a node to the parsed configuration. `options` are the same as for `add`.
 
     Raises:
@@ -53,9 +53,9 @@ def enter(config: Section, name: str, options: dict[str, str]) -> None:
         InvalidConfigError: the configuration was already invalid.
     """
     if errors := conf.errors(config):
-        raise Invalid(errors)
+        raise InvalidConfigError(errors)
     nodes = conf.nodes(config)
-    given, fallback = links.of(options), options.get("new_node_ip", "")
+    given, fallback = links.from_options(options), options.get("new_node_ip", "")
     _require_unused_addresses(nodes, name, given)
     if len(given) == 1 and not fallback and "apiversion" not in options:
         # A join over SSH sends no API version. Its single link is used for the cluster's link, regardless of its

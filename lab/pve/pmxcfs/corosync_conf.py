@@ -20,7 +20,7 @@ def version(text: bytes) -> int:
     return int(match[1]) if match else 0
 
 
-def carry_over(text: bytes, log: Callable[[str, str], None], local: Path = COROSYNC_CONF) -> bool:
+def update_local_file(text: bytes, log: Callable[[str, str], None], local: Path = COROSYNC_CONF) -> bool:
     """Write the local file unless it is identical or newer. Only the version is validated.
 
     Args:

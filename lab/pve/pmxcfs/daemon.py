@@ -64,7 +64,7 @@ class Daemon:
             seed.fill(self.memdb, self.settings, COROSYNC_CONF)
             installed.touch()
         elif import_conf:
-            seed.adopt(self.memdb, COROSYNC_CONF)
+            seed.import_corosync_conf(self.memdb, COROSYNC_CONF)
         self._store.save(Change(put=tuple(self.memdb.entries())))
 
     def _hooks(self) -> Hooks:
@@ -152,7 +152,7 @@ class Daemon:
     def _update_corosync_conf(self, *, notify: bool, pending: Pending | None) -> None:
         """Update the local corosync.conf. As on a real node, the writer waits for the reload a second later."""
         entry = self.memdb.lookup(paths.COROSYNC_CONF)
-        written = entry is not None and corosync_conf.carry_over(
+        written = entry is not None and corosync_conf.update_local_file(
             entry.data, lambda level, line: log("dcdb", level, line)
         )
 

@@ -41,10 +41,10 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     use_ns = True
 
-    def __init__(self, daemon: Daemon, ready: Callable[[], None], *, remembers: bool = False) -> None:
+    def __init__(self, daemon: Daemon, ready: Callable[[], None], *, kernel_cache: bool = False) -> None:
         self._daemon = daemon
         self._ready = ready
-        self._kernel_cache = remembers
+        self._kernel_cache = kernel_cache
         self._gid = _group_id("www-data")
         node = f"nodes/{daemon.settings.name}"
         self._links = {"local": node} | {name: f"{node}/{name}" for name in ("lxc", "openvz", "qemu-server")}
@@ -81,7 +81,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
     def getattr(self, path: str, _fh: int | None = None) -> dict[str, Any]:
         """Return a path's attributes. Without quorum, no path has write bits; Proxmox VE checks those of `local`."""
         _keep_thread_state()
-        path = paths.normal(path)
+        path = paths.normalize(path)
         if path in self._links:
             return self._attributes(stat.S_IFLNK | self._mode(0o755), 0, 0)
         text = self._daemon.virtual(path) if path in VIRTUAL else None
@@ -97,7 +97,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     def readdir(self, path: str, _fh: int) -> Iterable[str]:
         """List a directory."""
-        path = paths.normal(path)
+        path = paths.normalize(path)
         with self._daemon.lock:
             names = self._daemon.memdb.names(path)
         extra = [*self._links, *VIRTUAL] if not path else []
@@ -105,14 +105,14 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     def readlink(self, path: str) -> str:
         """Return the target of `local` or another link to this node's directories."""
-        target = self._links.get(paths.normal(path))
+        target = self._links.get(paths.normalize(path))
         if target is None:
             raise FuseOSError(errno.EINVAL)
         return target
 
     def open(self, path: str, info: Any) -> int:
         """Open a file. Only truncating and writing require quorum, and generated files are read-only."""
-        path, flags = paths.normal(path), info.flags
+        path, flags = paths.normalize(path), info.flags
         self._set_direct_io(info)
         if path in VIRTUAL:
             if flags & (os.O_WRONLY | os.O_RDWR):
@@ -130,7 +130,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     def read(self, path: str, size: int, offset: int, _fh: int) -> bytes:
         """Read bytes from a file."""
-        path = paths.normal(path)
+        path = paths.normalize(path)
         text = self._daemon.virtual(path) if path in VIRTUAL else None
         if text is not None:
             return text.encode()[offset : offset + size]
@@ -138,7 +138,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
             return self._entry(path).data[offset : offset + size]
 
     def _submit(self, name: str, path: str, **fields: Any) -> int:
-        path = paths.normal(path)
+        path = paths.normalize(path)
         if path in self._links or path in VIRTUAL:
             raise FuseOSError(errno.EACCES)
         result = self._daemon.submit(Operation(name, path, fields.pop("mtime", int(time.time())), **fields))
@@ -175,15 +175,15 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     def rename(self, old: str, new: str) -> int:
         """Rename a file or directory within /etc/pve."""
-        if paths.normal(new) in self._links or paths.normal(new) in VIRTUAL:
+        if paths.normalize(new) in self._links or paths.normalize(new) in VIRTUAL:
             raise FuseOSError(errno.EACCES)
-        self._submit("rename", old, target=paths.normal(new))
+        self._submit("rename", old, target=paths.normalize(new))
         return 0
 
     def utimens(self, path: str, times: tuple[int, int] | None = None) -> int:
         """Set the mtime. An mtime of 0 on a lock asks the lowest node to remove the lock if it has expired."""
         mtime = int(time.time()) if times is None or times[1] == UTIME_NOW else times[1] // 10**9
-        if mtime == 0 and paths.is_lock(paths.normal(path)):
+        if mtime == 0 and paths.is_lock(paths.normalize(path)):
             self._submit("unlock-request", path)
         else:
             self._submit("mtime", path, mtime=mtime)
@@ -191,7 +191,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
 
     def chmod(self, path: str, mode: int) -> int:
         """Accept only the mode that the path already has."""
-        wanted = 0o600 if paths.is_private(paths.normal(path)) else 0o640
+        wanted = 0o600 if paths.is_private(paths.normalize(path)) else 0o640
         if mode & 0o7777 != wanted:
             raise FuseOSError(errno.EPERM)
         return 0

@@ -140,7 +140,7 @@ def _mount(settings: NodeSettings, *, local: bool, ready: object) -> int:
     timeouts = {"entry_timeout": entry, "attr_timeout": size, "negative_timeout": 0}
     try:
         FUSE(
-            PveFilesystem(daemon, mounted, remembers=kernel_cache),
+            PveFilesystem(daemon, mounted, kernel_cache=kernel_cache),
             str(ETC_PVE),
             raw_fi=True,
             foreground=True,

@@ -11,7 +11,7 @@ _PRIVATE = re.compile(r"priv(?:/.*)?|nodes/[^/]+/priv(?:/.*)?")
 _KINDS = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
-def normal(path: str) -> str:
+def normalize(path: str) -> str:
     """Strip the leading and trailing slashes from a path that the kernel passed."""
     return path.strip("/")
 

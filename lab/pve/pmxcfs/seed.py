@@ -46,7 +46,7 @@ INSTALLED = ".installed"
 """This file next to the database marks that the node has booted before."""
 
 
-def adopt(memdb: Memdb, corosync_conf: Path) -> None:
+def import_corosync_conf(memdb: Memdb, corosync_conf: Path) -> None:
     """Import the local corosync.conf if it exists. Everything else comes from the cluster or `pvecm updatecerts`."""
     if corosync_conf.exists():
         now = int(time.time())
@@ -80,4 +80,4 @@ def fill(memdb: Memdb, settings: NodeSettings, corosync_conf: Path, home: Path =
     for path, text in files.items():
         memdb.create(path, 0, now)
         memdb.write(path, 0, now, text.encode(), 0, truncate=True)
-    adopt(memdb, corosync_conf)
+    import_corosync_conf(memdb, corosync_conf)

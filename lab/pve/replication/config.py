@@ -126,7 +126,7 @@ def of_guest(vmid: int) -> list[Job]:
 
 
 @contextlib.contextmanager
-def changed() -> Iterator[dict[str, Job]]:
+def edit() -> Iterator[dict[str, Job]]:
     """Yield the jobs under the cluster-wide lock, and write them afterwards if they were modified.
 
     Raises:

@@ -39,7 +39,7 @@ def _parameter_error(command: str, problem: str) -> CommandError:
 
 
 def _parse_job_id(command: str, args: list[str]) -> str:
-    arguments.count(args[:1], _USAGE[command], least=1)
+    arguments.check_count(args[:1], _USAGE[command], least=1)
     try:
         return config.job_id(args[0])
     except ValueError as error:
@@ -70,13 +70,13 @@ def _status(_args: list[str], options: Options) -> int:
         fields = due.entry
         last, following = int(fields["last_sync"]), due.next_sync
         job_state = "SYNCING" if state.is_running(fields) else fields.get("error", "OK")
-        shown_next = "-" if not following else "pending" if following <= now else state.shown_time(following)
+        shown_next = "-" if not following else "pending" if following <= now else state.format_time(following)
         print(
             columns.format(
                 due.job.id,
                 "No" if due.job.is_disabled else "Yes",
                 state.key(due.job),
-                state.shown_time(last) if last else "-",
+                state.format_time(last) if last else "-",
                 shown_next,
                 fields.get("duration", "-"),
                 fields["fail_count"],
@@ -127,7 +127,7 @@ def _validate_options(command: str, options: Options) -> Options:
 def _create(args: list[str], options: Options) -> int:
     command = "create-local-job"
     job = _parse_job_id(command, args)
-    arguments.count(args, _USAGE[command], least=2)
+    arguments.check_count(args, _USAGE[command], least=2)
     given = _validate_options(command, options)
     vmid, target = int(job.partition("-")[0]), args[1]
     entry = json.loads(cfs.read_once(ETC_PVE / ".vmlist")).get("ids", {}).get(str(vmid))
@@ -144,7 +144,7 @@ def _create(args: list[str], options: Options) -> int:
     file = ETC_PVE / "nodes" / source / DIRECTORIES[kind.name] / f"{vmid}.conf"
     if not volumes.replicatable(kind, vmid, guest_config.parse(file.read_text())):
         raise CommandError("No replicatable volumes found")
-    with config.changed() as jobs:
+    with config.edit() as jobs:
         if job in jobs:
             raise CommandError(f"replication job '{job}' already exists")
         if any(other.guest == vmid and other.target == target for other in jobs.values()):
@@ -156,7 +156,7 @@ def _create(args: list[str], options: Options) -> int:
 def _update(args: list[str], options: Options) -> int:
     job = _parse_job_id("update", args)
     given = _validate_options("update", options)
-    with config.changed() as jobs:
+    with config.edit() as jobs:
         if job not in jobs:
             raise CommandError(f"no such job '{job}'", 2)
         if "disable" in options and "disable" not in given:
@@ -170,7 +170,7 @@ def _update(args: list[str], options: Options) -> int:
 def _switch(command: str, *, enabled: bool) -> Callable[[list[str], Options], int]:
     def change(args: list[str], _options: Options) -> int:
         job = _parse_job_id(command, args)
-        with config.changed() as jobs:
+        with config.edit() as jobs:
             if job not in jobs:
                 raise CommandError(f"no such job '{job}'", 2)
             jobs[job].options.pop("disable", None)
@@ -186,7 +186,7 @@ def _delete(args: list[str], options: Options) -> int:
     keep, force = _flag(options, "keep"), _flag(options, "force")
     if keep and force:
         raise _parameter_error("delete", "keep: conflicts with parameter 'force'")
-    with config.changed() as jobs:
+    with config.edit() as jobs:
         if force:
             jobs.pop(job, None)
             return 0
@@ -210,13 +210,13 @@ def _schedule_now(args: list[str], _options: Options) -> int:
 
 
 def _run(args: list[str], options: Options) -> int:
-    arguments.count(args, _USAGE["run"], least=0)
+    arguments.check_count(args, _USAGE["run"], least=0)
     if "id" in options and "mail" in options:
         raise CommandError("Mail and id are mutually exclusive!")
     verbose = (lambda line: print(line, flush=True)) if _flag(options, "verbose") else None
     with locking.held(LOCK, LOCK_SECONDS):
         if "id" not in options:
-            iterate(verbose=verbose)
+            run_due_jobs(verbose=verbose)
             return 0
         name = _parse_job_id("run", [options["id"]])
         job = config.read().get(name)
@@ -236,7 +236,7 @@ def _run(args: list[str], options: Options) -> int:
     return 0
 
 
-def iterate(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str], None] | None = None) -> None:
+def run_due_jobs(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str], None] | None = None) -> None:
     """Run one scheduler pass, which runs each due job at most once, sequentially.
 
     Args:
@@ -282,7 +282,7 @@ def _prepare(args: list[str], options: Options) -> int:
     ids = {volume.id for volume in wanted}
     existing = volumes.of_guest_on_storages(vmid, names, zfs)
     for volume in existing:
-        if volume.id not in ids and any(volumes.is_of(job, name) for name in zfs.snapshots(volume.dataset)):
+        if volume.id not in ids and any(volumes.is_job_snapshot(job, name) for name in zfs.snapshots(volume.dataset)):
             print(f"delete stale volume '{volume.id}'", file=sys.stderr)
             storage.free(volume, zfs)
     replicas = [replica for replica in existing if replica.id in ids]
@@ -299,7 +299,7 @@ def _finalize(args: list[str], options: Options) -> int:
 
 
 def _set_state(args: list[str], _options: Options) -> int:
-    arguments.count(args, "pvesr set-state <vmid> <state>", least=2)
+    arguments.check_count(args, "pvesr set-state <vmid> <state>", least=2)
     state.replace_guest(int(args[0]), json.loads(args[1]))
     return 0
 

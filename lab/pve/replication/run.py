@@ -76,7 +76,7 @@ class Run:
         state.update(self._job, last_sync=start)
         for volume in guest_volumes:
             for name in local.get(volume.id, {}):
-                if volumes.is_of(job, name) and name == volumes.snapshot_name(job, last):
+                if volumes.is_job_snapshot(job, name) and name == volumes.snapshot_name(job, last):
                     self._delete_snapshot(volume, name)
         argv = ["pvesr", "finalize-local-job", job, *(volume.id for volume in guest_volumes), "--last_sync", str(start)]
         with contextlib.suppress(CommandError):
@@ -157,7 +157,7 @@ class Run:
             argv = ["pvesr", "prepare-local-job", job.id, "--last_sync", "1", "--force", "1", "--scan", ",".join(names)]
             Remote(job.target).run(argv, self._remote_logger("remote_prepare_local_job"))
         volumes.prepare(guest_volumes, job.id, 1, self._zfs, self.write_log)
-        with config.changed() as jobs:
+        with config.edit() as jobs:
             jobs.pop(job.id, None)
         self.write_log("job removed")
 
@@ -168,7 +168,7 @@ def _sends_unencrypted() -> bool:
     return tuple(map(int, version.split("."))) >= (9, 1, 3)
 
 
-def _parse_remote_snapshots(answer: str) -> volumes.Known:
+def _parse_remote_snapshots(answer: str) -> volumes.SnapshotsByVolume:
     try:
         return dict(json.loads(answer))
     except ValueError:

@@ -35,9 +35,9 @@ def main(_argv: list[str]) -> int:
 def _run_pass() -> int:
     syslog.openlog("pvescheduler", syslog.LOG_PID, syslog.LOG_DAEMON)
     try:
-        cfs.require()
+        cfs.require_pmxcfs()
         with locking.held(pvesr.LOCK, pvesr.LOCK_SECONDS):
-            pvesr.iterate(fail=lambda text: syslog.syslog(syslog.LOG_ERR, text))
+            pvesr.run_due_jobs(fail=lambda text: syslog.syslog(syslog.LOG_ERR, text))
     except (CommandError, OSError, ValueError) as error:
         syslog.syslog(syslog.LOG_ERR, f"replication: {error}")
         return 1

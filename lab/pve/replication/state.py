@@ -118,7 +118,7 @@ def jobs() -> list[Due]:
     becomes the target. The state of guests that are no longer on this node is deleted.
     """
     local_node = node_name()
-    with config.changed() as all_jobs:
+    with config.edit() as all_jobs:
         # Read the guest list under the lock. A guest that migrates away meanwhile has its job reversed, which must not
         # be undone.
         kinds = {
@@ -150,6 +150,6 @@ def is_running(fields: Entry) -> bool:
     return "pid" in fields and tasks.start_ticks(int(fields["pid"])) == int(fields.get("ptime", -1))
 
 
-def shown_time(epoch: int) -> str:
+def format_time(epoch: int) -> str:
     """Format a Unix time as `pvesr status` does."""
     return time.strftime("%Y-%m-%d_%H:%M:%S", time.localtime(epoch))

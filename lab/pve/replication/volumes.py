@@ -16,7 +16,7 @@ from lab.pve.storage import Volume
 from lab.pve.zfs_plugin import ZfsPlugin
 
 Log = Callable[[str], None]
-Known = dict[str, dict[str, dict[str, Any]]]
+SnapshotsByVolume = dict[str, dict[str, dict[str, Any]]]
 
 
 def snapshot_name(job: str, epoch: int) -> str:
@@ -24,7 +24,7 @@ def snapshot_name(job: str, epoch: int) -> str:
     return f"{storage.REPLICATION}{job}_{epoch}__"
 
 
-def is_of(job: str, snapshot: str) -> bool:
+def is_job_snapshot(job: str, snapshot: str) -> bool:
     """Return whether the snapshot belongs to the job."""
     return snapshot.startswith(f"{storage.REPLICATION}{job}_") and snapshot.endswith("__")
 
@@ -64,7 +64,7 @@ def _refuse_binds(kind: Kind, options: dict[str, str]) -> None:
             raise CommandError("unable to replicate mountpoint type 'bind'")
 
 
-def list_snapshots(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
+def list_snapshots(volumes: list[Volume], zfs: ZfsPlugin) -> SnapshotsByVolume:
     """Return the GUID and time of each snapshot, by volume ID and snapshot name, oldest first."""
     return {
         volume.id: {
@@ -74,7 +74,7 @@ def list_snapshots(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
     }
 
 
-def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, log: Log) -> Known:
+def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, log: Log) -> SnapshotsByVolume:
     """Delete the snapshots left by a job's failed runs. A volume without the last successful snapshot is skipped.
 
     Args:
@@ -94,7 +94,7 @@ def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, log
         if last not in snapshots and last_sync != 1:
             continue
         for name in list(snapshots):
-            if is_of(job, name) and name != last:
+            if is_job_snapshot(job, name) and name != last:
                 log(f"delete stale replication snapshot '{name}' on {volume.id}")
                 drop(volume, name, zfs, log)
                 del snapshots[name]
@@ -109,7 +109,9 @@ def drop(volume: Volume, name: str, zfs: ZfsPlugin, log: Log) -> None:
         log(str(error))
 
 
-def bases(local: Known, remote: Known, job: str, last_sync: int, config: GuestConfig) -> dict[str, str]:
+def bases(
+    local: SnapshotsByVolume, remote: SnapshotsByVolume, job: str, last_sync: int, config: GuestConfig
+) -> dict[str, str]:
     """Return the incremental base snapshot of each volume. Volumes that the target does not have are omitted.
 
     Raises:

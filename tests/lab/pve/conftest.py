@@ -8,7 +8,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.lab.pve.holding import Capture, Shell
+from tests.lab.pve.captures import Capture, Shell
 from tests.support.labs import shared
 
 FIRST_BLOCK = 107

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lab.pve.ha.crm import SUCCESS, WRONG_NODE, Manager, Seen
+from lab.pve.ha.crm import SUCCESS, WRONG_NODE, Manager, RoundInputs
 from lab.pve.ha.lrm import Agent
 from lab.pve.ha.placement import Affinities
 from lab.pve.ha.timing import Timing
@@ -179,7 +179,7 @@ class Cluster:
         }
         members = {name: machine.up and machine.connected for name, machine in self.machines.items()}
         reports = {name: self.reports.get(name) for name in self.machines}
-        self.manager.round(Seen(self.now, members, reports, found, self.affinities, waiting))
+        self.manager.round(RoundInputs(self.now, members, reports, found, self.affinities, waiting))
 
     def until(self, sid: str, state: str, *, seconds: float = 600.0) -> float:
         """Advance the clock until the HA resource is in *state*, and return the elapsed seconds."""

@@ -10,7 +10,7 @@ import pytest
 
 from lab.client import Lab
 from lab.node import SHARED_DIRECTORY
-from tests.lab.pve.holding import CAPTURES, Capture, Shell, here, shape
+from tests.lab.pve.captures import CAPTURES, Capture, Shell, mask_cluster_details, with_lab_node_names
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -37,7 +37,7 @@ ls -d /var/lib/vz/images/{0}/* /srv/shared/images/{0}/*; echo --tmp; }} 2>&1 || 
 def masked(text: str) -> str:
     for pattern, replacement in MASKS:
         text = re.sub(pattern, replacement, text)
-    return shape(text)
+    return mask_cluster_details(text)
 
 
 def remains(text: str) -> list[str]:
@@ -48,7 +48,7 @@ def remains(text: str) -> list[str]:
 
 def compare(shell: Shell, node: str, case: str) -> None:
     genuine = Capture.read(f"backup/{case}")
-    code, out, err = shell.run(node, here(genuine.command))
+    code, out, err = shell.run(node, with_lab_node_names(genuine.command))
     assert (masked(out), masked(err), code) == (masked(genuine.out), masked(genuine.err), genuine.code)
     left = CAPTURES / f"backup/{case}.left"
     if left.exists():
@@ -133,7 +133,7 @@ def test_emulated_backup_listings_have_the_captured_columns_and_json_keys(nodes:
         return [item | {"size": 0, "ctime": 0} for item in json.loads(text)]
 
     assert columns(nodes.out("pve01", table.command)) == columns(table.out)
-    assert items(nodes.out("pve01", here(content.command))) == items(content.out)
+    assert items(nodes.out("pve01", with_lab_node_names(content.command))) == items(content.out)
 
 
 def test_pvesm_list_on_a_rootdir_storage_hides_volumes_of_a_vmid_without_a_config(nodes: Shell) -> None:

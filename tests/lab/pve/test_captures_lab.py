@@ -9,7 +9,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.lab.pve.holding import Capture, Shell, hold, shape
+from tests.lab.pve.captures import Capture, Shell, assert_matches_capture, mask_cluster_details
 
 pytestmark = pytest.mark.lab
 
@@ -82,21 +82,25 @@ class TestWithQuorum:
     def test_emulated_command_matches_its_capture_in_a_quorate_cluster(
         self, nodes: Shell, node: str, case: str
     ) -> None:
-        hold(nodes, node, case)
+        assert_matches_capture(nodes, node, case)
 
     def test_qm_stop_on_a_node_that_does_not_own_the_vm_fails_as_captured(self, nodes: Shell) -> None:
         genuine = Capture.read("qm/stop-wrong-node")
         code, out, err = nodes.run("pve03", "qm stop 100")
-        assert (code, out, shape(err)) == (genuine.code, "", shape(genuine.err).replace("pve1", "pve3"))
+        assert (code, out, mask_cluster_details(err)) == (
+            genuine.code,
+            "",
+            mask_cluster_details(genuine.err).replace("pve1", "pve3"),
+        )
 
     def test_qm_stop_of_a_stopped_vm_succeeds_without_output(self, nodes: Shell) -> None:
         assert nodes.run("pve01", "qm stop 100") == (0, "", "")
 
     def test_moving_guest_configs_between_node_directories_matches_the_captures(self, nodes: Shell) -> None:
-        hold(nodes, "pve01", "pve/mv-quorate")
+        assert_matches_capture(nodes, "pve01", "pve/mv-quorate")
         nodes.out("pve01", "mv /etc/pve/nodes/pve02/qemu-server/101.conf /etc/pve/nodes/pve01/qemu-server/")
         nodes.out("pve01", "sed -i '/scsihw/d' /etc/pve/nodes/pve01/qemu-server/101.conf")
-        hold(nodes, "pve01", "pve/mv-f-over-existing-other-vmid")
+        assert_matches_capture(nodes, "pve01", "pve/mv-f-over-existing-other-vmid")
         nodes.out("pve01", "mv /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve01/qemu-server/101.conf")
         nodes.out("pve02", f"printf '{CONF.format(vmid=200)}' > /etc/pve/nodes/pve02/qemu-server/200.conf")
 
@@ -115,24 +119,24 @@ class TestGuests:
         shell.out("pve01", "rm -f /etc/pve/nodes/*/*/*.conf")
 
     def test_qm_list_and_status_match_the_captures_for_stopped_and_running_vms(self, shell: Shell) -> None:
-        hold(shell, "pve01", "qm/list-empty")
+        assert_matches_capture(shell, "pve01", "qm/list-empty")
         shell.out("pve01", "qm create 100 --name web1 --memory 64 --cores 1 --scsi0 local:1")
-        hold(shell, "pve01", "qm/list")
+        assert_matches_capture(shell, "pve01", "qm/list")
         shell.out("pve01", "qm create 101 --name tiny --memory 32 --scsi0 local:0.1 && qm start 101")
-        hold(shell, "pve01", "qm/list-running")
-        hold(shell, "pve01", "qm/status-running")
+        assert_matches_capture(shell, "pve01", "qm/list-running")
+        assert_matches_capture(shell, "pve01", "qm/status-running")
 
     def test_pct_create_config_status_and_list_match_the_captures(self, shell: Shell) -> None:
-        hold(shell, "pve01", "pct/list-empty")
+        assert_matches_capture(shell, "pve01", "pct/list-empty")
         genuine = Capture.read("pct/create-110")
         code, out, err = shell.run("pve01", genuine.command)
         # The capture continues with a message about the template's unknown architecture.
         assert (code, out, err) == (0, "".join(genuine.out.splitlines(keepends=True)[:2]), "")
-        hold(shell, "pve01", "pct/config-110")
-        hold(shell, "pve01", "pct/status")
-        hold(shell, "pve01", "pct/list")
+        assert_matches_capture(shell, "pve01", "pct/config-110")
+        assert_matches_capture(shell, "pve01", "pct/status")
+        assert_matches_capture(shell, "pve01", "pct/list")
         shell.out("pve01", "pct create 111 local:vztmpl/x.tar.gz --rootfs local:1 --hostname ct111")
-        hold(shell, "pve01", "pct/list-two")
+        assert_matches_capture(shell, "pve01", "pct/list-two")
 
     def test_qm_create_writes_a_sorted_config_with_the_generated_default_options(
         self, shell: Shell, capture: Callable[[str], Capture]
@@ -158,7 +162,7 @@ class TestGuests:
 )
 class TestWithOneNodeDown:
     def test_emulated_pvecm_matches_its_capture_with_one_node_down(self, two_of_three: Shell, case: str) -> None:
-        hold(two_of_three, "pve01", case)
+        assert_matches_capture(two_of_three, "pve01", case)
         two_of_three.out("pve01", "pvecm expected 3")
 
 
@@ -183,11 +187,11 @@ class TestWithoutQuorum:
         ],
     )
     def test_emulated_command_matches_its_capture_on_a_node_without_quorum(self, inquorate: Shell, case: str) -> None:
-        hold(inquorate, "pve01", case)
+        assert_matches_capture(inquorate, "pve01", case)
 
     def test_etc_pve_files_lose_their_write_permission_bits_without_quorum(self, inquorate: Shell) -> None:
-        genuine = shape(Capture.read("pve/noquorum-ls-l").out).splitlines()
-        shown = shape(
+        genuine = mask_cluster_details(Capture.read("pve/noquorum-ls-l").out).splitlines()
+        shown = mask_cluster_details(
             inquorate.out("pve01", "ls -la /etc/pve/nodes/pve01/qemu-server; mount | grep /etc/pve")
         ).splitlines()
         assert [line.split()[:4] for line in shown] == [line.split()[:4] for line in genuine]
@@ -205,7 +209,7 @@ def test_pvecm_expected_1_makes_a_single_remaining_node_quorate(shell: Shell) ->
     assert shell.run("pve01", "pvecm expected 1") == (0, "", "")
     shell.until("pve01", "[ $(stat -c %A /etc/pve/local) = lrwxr-xr-x ]")
     genuine = Capture.read("pvecm/status-after-expected1-lone")
-    assert shape(shell.out("pve01", "pvecm status")) == shape(genuine.out)
+    assert mask_cluster_details(shell.out("pve01", "pvecm status")) == mask_cluster_details(genuine.out)
 
 
 class TestDaemonsStopped:
@@ -226,7 +230,7 @@ class TestDaemonsStopped:
         genuine = Capture.read("pve/corosync-stopped")
         shell.until("pve02", "grep -q '\"quorate\": 0' /etc/pve/.members")
         code, out, err = shell.run("pve02", "pvecm status; echo rc=$?; pvecm nodes; echo rc=$?; touch /etc/pve/x")
-        assert shape(out) == shape("\n".join(genuine.out.splitlines()[:9]) + "\n")
+        assert mask_cluster_details(out) == mask_cluster_details("\n".join(genuine.out.splitlines()[:9]) + "\n")
         assert err == f"{2 * genuine.err.splitlines(keepends=True)[0]}{genuine.err.splitlines(keepends=True)[-1]}"
         assert code == 1
         # Without corosync, pmxcfs keeps reporting the last known online state of each node.
@@ -235,7 +239,7 @@ class TestDaemonsStopped:
 
 @pytest.mark.parametrize("case", ["pvecm/status-before-create", "pvecm/nodes-before-create"])
 def test_pvecm_status_and_nodes_match_the_captures_on_a_standalone_node(blank: Shell, case: str) -> None:
-    hold(blank, "pve01", case)
+    assert_matches_capture(blank, "pve01", case)
 
 
 def test_etc_pve_is_writable_on_a_standalone_node(blank: Shell) -> None:

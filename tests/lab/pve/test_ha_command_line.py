@@ -14,7 +14,7 @@ from lab.pve.ha.cli_context import Context
 from lab.pve.ha.files import Files
 from lab.pve.layout import NodeSettings
 from parsers import ha_manager_status, ha_resources_cfg, ha_rules_cfg, lrm_status, manager_status
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 NODES = ("pve1", "pve2", "pve3")
 GUESTS = {"100": ("pve1", "qemu"), "101": ("pve1", "qemu"), "110": ("pve2", "lxc")}

@@ -8,7 +8,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.labs import shared
 from tests.support.waiting import last_of
 

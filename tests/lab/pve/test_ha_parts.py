@@ -102,7 +102,7 @@ def test_ha_section_config_is_unchanged_after_parsing_and_writing() -> None:
 
 def test_ha_rule_comment_with_special_characters_survives_writing_and_parsing() -> None:
     comment = "größer: 100 %\nzwei Zeilen"
-    options = {"resources": "vm:100", "nodes": "pve1", "comment": section.encoded(comment), "disable": "1"}
+    options = {"resources": "vm:100", "nodes": "pve1", "comment": section.encode_comment(comment), "disable": "1"}
     text = section.text({"r1": Section("node-affinity", "r1", options)}, flags=("disable",))
     (rule,) = ha_rules_cfg.read(text)
     assert (rule.comment, rule.disabled) == (comment, True)

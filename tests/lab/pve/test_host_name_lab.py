@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 
 pytestmark = pytest.mark.lab
 

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 
 pytestmark = pytest.mark.lab
 

@@ -8,7 +8,7 @@ from lab.pve.cfs import CommandError
 from lab.pve.layout import NodeSettings
 from lab.pve.membership import conf, create, member
 from lab.pve.membership.conf import Section
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 BOTH_LINKS = {"link0": "10.77.0.14", "link1": "10.78.0.14"}
 API = {"apiversion": "1"}
@@ -32,7 +32,7 @@ def test_rewriting_corosync_conf_drops_comments_and_sorts_keys() -> None:
 
 def test_pvecm_create_writes_the_captured_corosync_conf_plus_the_labs_token(three_node_conf: Section) -> None:
     node = NodeSettings("pve1", ("10.77.0.11", "10.78.0.11"), token=1000)
-    created = create.first("gxtest", node, {"link0": "10.77.0.11", "link1": "10.78.0.11"})
+    created = create.initial_config("gxtest", node, {"link0": "10.77.0.11", "link1": "10.78.0.11"})
     totem = created.sections["totem"].values
     assert totem.pop("token") == "1000"
     totem["config_version"] = three_node_conf.sections["totem"].values["config_version"]
@@ -43,12 +43,12 @@ def test_pvecm_create_writes_the_captured_corosync_conf_plus_the_labs_token(thre
 
 @pytest.mark.parametrize(("release", "coefficient"), [("9.2", "125"), ("9.0", None), ("8", None)])
 def test_pvecm_create_writes_a_token_coefficient_only_on_release_9_2(release: str, coefficient: str | None) -> None:
-    created = create.first("x", NodeSettings("pve1", ("10.77.0.11",), pve=release), {})
+    created = create.initial_config("x", NodeSettings("pve1", ("10.77.0.11",), pve=release), {})
     assert created.sections["totem"].values.get("token_coefficient") == coefficient
 
 
 def test_pvecm_create_writes_a_link_priority_into_the_interface_section() -> None:
-    created = create.first("x", NodeSettings("pve1", ("10.77.0.11",)), {"link0": "10.77.0.11,priority=20"})
+    created = create.initial_config("x", NodeSettings("pve1", ("10.77.0.11",)), {"link0": "10.77.0.11,priority=20"})
     assert created.sections["totem"].repeated["interface"]["0"].values == {
         "linknumber": "0",
         "knet_link_priority": "20",
@@ -58,7 +58,7 @@ def test_pvecm_create_writes_a_link_priority_into_the_interface_section() -> Non
 
 def test_pvecm_addnode_assigns_the_lowest_free_node_id(three_node_conf: Section) -> None:
     del conf.nodes(three_node_conf)["pve2"]
-    member.enter(three_node_conf, "pve4", BOTH_LINKS)
+    member.add_to_config(three_node_conf, "pve4", BOTH_LINKS)
     assert conf.nodes(three_node_conf)["pve4"].values == {
         "name": "pve4",
         "nodeid": "2",
@@ -102,14 +102,14 @@ def test_pvecm_addnode_refuses_invalid_links_or_an_existing_node_without_changes
 ) -> None:
     before = three_node_conf.text()
     with pytest.raises(CommandError) as refused:
-        member.enter(three_node_conf, name, options)
+        member.add_to_config(three_node_conf, name, options)
     assert (str(refused.value), three_node_conf.text()) == (refusal, before)
 
 
 def test_pvecm_addnode_with_force_overwrites_an_existing_node_and_keeps_its_id(
     three_node_conf: Section, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    member.enter(three_node_conf, "pve3", BOTH_LINKS | {"force": "1"})
+    member.add_to_config(three_node_conf, "pve3", BOTH_LINKS | {"force": "1"})
     assert conf.nodes(three_node_conf)["pve3"].values["nodeid"] == "3"
     assert conf.links(conf.nodes(three_node_conf)["pve3"]) == {0: "10.77.0.14", 1: "10.78.0.14"}
     assert capsys.readouterr().out == "forcing overwrite of configured node 'pve3'\n"
@@ -117,8 +117,8 @@ def test_pvecm_addnode_with_force_overwrites_an_existing_node_and_keeps_its_id(
 
 @pytest.mark.parametrize("options", [{"new_node_ip": "10.77.0.12"}, {"link0": "10.77.0.12"}])
 def test_pvecm_addnode_maps_one_address_to_the_only_link_whatever_its_number(options: dict[str, str]) -> None:
-    single_link_conf = create.first("x", NodeSettings("pve1", ("10.77.0.11",)), {"link3": "10.77.0.11"})
-    member.enter(single_link_conf, "pve2", options)
+    single_link_conf = create.initial_config("x", NodeSettings("pve1", ("10.77.0.11",)), {"link3": "10.77.0.11"})
+    member.add_to_config(single_link_conf, "pve2", options)
     assert conf.links(conf.nodes(single_link_conf)["pve2"]) == {3: "10.77.0.12"}
 
 
@@ -126,8 +126,8 @@ def test_pvecm_addnode_refuses_while_links_and_interface_sections_are_inconsiste
     """Corosync itself needs no interface sections, so the inconsistency goes unnoticed until the next join."""
     del three_node_conf.sections["totem"].repeated["interface"]["1"]
     del conf.nodes(three_node_conf)["pve3"].values["ring0_addr"]
-    with pytest.raises(member.Invalid) as refused:
-        member.enter(three_node_conf, "pve4", BOTH_LINKS)
+    with pytest.raises(member.InvalidConfigError) as refused:
+        member.add_to_config(three_node_conf, "pve4", BOTH_LINKS)
     assert refused.value.errors == [
         "node 'pve3' is missing address forinterface number 0",
         "node 'pve1' has 'ring1_addr', but there is no interface number 1 configured",

@@ -15,7 +15,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.lab.pve.holding import Capture, Shell, here, shape
+from tests.lab.pve.captures import Capture, Shell, mask_cluster_details, with_lab_node_names
 from tests.support.labs import shared
 
 pytestmark = pytest.mark.lab
@@ -50,7 +50,7 @@ class GrowingCluster:
 
     def script(self, node: str, case: str) -> str:
         """Return a captured command, adapted to the lab node's addresses and the lab's password and fingerprint."""
-        command = here(Capture.read(case).command).partition("   #")[0]
+        command = with_lab_node_names(Capture.read(case).command).partition("   #")[0]
         command = re.sub(
             r"--link(\d) \S+", lambda link: f"--link{link[1]} 10.7{7 + int(link[1])}.0.{node[-1]}", command
         )
@@ -83,7 +83,7 @@ class GrowingCluster:
 
 
 def _shape(text: str) -> str:
-    return BACKUP.sub("config-*.sql", FINGERPRINT.sub("FINGERPRINT", shape(text)))
+    return BACKUP.sub("config-*.sql", FINGERPRINT.sub("FINGERPRINT", mask_cluster_details(text)))
 
 
 def _expected_join_output(node: str) -> str:
@@ -250,7 +250,7 @@ class TestOneMember:
             genuine.err,
         ]
         genuine = Capture.read("recipes/A4a-delnode-half-joined")
-        out = shell.run("pve01", here(genuine.command).replace("pve05", "pve02"))
+        out = shell.run("pve01", with_lab_node_names(genuine.command).replace("pve05", "pve02"))
         assert [*map(_shape, out[1:])] == [
             _shape(genuine.out).replace("node 5", "node 2").replace("pve5", "pve2"),
             genuine.err,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.pve import guest_config, migration_scan, parcel, storage
+from lab.pve import guest_config, migration_scan, storage, volume_stream
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU
 from lab.pve.storage import Storage
@@ -145,13 +145,13 @@ def test_qm_migrate_refuses_vms_with_devices_that_cannot_be_migrated(
     )
     config = guest_config.parse(f"{line}\n")
     with pytest.raises(CommandError, match=f"^{re.escape(expected_error)}$") if expected_error else nullcontext():
-        migration_scan.refuse(QEMU, config, "pve02", running=running, mappings=tmp_path)
+        migration_scan.check_local_resources(QEMU, config, "pve02", running=running, mappings=tmp_path)
 
 
 def test_pct_migrate_refuses_a_container_with_a_bind_mount(tmp_path: Path) -> None:
     config = guest_config.parse("rootfs: local-zfs:subvol-110-disk-0\nmp0: /srv,mp=/srv\n")
     with pytest.raises(CommandError, match="cannot migrate local bind mount point 'mp0'"):
-        migration_scan.refuse(LXC, config, "pve02", running=False, mappings=tmp_path)
+        migration_scan.check_local_resources(LXC, config, "pve02", running=False, mappings=tmp_path)
 
 
 def test_file_volume_transfer_includes_snapshots_and_never_overwrites_a_volume(
@@ -162,13 +162,13 @@ def test_file_volume_transfer_includes_snapshots_and_never_overwrites_a_volume(
     volume.path.write_text("early")
     storage.take_snapshot(volume, "old", zfs)
     volume.path.write_text("late")
-    with parcel.packed(volume) as stream:
+    with volume_stream.packed(volume) as stream:
         sent = stream.read()
     with pytest.raises(CommandError, match="already exists"):
-        parcel.unpack(volume, io.BytesIO(sent))
+        volume_stream.unpack(volume, io.BytesIO(sent))
 
     storage.free(volume, zfs)
-    parcel.unpack(volume, io.BytesIO(sent))
+    volume_stream.unpack(volume, io.BytesIO(sent))
 
     assert volume.path.read_text() == "late"
     storage.rollback(volume, "old", zfs)

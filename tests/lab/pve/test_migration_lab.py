@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.lab.pve.holding import Capture, Shell, here
+from tests.lab.pve.captures import Capture, Shell, with_lab_node_names
 from tests.support.scenarios.lab_pve_replication import entry, hold, machine, masked, nodes, synced
 
 __all__ = ["nodes"]
@@ -30,7 +30,7 @@ def test_migrating_a_replicated_vm_copies_unreplicated_data_and_reverses_the_job
     nodes.out("pve01", f"echo last > {disk}")
     genuine = Capture.read("qm/migrate-zfs-replicated")
 
-    code, out, err = nodes.run("pve01", here(genuine.command))
+    code, out, err = nodes.run("pve01", with_lab_node_names(genuine.command))
 
     state = (
         (r"\{\"local.*\}\}", "STATE"),

@@ -25,7 +25,7 @@ from lab.pve import (
 from lab.pve.journal import Record
 from lab.pve.pmxcfs import corosync_conf
 from lab.spec import MIXED, RELEASES
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 NOW = 1_795_232_539.5
 
@@ -75,7 +75,7 @@ def test_invalid_systemd_timestamp_raises_a_parse_error() -> None:
 
 
 def test_journalctl_parses_its_unit_since_lines_and_output_options() -> None:
-    query = journalctl.query(
+    query = journalctl.parse_query(
         ["-u", "corosync", "-upve-cluster", "--since=-5s", "-n5", "-o", "cat", "--no-pager", "-q"], NOW
     )
     assert query.units == ["corosync.service", "pve-cluster.service"]
@@ -87,18 +87,18 @@ def test_journalctl_parses_its_unit_since_lines_and_output_options() -> None:
     [(["-n"], 10), (["-n", "3"], 3), (["-n", "all"], None), (["-f"], 10), (["-fu", "ssh"], 10), ([], None)],
 )
 def test_journalctl_line_limit_follows_the_lines_and_follow_options(argv: list[str], lines: int | None) -> None:
-    assert journalctl.query(argv, NOW).lines == lines
+    assert journalctl.parse_query(argv, NOW).lines == lines
 
 
 def test_journalctl_grep_with_a_line_limit_implies_reverse_order_unless_following() -> None:
-    assert journalctl.query(["-g", "x", "-n", "5"], NOW).flags == {"reverse"}
-    assert journalctl.query(["-g", "x"], NOW).flags == set()
-    assert journalctl.query(["-f", "-g", "x", "-n", "5"], NOW).flags == {"follow"}
+    assert journalctl.parse_query(["-g", "x", "-n", "5"], NOW).flags == {"reverse"}
+    assert journalctl.parse_query(["-g", "x"], NOW).flags == set()
+    assert journalctl.parse_query(["-f", "-g", "x", "-n", "5"], NOW).flags == {"follow"}
 
 
 def test_journalctl_json_has_the_requested_fields_plus_boot_id_and_timestamp() -> None:
-    query = journalctl.query(["-o", "json", "--output-fields=MESSAGE,PRIORITY"], NOW)
-    shown = journalctl.short(Record(NOW, 6, "unit", 7, "text", "unit"), "json", only=query.fields)
+    query = journalctl.parse_query(["-o", "json", "--output-fields=MESSAGE,PRIORITY"], NOW)
+    shown = journalctl.format_record(Record(NOW, 6, "unit", 7, "text", "unit"), "json", only=query.fields)
     assert sorted(json.loads(shown)) == ["MESSAGE", "PRIORITY", "_BOOT_ID", "__REALTIME_TIMESTAMP"]
 
 
@@ -114,7 +114,7 @@ def test_journalctl_json_has_the_requested_fields_plus_boot_id_and_timestamp() -
 )
 def test_journalctl_formats_a_record_in_each_text_output_mode(form: str, line: str) -> None:
     record = Record(NOW, 6, "unit", 7, "text", "unit")
-    shown = journalctl.short(record, form, utc=True)
+    shown = journalctl.format_record(record, form, utc=True)
     assert re.sub(r" \S+ unit", " HOST unit", shown) == line
 
 
@@ -269,7 +269,7 @@ class TestCorosyncConf:
         if local is not None:
             path.write_text(local)
         lines: list[str] = []
-        corosync_conf.carry_over(shared.encode(), lambda _level, line: lines.append(line), path)
+        corosync_conf.update_local_file(shared.encode(), lambda _level, line: lines.append(line), path)
         assert path.read_text() == expected_text
         assert expected_log in "".join(lines)
         assert bool(lines) == bool(expected_log)

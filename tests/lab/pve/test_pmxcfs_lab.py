@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from pvefleet.facts.sources import read_once
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.corosync_lab import reload_the_rest
 
 pytestmark = pytest.mark.lab

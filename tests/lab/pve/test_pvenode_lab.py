@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 
 pytestmark = pytest.mark.lab
 

@@ -17,7 +17,7 @@ from lab.pve.replication.config import Job
 from lab.pve.storage import Storage, Volume
 from lab.pve.zfs_plugin import ZfsPlugin
 from pvefleet.replication import schedule_parser
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 NOW = 1_795_237_500
 

@@ -12,7 +12,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.lab.pve.holding import Capture, Shell, hold, shape
+from tests.lab.pve.captures import Capture, Shell, assert_matches_capture, mask_cluster_details
 from tests.support.labs import shared
 
 pytestmark = pytest.mark.lab
@@ -78,12 +78,12 @@ def without_pve02(voting: QDeviceCluster) -> Iterator[None]:
 
 
 def _lines(text: str) -> list[str]:
-    return [line for line in shape(text).splitlines() if line]
+    return [line for line in mask_cluster_details(text).splitlines() if line]
 
 
 class TestRefused:
     def test_qdevice_setup_rejects_an_invalid_ip_address(self, device: QDeviceCluster) -> None:
-        hold(device.shell, "pve01", "pvecm/qdevice-setup-bad-ip")
+        assert_matches_capture(device.shell, "pve01", "pvecm/qdevice-setup-bad-ip")
 
     def test_qdevice_setup_refuses_an_odd_node_count_without_force(self, device: QDeviceCluster) -> None:
         error = "Clusters with an odd node count are not officially supported!\n"
@@ -110,12 +110,12 @@ def test_qdevice_setup_fails_midway_when_a_node_lacks_the_corosync_qdevice_packa
 class TestVoting:
     @pytest.mark.parametrize("case", ["status-qdevice-3nodes", "nodes-qdevice", "qdevice-setup-twice"])
     def test_emulated_pvecm_matches_its_capture_with_a_voting_qdevice(self, voting: QDeviceCluster, case: str) -> None:
-        hold(voting.shell, "pve01", f"pvecm/{case}")
+        assert_matches_capture(voting.shell, "pve01", f"pvecm/{case}")
 
     @pytest.mark.usefixtures("without_pve02")
     def test_qdevice_setup_and_remove_are_refused_while_a_node_is_offline(self, voting: QDeviceCluster) -> None:
-        hold(voting.shell, "pve01", "pvecm/qdevice-setup-node-down")
-        hold(voting.shell, "pve01", "pvecm/qdevice-remove-node-down")
+        assert_matches_capture(voting.shell, "pve01", "pvecm/qdevice-setup-node-down")
+        assert_matches_capture(voting.shell, "pve01", "pvecm/qdevice-remove-node-down")
 
     def test_removed_node_still_connected_to_qnetd_blocks_the_next_qdevice_connection(
         self, voting: QDeviceCluster
@@ -125,9 +125,9 @@ class TestVoting:
         shell.until("pve03", "systemctl is-active corosync && corosync-quorumtool -s | grep -q 'Total votes: *1'")
         shell.until("pve03", f"{STATE} | grep -q Connected")
         # The QNetd server decides on its vote shortly after the node has connected.
-        hold(shell, "pve03", "pvecm/removed-node-status", seconds=30.0)
+        assert_matches_capture(shell, "pve03", "pvecm/removed-node-status", seconds=30.0)
 
-        hold(shell, "pve01", "pvecm/qdevice-remove-2nodes")
+        assert_matches_capture(shell, "pve01", "pvecm/qdevice-remove-2nodes")
         assert shell.run("pve01", f"pvecm qdevice setup {voting.address}")[0] == 0
         assert shell.out("pve01", STATE).split() == ["State:", "Connecting"]
         assert "Node ID 3:" in shell.out("qnetd", "corosync-qnetd-tool -l")

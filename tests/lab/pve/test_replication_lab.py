@@ -7,7 +7,7 @@ import re
 import pytest
 
 from lab.client import Lab
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.scenarios.lab_pve_replication import (
     DURATIONS,
     HURRY,

@@ -11,7 +11,7 @@ import pytest
 from lab.pve import guest_cli, guest_config, snapshots, tasks
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 CONF = Capture.read("qm/conf-file-with-snapshots").out
 DEAD = "UPID:pve01:00000001:7FFFFFFF:6B0125{}:qmsnapshot:100:root@pam:"
@@ -101,7 +101,7 @@ class TestTaskLists:
     def test_running_task_is_listed_in_the_active_file_but_not_in_the_index(self, tmp_path: Path) -> None:
         upid = tasks.name("qmstart", "100", os.getpid())
         assert re.fullmatch(r"UPID:[^:]+:[0-9A-F]{8}:[0-9A-F]{8}:[0-9A-F]{8}:qmstart:100:root@pam:", upid)
-        tasks.collect(upid, tmp_path)
+        tasks.update_lists(upid, tmp_path)
         assert (tmp_path / "active").read_text() == f"{upid} 0\n"
         assert not (tmp_path / "index").exists()
 
@@ -121,8 +121,8 @@ class TestTaskLists:
     ) -> None:
         upid = DEAD.format("ED")
         self.log(tmp_path, upid, log)
-        tasks.collect(upid, tmp_path)
-        tasks.collect(directory=tmp_path)
+        tasks.update_lists(upid, tmp_path)
+        tasks.update_lists(directory=tmp_path)
         end = (tmp_path / "index").read_text().removeprefix(upid)
         assert re.fullmatch(rf" [0-9A-F]{{8}} {re.escape(status)}\n", end)
         assert (tmp_path / "active").read_text() == f"{upid} 1{end}"
@@ -131,7 +131,7 @@ class TestTaskLists:
         for number in range(40):
             upid = DEAD.format(f"{number:02X}")
             self.log(tmp_path, upid, "TASK OK\n")
-            tasks.collect(upid, tmp_path)
-        tasks.collect(directory=tmp_path)
+            tasks.update_lists(upid, tmp_path)
+        tasks.update_lists(directory=tmp_path)
         assert len((tmp_path / "index").read_text().splitlines()) == 40
-        assert len((tmp_path / "active").read_text().splitlines()) == tasks.KEPT
+        assert len((tmp_path / "active").read_text().splitlines()) == tasks.MAX_RECENT

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.pve.holding import Shell
+from tests.lab.pve.captures import Shell
 from tests.support.scenarios.lab_pve_replication import machine, nodes, snapshots
 
 __all__ = ["nodes"]

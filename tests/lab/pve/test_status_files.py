@@ -8,7 +8,7 @@ import pytest
 
 from lab.pve.pmxcfs.cluster_info import ClusterInfo, ClusterNode, Members
 from lab.pve.pmxcfs.vmlist import VmList, glib_order
-from tests.lab.pve.holding import Capture
+from tests.lab.pve.captures import Capture
 
 
 def members(online: set[int], version: int, quorate: bool) -> Members:

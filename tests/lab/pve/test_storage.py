@@ -111,7 +111,7 @@ btrfs: btr
 
 @pytest.fixture
 def other_storages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Storage]:
-    monkeypatch.setattr(copies, "_TOP", tmp_path / "volumes")
+    monkeypatch.setattr(copies, "_ROOT", tmp_path / "volumes")
     (tmp_path / "others.cfg").write_text(OTHERS.format(top=tmp_path))
     return storage.read(tmp_path / "others.cfg")
 

@@ -38,7 +38,7 @@ def test_updatecerts_detects_a_missing_subdirectory_of_the_node_directory(tmp_pa
         (tmp_path / name).mkdir()
 
     with pytest.raises(FileNotFoundError, match="has no qemu-server"):
-        updatecerts._see_directories(tmp_path)
+        updatecerts._verify_directories(tmp_path)
     (tmp_path / "qemu-server").mkdir()
 
-    updatecerts._see_directories(tmp_path)
+    updatecerts._verify_directories(tmp_path)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.pve.holding import Capture, Shell, here, shape
+from tests.lab.pve.captures import Capture, Shell, mask_cluster_details, with_lab_node_names
 
 STATE = "/var/lib/pve-manager/pve-replication-state.json"
 DISK = "/dev/zvol/rpool/data/vm-{}-disk-0"
@@ -27,14 +27,14 @@ _TIMES = [
 
 def masked(text: str) -> str:
     for pattern, replacement in _TIMES:
-        text = re.sub(pattern, replacement, shape(text))
+        text = re.sub(pattern, replacement, mask_cluster_details(text))
     return text
 
 
 def hold(shell: Shell, node: str, case: str) -> None:
     """Assert that a command gives the captured result, after masking what differs between any two replication runs."""
     capture = Capture.read(case)
-    code, out, err = shell.run(node, here(capture.command))
+    code, out, err = shell.run(node, with_lab_node_names(capture.command))
     assert (masked(out), masked(err), code) == (masked(capture.out), masked(capture.err), capture.code)
 
 

@@ -74,7 +74,7 @@ COMMANDS = frozenset(_WRAPPERS)
 """The commands that have a wrapper."""
 
 
-def front(command: str, real: str) -> str:
+def wrapper_script(command: str, real: str) -> str:
     """Return the shell script that is installed in place of a command.
 
     Args:

@@ -36,13 +36,13 @@ class SimulatedOutput:
     ping_ms: float | None = None
 
 
-def told(root: Path) -> SimulatedOutput:
+def read_simulation(root: Path) -> SimulatedOutput:
     """Return the simulated values of the node whose root directory is *root*."""
     settings = _settings(root)
     return SimulatedOutput(date_skew=float(settings["date_skew"]), ping_ms=settings["ping_ms"])
 
 
-def tell(root: Path, simulation: SimulatedOutput) -> None:
+def apply_simulation(root: Path, simulation: SimulatedOutput) -> None:
     """Set or clear the simulated values of a node. The node may be running.
 
     Raises:

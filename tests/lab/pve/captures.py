@@ -66,19 +66,19 @@ class Shell:
         return out
 
 
-def shape(text: str) -> str:
+def mask_cluster_details(text: str) -> str:
     """Mask the parts of *text* that differ between clusters, such as names, addresses and times."""
     for pattern, replacement in MASKS:
         text = re.sub(pattern, replacement, text)
     return text
 
 
-def here(command: str) -> str:
+def with_lab_node_names(command: str) -> str:
     """Replace the node names in a captured command with those of the lab."""
     return re.sub(r"\bpve(\d)\b", r"pve0\1", command)
 
 
-def hold(shell: Shell, node: str, case: str, *, seconds: float = 0.0) -> None:
+def assert_matches_capture(shell: Shell, node: str, case: str, *, seconds: float = 0.0) -> None:
     """Run a captured command on a node and compare its output, errors and exit code with the capture.
 
     Args:
@@ -88,10 +88,10 @@ def hold(shell: Shell, node: str, case: str, *, seconds: float = 0.0) -> None:
         seconds: how long to retry. The captured cluster had settled, and the lab may need time to do so.
     """
     genuine, deadline = Capture.read(case), time.monotonic() + seconds
-    expected = (shape(genuine.out).splitlines(), shape(genuine.err), genuine.code)
+    expected = (mask_cluster_details(genuine.out).splitlines(), mask_cluster_details(genuine.err), genuine.code)
     while True:
-        code, out, err = shell.run(node, here(genuine.command))
-        actual = (shape(out).splitlines(), shape(err), code)
+        code, out, err = shell.run(node, with_lab_node_names(genuine.command))
+        actual = (mask_cluster_details(out).splitlines(), mask_cluster_details(err), code)
         if actual == expected or time.monotonic() >= deadline:
             break
         time.sleep(0.2)

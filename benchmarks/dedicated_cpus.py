@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from benchmarks.commands import BenchError
 from lab.client import Lab
 
-WORKS = 0.5
+SCRIPT_SECONDS = 0.5
 """The seconds that a node sleeps instead of running the script: about the script's duration on an idle lab."""
 
 _SAVED_OUTPUT = "/run/facts.answer"
@@ -27,7 +27,7 @@ internal-sftp) exec /usr/lib/openssh/sftp-server ;;
 *"facts.sh nonce"*) nonce=nonce ;;
 *) exec /bin/sh -c "$SSH_ORIGINAL_COMMAND" ;;
 esac
-sleep {WORKS}
+sleep {SCRIPT_SECONDS}
 exec sed "s/^@nonce /@$nonce /" {_SAVED_OUTPUT}
 """
 _PREPARE = f"""\
@@ -42,7 +42,7 @@ systemctl restart ssh
 
 
 @contextmanager
-def working(lab: Lab, script: bytes) -> Iterator[None]:
+def replay_script_output(lab: Lab, script: bytes) -> Iterator[None]:
     """Make every node respond to *script* with its current output, after a delay that uses no CPU time.
 
     Raises:

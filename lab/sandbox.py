@@ -1,6 +1,6 @@
 """The lab's sandbox process, which runs in new namespaces, builds the lab and serves requests until it stops.
 
-``lab.launch`` starts it as ``unshare … python -m lab.bubble CONFIG``. CONFIG is a JSON object with ``spec``, the
+``lab.launch`` starts it as ``unshare … python -m lab.sandbox CONFIG``. CONFIG is a JSON object with ``spec``, the
 directories ``rootfs``, ``image`` and ``state``, the pipe descriptors ``report`` and ``owner``, and ``listeners``. Each
 listener is a node name, a link and a descriptor; the link is ``lab.launch.BMC`` for the node's BMC.
 
@@ -30,10 +30,10 @@ from lab import (
     hardware,
     limits,
     mounts,
-    protection,
     qnetd,
+    samples_ha,
     samples_replication,
-    staging,
+    staged_start,
 )
 from lab.control import Server
 from lab.errors import LabError, TimedOut
@@ -44,7 +44,7 @@ from lab.node import INIT
 from lab.pve.layout import STORAGE_VM_IMAGE
 from lab.pve.storage_vm.service import BOOT_TIMEOUT
 from lab.site import Site
-from lab.spec import LINKS, SMALL, LabSpec
+from lab.spec import LINKS, MAX_SMALL_LAB_NODES, LabSpec
 from lab.state import StateDir
 
 
@@ -101,9 +101,9 @@ def _build_and_report(config: dict[str, Any], state_dir: StateDir, spec: LabSpec
 def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: threading.Event, send: Any) -> None:
     from lab.pve.install import install as install_node
 
-    if spec.nodes > SMALL:
-        limits.give_up_real_time()
-    limits.open_many_files()
+    if spec.nodes > MAX_SMALL_LAB_NODES:
+        limits.drop_real_time_priority()
+    limits.raise_open_file_limit()
     mounts.make_private()
     mounts.mount("tmpfs", state_dir.mount_point, 0, "mode=755,size=1m")
     os.chdir(state_dir.mount_point)
@@ -126,7 +126,7 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
         site.on_all(partial(_add_storage_vm, image=config["image"]))
     if not spec.blank:
         formation.configure(site)
-    deferred_units = staging.hold_back(site) if spec.nodes > SMALL and not spec.blank else ()
+    deferred_units = staged_start.defer_units(site) if spec.nodes > MAX_SMALL_LAB_NODES and not spec.blank else ()
     send(progress=f"created {spec.nodes} disks and the network switch")
     operations: dict[str, Callable[..., Any]] = {
         **site.operations(),
@@ -138,7 +138,7 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
     # Boot all nodes at once, because each node that joins later forces a membership change on all others.
     site.on_all(Machine.plug_in)
     site.on_all(Machine.switch_on)
-    hardware.attend(site)
+    hardware.start_monitor(site)
     forwarder.start()
     send(progress=f"{spec.nodes} nodes are booting")
     try:
@@ -147,14 +147,14 @@ def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: 
             send(progress=f"the storage VMs run OpenZFS {versions[0]}")
         _wait_for_cluster(site, deferred_units, send, limit=60.0 + 3 * spec.nodes)
     except LabError as error:
-        raise LabError(f"{error}; {diagnosis.written(site, state_dir.diagnosis)}") from None
+        raise LabError(f"{error}; {diagnosis.write_report(site, state_dir.diagnosis)}") from None
     if not spec.blank:
         send(progress="the cluster has formed: quorate, all links connected, /etc/pve writable")
         guest_count = guests.create(site)
         send(progress=f"created {guest_count} guests")
         sample_steps = {samples_replication.make: "guests with a replica"}
-        if spec.protects:
-            sample_steps[protection.protect] = "guests managed by HA"
+        if spec.has_ha_guests:
+            sample_steps[samples_ha.protect] = "guests managed by HA"
         # Both steps spend most of their time waiting for other nodes, so they run in parallel.
         with ThreadPoolExecutor() as pool:
             for count, label in zip(
@@ -188,14 +188,14 @@ def _wait_for_pool(machine: Machine) -> str:
 def _wait_for_cluster(site: Site, deferred_units: tuple[str, ...], send: Any, *, limit: float) -> None:
     """Wait until all nodes are ready. In a staged start, first start the *deferred_units*."""
     if deferred_units:
-        staging.bring_up(site, deferred_units, _membership_problem, limit=limit)
+        staged_start.bring_up(site, deferred_units, _membership_problem, limit=limit)
         send(progress="all nodes are corosync members and run pmxcfs")
     formation.wait_ready(site, limit=limit)
 
 
 def _membership_problem(machine: Machine, nodes: int) -> str:
     try:
-        return formation.lacking_votes(machine, nodes)
+        return formation.votes_problem(machine, nodes)
     except TimedOut as error:
         return f"does not respond: {error}"
 

@@ -14,7 +14,7 @@ ENABLE, DISABLE = "enable-node-maintenance", "disable-node-maintenance"
 DISARM, ARM = "disarm-ha", "arm-ha"
 
 
-def obey(manager: Manager, line: str) -> None:
+def apply_command(manager: Manager, line: str) -> None:
     """Apply one queued command, or log why it is rejected. The client that queued it has already exited with 0."""
     tokens = line.split()
     match tokens:
@@ -42,7 +42,7 @@ def _move(manager: Manager, line: str, verb: str, sid: str, node: str) -> None:
         manager.warn(f"crm command error - node not online: {line}")
     elif service["node"] == node:
         manager.log(f"ignore crm command - service already on target node: {line}")
-    elif conflicting := manager.rivals_on(sid, node):
+    elif conflicting := manager.negative_peers_on(sid, node):
         conflict = f"service '{conflicting[0]}' on node '{node}' in negative affinity with service '{sid}'"
         manager.warn(f"crm command '{line}' error - {conflict}")
     else:

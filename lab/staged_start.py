@@ -29,7 +29,7 @@ MembershipCheck = Callable[[Machine, int], str]
 """A function that returns why a node is not in a membership of the given size, or an empty string."""
 
 
-def hold_back(site: Site) -> tuple[str, ...]:
+def defer_units(site: Site) -> tuple[str, ...]:
     """Disable all units except sshd at boot, and return the names of the disabled units.
 
     Args:
