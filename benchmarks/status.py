@@ -23,7 +23,8 @@ _GOAL_NODES = 32
 _MAX_MIB = 120.0
 _SAME_SCRIPT = "All tools run the same script on every node. Only pvefleet also parses and evaluates the output."
 _DEDICATED_CPUS = (
-    f"As above, but each node waits {SCRIPT_SECONDS:g} s and replays the script's earlier output. This removes the nodes' "
+    f"As above, but each node waits {SCRIPT_SECONDS:g} s and replays the script's earlier output. "
+    "This removes the nodes' "
     "competition for the host's cores. Logins, channels and data are real."
 )
 _TIMEOUT = 90.0

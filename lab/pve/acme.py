@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from . import arguments, certificates, cfs, pvenode, tasks
+from . import arguments, certificates, cfs, node_settings, tasks
 from .cfs import CommandError
 from .layout import ETC_PVE
 
@@ -152,7 +152,7 @@ def _read_domains() -> tuple[str, dict[str, str]]:
     Raises:
         CommandError: the node has no domain.
     """
-    settings = pvenode.settings()
+    settings = node_settings.settings()
     acme_options = dict(part.split("=", 1) for part in settings.get("acme", "").split(",") if "=" in part)
     domains = dict.fromkeys(filter(None, acme_options.get("domains", "").split(";")), "standalone")
     for key, value in settings.items():
@@ -179,7 +179,7 @@ def _load_account(name: str) -> dict[str, Any]:
 
 
 def _order(_args: list[str], options: Options) -> int:
-    if pvenode.custom_certificate_files()[0].exists() and options.get("force", "0") == "0":
+    if node_settings.custom_certificate_files()[0].exists() and options.get("force", "0") == "0":
         raise CommandError(
             "400 Parameter verification failed.\nforce: Custom certificate exists but 'force' is not set."
         )
@@ -187,7 +187,7 @@ def _order(_args: list[str], options: Options) -> int:
 
 
 def _renew(_args: list[str], _options: Options) -> int:
-    if not pvenode.custom_certificate_files()[0].exists():
+    if not node_settings.custom_certificate_files()[0].exists():
         raise CommandError("No current (custom) certificate found, please order a new certificate!")
     return _issue("acmerenew")
 
@@ -210,24 +210,24 @@ def _issue(kind: str) -> int:
         print("\nAll domains validated!\n\nCreating CSR\nChecking order status\nvalid!\n\nDownloading certificate")
         chain, key = certificates.issue_from_external_ca(list(domains), _ISSUERS[directory])
         print("Setting pveproxy certificate and key", flush=True)
-        pvenode.install(chain, key, force=True)
-        pvenode.reload_proxy()
+        node_settings.install(chain, key, force=True)
+        node_settings.reload_proxy()
 
     return _run_task(kind, work)
 
 
 def _revoke(_args: list[str], _options: Options) -> int:
     name, _ = _read_domains()
-    certificate, _ = pvenode.custom_certificate_files()
+    certificate, _ = node_settings.custom_certificate_files()
     if not certificate.exists():
         raise CommandError(f"can't open '{certificate}' - No such file or directory", errno.ENOENT)
 
     def work(_task: tasks.Task) -> None:
         _load_account(name)
         print("Revoking old certificate\nDeleting certificate files", flush=True)
-        for path in pvenode.custom_certificate_files():
+        for path in node_settings.custom_certificate_files():
             path.unlink(missing_ok=True)
-        pvenode.reload_proxy("Restarting pveproxy to revert to self-signed certificates")
+        node_settings.reload_proxy("Restarting pveproxy to revert to self-signed certificates")
 
     return _run_task("acmerevoke", work)
 

@@ -8,15 +8,13 @@ import json
 import os
 import socket
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from . import unitfiles
 from .scope import Scope
 from .timer import Timer
 from .unit import StartError, Unit
-
-if TYPE_CHECKING:
-    from .init import Init
+from .unit_manager import Init
 
 Reply = dict[str, Any]
 

@@ -1,6 +1,6 @@
 """Provide the argument handling and the subcommands that `qm` and `pct` share.
 
-A lab runs hundreds of these commands, so modules that only some subcommands need, such as HA and migration, are
+A lab runs hundreds of these commands, so modules that only some subcommands need, such as the HA stack, are
 imported on demand.
 """
 
@@ -353,17 +353,6 @@ def unlock(kind: Kind) -> Command:
     return command
 
 
-def migrate(kind: Kind) -> Command:
-    """Return the `migrate` subcommand."""
-
-    def command(args: list[str], options: Options) -> int:
-        from . import migration
-
-        return migration.migrate(kind)(args, options)
-
-    return command
-
-
 def common(kind: Kind) -> dict[str, Command]:
     """Return the subcommands that `qm` and `pct` share, by name."""
     return {
@@ -374,7 +363,6 @@ def common(kind: Kind) -> dict[str, Command]:
         "reboot": reboot(kind),
         "unlock": unlock(kind),
         "destroy": destroy(kind),
-        "migrate": migrate(kind),
     }
 
 

@@ -84,7 +84,14 @@ def _restore(args: list[str], options: dict[str, str]) -> int:
     return restore(LXC, arguments.vmid(args[0], usage), args[1], options)
 
 
+def _migrate(args: list[str], options: guest_cli.Options) -> int:
+    from . import migration  # Deferred, so that the other subcommands start faster.
+
+    return migration.migrate(LXC)(args, options)
+
+
 _COMMANDS = {
+    "migrate": _migrate,
     **guest_cli.common(LXC),
     **snapshot_cli.commands(LXC),
     "list": _list,

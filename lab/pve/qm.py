@@ -192,7 +192,14 @@ def _edit(vmid: int, changes: dict[str, str], removed: list[str]) -> None:
     guest_config.save(QEMU, vmid, full_config)
 
 
+def _migrate(args: list[str], options: guest_cli.Options) -> int:
+    from . import migration  # Deferred, so that the other subcommands start faster.
+
+    return migration.migrate(QEMU)(args, options)
+
+
 _COMMANDS = {
+    "migrate": _migrate,
     **guest_cli.common(QEMU),
     **snapshot_cli.commands(QEMU),
     "list": _list,

@@ -27,9 +27,9 @@ class BackgroundQuery(Generic[T]):
     """Runs one query repeatedly, each time in a daemon thread.
 
     Args:
-        ask: the query. It must enforce its own timeouts.
+        query: the query. It must enforce its own timeouts.
         every: seconds between the starts of two queries.
-        at_once: the maximum number of concurrent queries, so that they do not pile up behind one that hangs.
+        max_parallel: the maximum number of concurrent queries, so that they do not pile up behind one that hangs.
         kept: the number of results that are kept, and that :meth:`latest` requires.
         timeout: seconds after which the result of a query is ignored.
     """

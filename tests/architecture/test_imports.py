@@ -297,8 +297,8 @@ def import_cycle(sources: dict[str, str]) -> list[str]:
 
 
 @pytest.mark.slow
-def test_the_product_has_no_import_cycle() -> None:
-    product = modules("fabfile", "parsers", "pvefleet")
+def test_the_product_and_the_lab_have_no_import_cycle() -> None:
+    product = modules("fabfile", "parsers", "pvefleet", "lab")
     assert import_cycle({module: source for source, module, is_package in product if not is_package}) == []
 
 

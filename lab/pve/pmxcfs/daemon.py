@@ -8,6 +8,7 @@ import syslog
 import threading
 import time
 from pathlib import Path
+from typing import Any
 
 from lab.pve.layout import COROSYNC_CONF, PMXCFS_DIR, NodeSettings
 
@@ -252,3 +253,9 @@ class Daemon:
             entry = self.memdb.lookup(name)
             rows.append(f'"{name}": {entry.version if entry else 0}')
         return "{\n" + ",\n".join(rows) + ',\n"kvstore": {\n}\n}\n'
+
+    def answer_tool(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Answer a request that a tool has sent to the IPC socket."""
+        if request["op"] == "log":
+            self.kvstore.log(**{key: request[key] for key in ("tag", "pid", "user", "message")})
+        return {"synced": self.dfsm.synced or not self.clustered}

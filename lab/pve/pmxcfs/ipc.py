@@ -8,18 +8,17 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lab.pve.layout import PMXCFS_SOCKET
 
-if TYPE_CHECKING:
-    from .daemon import Daemon
-
 SOCKET: Path = PMXCFS_SOCKET
+Handler = Callable[[dict[str, Any]], dict[str, Any]]
 
 
-def serve(daemon: Daemon) -> None:
+def serve(answer: Handler) -> None:
     """Listen on the socket and answer requests in a background thread."""
     # The import is deferred, because every command loads this module as a client and only the daemon needs threads.
     import threading
@@ -30,22 +29,15 @@ def serve(daemon: Daemon) -> None:
     listener.bind(str(SOCKET))
     SOCKET.chmod(0o600)
     listener.listen(32)
-    threading.Thread(target=_accept, args=(listener, daemon), name="ipc", daemon=True).start()
+    threading.Thread(target=_accept, args=(listener, answer), name="ipc", daemon=True).start()
 
 
-def _accept(listener: socket.socket, daemon: Daemon) -> None:
+def _accept(listener: socket.socket, answer: Handler) -> None:
     while True:
         connection, _ = listener.accept()
         with connection, contextlib.suppress(OSError, ValueError, KeyError):
             request = json.loads(connection.makefile().readline())
-            connection.sendall(json.dumps(_answer(request, daemon)).encode() + b"\n")
-
-
-def _answer(request: dict[str, Any], daemon: Daemon) -> dict[str, Any]:
-    if request["op"] == "log":
-        fields = {key: request[key] for key in ("tag", "pid", "user", "message")}
-        daemon.kvstore.log(**fields)
-    return {"synced": daemon.dfsm.synced or not daemon.clustered}
+            connection.sendall(json.dumps(answer(request)).encode() + b"\n")
 
 
 def ask(request: dict[str, Any]) -> dict[str, Any]:

@@ -129,7 +129,7 @@ def _mount(settings: NodeSettings, *, local: bool, ready: object) -> int:
 
     def mounted() -> None:
         PMXCFS_PID.write_text(f"{os.getpid()}\n")
-        ipc.serve(daemon)
+        ipc.serve(daemon.answer_tool)
         assert callable(ready)
         ready()
 
