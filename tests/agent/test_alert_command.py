@@ -35,7 +35,7 @@ class Cluster:
         for node in self.world.nodes.values():
             node.uptime += after
         self._become(name)
-        nodes = tuple(Storing(self.world, node, cluster=self) for node in self.world.listed)
+        nodes = tuple(NodeWithAlertState(self.world, node, cluster=self) for node in self.world.listed)
         fleet = fleet_of(self.world)
         policy = replace(fleet.policy, clock_skew_seconds=1e12)
         return alert_command.send_due_alerts(replace(fleet, nodes=nodes, origin_node=name, policy=policy))
@@ -50,7 +50,7 @@ class Cluster:
 
 
 @dataclass(kw_only=True)
-class Storing(Wired):
+class NodeWithAlertState(Wired):
     cluster: Cluster
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
@@ -75,12 +75,12 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
         yield Cluster(world, tmp_path, receiver, monkeypatch)
 
 
-def test_a_workstation_is_refused() -> None:
+def test_alert_check_is_refused_on_a_workstation() -> None:
     with pytest.raises(Refused, match="only on a cluster node"):
         alert_command.send_due_alerts(fleet_of(World(3)))
 
 
-def test_a_check_sends_a_heartbeat_passes_the_turn_on_and_updates_every_prometheus_file(cluster: Cluster) -> None:
+def test_alert_check_sends_a_heartbeat_rotates_the_schedule_and_updates_prometheus_files(cluster: Cluster) -> None:
     assert cluster.check("pve02").exit_code == 0
 
     assert (cluster.alerts(), len(cluster.receiver.heartbeats())) == ([], 1)
@@ -89,7 +89,7 @@ def test_a_check_sends_a_heartbeat_passes_the_turn_on_and_updates_every_promethe
     assert all("pvefleet_" in (cluster.root / name / "pvefleet.prom").read_text() for name in cluster.world.nodes)
 
 
-def test_nodes_that_take_turns_send_one_message(cluster: Cluster) -> None:
+def test_alert_is_sent_once_when_nodes_take_turns_running_the_check(cluster: Cluster) -> None:
     cluster.world.kill("pve02")
 
     for name in ("pve01", "pve03", "pve01", "pve03"):
@@ -98,7 +98,7 @@ def test_nodes_that_take_turns_send_one_message(cluster: Cluster) -> None:
     assert cluster.alerts() == [("pve03", "firing", "NOD-E-0001")]
 
 
-def test_concurrent_checks_send_one_message(cluster: Cluster) -> None:
+def test_alert_is_sent_once_when_two_nodes_check_concurrently(cluster: Cluster) -> None:
     cluster.world.kill("pve02")
     cluster.check("pve01")
     cluster.before_write = lambda: cluster.check("pve03")
@@ -109,7 +109,7 @@ def test_concurrent_checks_send_one_message(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("response", ["200", "500"])
-def test_a_message_arrives_once_although_its_sender_dies(cluster: Cluster, response: str) -> None:
+def test_alert_is_delivered_once_although_the_sending_node_dies(cluster: Cluster, response: str) -> None:
     cluster.world.cut.add(("pve02", 1))
     cluster.check("pve02")
     cluster.receiver.respond(response)
@@ -125,7 +125,7 @@ def test_a_message_arrives_once_although_its_sender_dies(cluster: Cluster, respo
     assert cluster.alerts() == [("pve01", "firing", "LNK-W-0001")]
 
 
-def test_each_side_of_a_partition_that_ssh_crosses_reports(cluster: Cluster) -> None:
+def test_both_sides_of_a_corosync_partition_send_an_alert_although_ssh_still_works(cluster: Cluster) -> None:
     cluster.world["pve03"].part = 1
 
     for name in ("pve01", "pve03", "pve02", "pve03", "pve01"):
@@ -135,7 +135,7 @@ def test_each_side_of_a_partition_that_ssh_crosses_reports(cluster: Cluster) -> 
     assert len(cluster.receiver.heartbeats()) == 3
 
 
-def test_damaged_copies_of_the_state_repeat_nothing_while_one_is_intact(cluster: Cluster) -> None:
+def test_alert_is_not_repeated_while_one_copy_of_the_alert_state_is_intact(cluster: Cluster) -> None:
     cluster.world.kill("pve02")
     cluster.check("pve01")
     cluster.check("pve01", 30)
@@ -161,7 +161,7 @@ def test_alerts_go_out_with_unwritable_disks_a_hung_pmxcfs_and_damaged_waivers(c
     assert "the waivers were ignored" in reports[0].nodes[0].note
 
 
-def test_a_failing_check_sends_no_heartbeat(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alert_check_that_crashes_sends_no_heartbeat(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(alert_command, "check_report", lambda *_, **__: 1 / 0)
 
     with pytest.raises(ZeroDivisionError):

@@ -16,21 +16,21 @@ from tests.support.waiting import HANGS
 pytestmark = pytest.mark.clocked
 
 
-def make(file: Path, text: str = "", *, ago: float = 0) -> None:
+def write_file(file: Path, text: str = "", *, ago: float = 0) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(text)
     file.chmod(0o755)
     os.utime(file, (time.time() - ago,) * 2)
 
 
-def tick(root: Path, program: str = "") -> list[str]:
+def run_timer_script(root: Path, program: str = "") -> list[str]:
     """Run the script on a node whose corosync members are 2 and 3. Return the arguments of each start of pvefleet."""
-    make(root / "bin/pvefleet", f'#!/bin/sh\n{program}\necho "$*" >>{root}/calls\n')
-    make(
+    write_file(root / "bin/pvefleet", f'#!/bin/sh\n{program}\necho "$*" >>{root}/calls\n')
+    write_file(
         root / "bin/corosync-quorumtool",
         "#!/bin/sh\necho '    Nodeid Votes Name\n  2  1 pve02\n  3  1 pve03 (local)'\n",
     )
-    make(root / "calls")
+    write_file(root / "calls")
     (root / "lib/pvefleet/agent").mkdir(parents=True, exist_ok=True)
     text = if_due_script("pvefleet", "keys").replace("/var/lib", f"{root}/lib").replace("/etc", str(root))
     argv = ["/bin/sh", "-c", text.replace(RUNTIME_DIRECTORY, f"{root}/run")]
@@ -40,12 +40,12 @@ def tick(root: Path, program: str = "") -> list[str]:
 
 @pytest.fixture
 def node(tmp_path: Path) -> Path:
-    make(tmp_path / "lib/pvefleet/alerts/settings.json")
+    write_file(tmp_path / "lib/pvefleet/alerts/settings.json")
     return tmp_path
 
 
-def test_without_settings_only_the_black_box_is_written(tmp_path: Path) -> None:
-    assert tick(tmp_path) == ["node.record"]
+def test_agent_timer_only_writes_the_black_box_if_alerts_are_not_configured(tmp_path: Path) -> None:
+    assert run_timer_script(tmp_path) == ["node.record"]
     assert not (tmp_path / "run").exists()
 
 
@@ -63,46 +63,46 @@ def test_without_settings_only_the_black_box_is_written(tmp_path: Path) -> None:
         ("287 0", -3600, 900, True),
     ],
 )
-def test_a_check_is_due_in_turn_and_does_not_wait_for_a_former_member(
+def test_alert_check_is_due_in_turn_and_does_not_wait_for_a_former_member(
     node: Path, schedule: str, checked: int, formed: int, is_due: bool
 ) -> None:
-    make(node / "run/schedule", f"{schedule}\n")
-    make(node / "run/begun", ago=checked)
-    make(node / "lib/corosync/ringid_3", ago=formed)
+    write_file(node / "run/schedule", f"{schedule}\n")
+    write_file(node / "run/begun", ago=checked)
+    write_file(node / "lib/corosync/ringid_3", ago=formed)
 
-    assert ("node.record --alerts" in tick(node)) is is_due
+    assert ("node.record --alerts" in run_timer_script(node)) is is_due
 
 
-def test_a_queued_message_is_retried_out_of_turn(node: Path) -> None:
-    make(node / "run/begun")
-    make(node / "lib/pvefleet/alerts/webhook/000000000001.json")
+def test_agent_timer_retries_a_queued_alert_outside_the_nodes_turn(node: Path) -> None:
+    write_file(node / "run/begun")
+    write_file(node / "lib/pvefleet/alerts/webhook/000000000001.json")
 
-    assert "node.record --alerts" in tick(node)
+    assert "node.record --alerts" in run_timer_script(node)
 
 
 @pytest.mark.parametrize("slow", ["node.record", "node.record --alerts"])
 def test_recording_and_alerting_do_not_wait_for_each_other(node: Path, slow: str) -> None:
     wait_for_the_other = f'[ "$*" != "{slow}" ] || timeout 20 sh -c "until [ -s {node}/calls ]; do sleep 0.02; done"'
 
-    assert tick(node, wait_for_the_other)[1:] == [slow]
+    assert run_timer_script(node, wait_for_the_other)[1:] == [slow]
 
 
 def test_alerts_are_checked_although_the_black_box_is_unwritable(node: Path) -> None:
     (node / "lib/pvefleet/agent").mkdir()
     (node / "lib/pvefleet/agent/begun").symlink_to("/nonexistent/begun")
 
-    assert "node.record --alerts" in tick(node)
+    assert "node.record --alerts" in run_timer_script(node)
 
 
 @pytest.mark.parametrize(
     ("state", "has_rebooted", "starts"),
     [("requested", True, True), ("begun", True, True), ("requested", False, False), ("manual", True, False)],
 )
-def test_the_automatic_start_runs_only_on_request_and_after_a_reboot(
+def test_agent_timer_starts_the_cluster_only_on_request_and_after_a_reboot(
     tmp_path: Path, state: str, has_rebooted: bool, starts: bool
 ) -> None:
     boot_id = "earlier" if has_rebooted else Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    make(tmp_path / "lib/pvefleet/last-shutdown", f"20261121-032104-0001 {state} {boot_id} 0\n")
-    make(tmp_path / "bin/systemd-run", '#!/bin/sh\nshift 4\nexec "$@"\n')
+    write_file(tmp_path / "lib/pvefleet/last-shutdown", f"20261121-032104-0001 {state} {boot_id} 0\n")
+    write_file(tmp_path / "bin/systemd-run", '#!/bin/sh\nshift 4\nexec "$@"\n')
 
-    assert ("cluster.start --auto" in tick(tmp_path)) is starts
+    assert ("cluster.start --auto" in run_timer_script(tmp_path)) is starts

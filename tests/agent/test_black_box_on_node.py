@@ -1,4 +1,4 @@
-"""What a node does with a look that it is handed, and when its timer takes one itself."""
+"""How a node stores a recording in its black box, and when the agent's timer makes a new recording."""
 
 from __future__ import annotations
 
@@ -25,70 +25,78 @@ def box(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def parcel(look: bytes, *well: str) -> bytes:
-    about = {
-        "sha256": hashlib.sha256(look).hexdigest(),
-        "last_seen": dict.fromkeys(well, look[:3].decode()),
+def make_payload(recording: bytes, *healthy_nodes: str) -> bytes:
+    metadata = {
+        "sha256": hashlib.sha256(recording).hexdigest(),
+        "last_seen": dict.fromkeys(healthy_nodes, recording[:3].decode()),
         "files": {},
     }
-    return json.dumps(about).encode() + b"\n" + look
+    return json.dumps(metadata).encode() + b"\n" + recording
 
 
-def kept(box: Path) -> dict[str, bytes]:
+def stored_files(box: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes()[:4] for path in box.rglob("*.*")}
 
 
-def test_the_last_word_of_a_node_outlives_the_looks_without_it(box: Path) -> None:
-    keep(box, parcel(b"one", "a", "b"))
-    keep(box, parcel(b"two", "a"))
-    keep(box, parcel(b"new", "a"))
+def test_black_box_keeps_the_last_recording_of_a_node_that_newer_recordings_lack(box: Path) -> None:
+    keep(box, make_payload(b"one", "a", "b"))
+    keep(box, make_payload(b"two", "a"))
+    keep(box, make_payload(b"new", "a"))
 
-    assert kept(box) == {"blackbox.zip": b"new", "a.zip": b"new", "a.json": b"new", "b.zip": b"one", "b.json": b"one"}
+    assert stored_files(box) == {
+        "blackbox.zip": b"new",
+        "a.zip": b"new",
+        "a.json": b"new",
+        "b.zip": b"one",
+        "b.json": b"one",
+    }
 
 
-def test_it_stays_within_its_bound_and_lets_go_of_the_oldest(box: Path) -> None:
-    for at, name in enumerate("abcde"):
-        keep(box, parcel(name.encode() * 6_000_000, name))
-        os.utime(box / "blackbox.zip", (at, at))
-        assert sum({one.st_ino: one.st_size for one in map(Path.stat, box.rglob("*"))}.values()) <= MAX_BYTES
+def test_black_box_deletes_the_oldest_recordings_to_stay_within_its_size_limit(box: Path) -> None:
+    for index, name in enumerate("abcde"):
+        keep(box, make_payload(name.encode() * 6_000_000, name))
+        os.utime(box / "blackbox.zip", (index, index))
+        assert sum({stat.st_ino: stat.st_size for stat in map(Path.stat, box.rglob("*"))}.values()) <= MAX_BYTES
 
     assert sorted(path.stem for path in box.glob("last-seen/*.zip")) == ["c", "d", "e"]
     assert len(list(box.glob("last-seen/*.json"))) == 5
 
 
 @pytest.mark.parametrize(("size", "lost", "why"), [(10, 1, "checksum mismatch"), (11_000_000, 0, "is 11 MB")])
-def test_what_it_cannot_take_leaves_the_one_before(box: Path, size: int, lost: int, why: str) -> None:
-    keep(box, parcel(b"one", "a"))
-    sent = parcel(b"x" * size, "a")
+def test_corrupt_or_oversized_recording_is_rejected_and_the_previous_one_is_kept(
+    box: Path, size: int, lost: int, why: str
+) -> None:
+    keep(box, make_payload(b"one", "a"))
+    sent = make_payload(b"x" * size, "a")
 
     with pytest.raises(ValueError, match=why):
         keep(box, sent[: len(sent) - lost])
 
-    assert set(kept(box).values()) == {b"one"}
+    assert set(stored_files(box).values()) == {b"one"}
 
 
-def test_at_every_line_each_file_is_a_whole_one_and_half_a_file_is_no_obstacle(box: Path) -> None:
-    keep(box, parcel(b"one", "a", "b"))
-    names, moments = kept(box).keys(), []
-    # As a power cut leaves it between a link and its renaming.
+def test_black_box_files_are_replaced_atomically_despite_a_leftover_temporary_file(box: Path) -> None:
+    keep(box, make_payload(b"one", "a", "b"))
+    names, states = stored_files(box).keys(), []
+    # A power cut between creating the hard link and renaming it leaves this file behind.
     (box / "half").hardlink_to(box / "blackbox.zip")
 
     def look(frame, _event, _argument):
         if frame.f_code.co_filename != black_box_on_node.__file__:
             return None
-        moments.append(kept(box))
+        states.append(stored_files(box))
         return look
 
     before = sys.gettrace()
     sys.settrace(look)
     try:
-        keep(box, parcel(b"two", "a"))
+        keep(box, make_payload(b"two", "a"))
     finally:
         sys.settrace(before)
 
-    assert len(moments) > 30
-    assert all(one.keys() == names and set(one.values()) <= {b"one", b"two"} for one in moments)
-    assert (kept(box)["a.zip"], kept(box)["b.zip"]) == (b"two", b"one")
+    assert len(states) > 30
+    assert all(state.keys() == names and set(state.values()) <= {b"one", b"two"} for state in states)
+    assert (stored_files(box)["a.zip"], stored_files(box)["b.zip"]) == (b"two", b"one")
 
 
 @pytest.mark.parametrize(
@@ -106,18 +114,18 @@ def test_at_every_line_each_file_is_a_whole_one_and_half_a_file_is_no_obstacle(b
     ],
 )
 @pytest.mark.clocked
-def test_it_is_due_after_five_minutes_or_a_new_membership_each_in_its_turn(
+def test_recording_is_due_in_turn_after_five_minutes_or_a_membership_change(
     box: Path, turn: int, written: int | None, formed: int, due: bool
 ) -> None:
-    """The times are seconds ago; the last row has a clock that was set back."""
+    """The times are ages in seconds. In the last case, the clock was set back."""
     (box / "turn").write_text(f"{turn}\n")
     for name, ago in (("begun", written), ("ringid_1", formed)):
         if ago is not None:
             (box / name).touch()
             os.utime(box / name, (time.time() - ago,) * 2)
     text = IF_DUE.replace(PROGRAM, "touch")
-    for place in (FOLDER, "/var/lib/corosync", "/etc"):
-        text = text.replace(place, str(box))
+    for directory in (FOLDER, "/var/lib/corosync", "/etc"):
+        text = text.replace(directory, str(box))
 
     subprocess.run(["/bin/sh", "-c", text], check=True, timeout=HANGS)
 

@@ -1,4 +1,4 @@
-"""``node.record`` does not take a node that could not be read for a node without the agent."""
+"""``node.record`` does not mistake a node that could not be read for a node without the agent."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.world import NOW, World
 TIMEOUT = (124, "", "")
 
 
-class Keeper(Wired):
+class NodeWithBlackBox(Wired):
     """A node that accepts a black box, and knows nothing about its peers."""
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
@@ -50,7 +50,9 @@ def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() 
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {NOW:.0f}\n", "")
     world["pve02"].overrides["agent"] = TIMEOUT
 
-    report = record_black_boxes(replace(fleet_of(world), nodes=tuple(Keeper(world, name) for name in world.listed)))
+    report = record_black_boxes(
+        replace(fleet_of(world), nodes=tuple(NodeWithBlackBox(world, name) for name in world.listed))
+    )
 
     assert [(row.node, row.state) for row in report.nodes] == [("pve01", AgentState.DONE), ("pve02", AgentState.FAILED)]
     assert report.exit_code != 0
@@ -60,7 +62,7 @@ def test_the_last_known_replicas_are_kept_if_the_replication_state_timed_out() -
     world = ReplicationWorld(3)
     world["pve02"].overrides["replication-state"] = TIMEOUT
 
-    assert [gist.node for gist in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
+    assert [summary.node for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
         "pve01",
         "pve03",
     ]

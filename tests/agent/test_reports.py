@@ -1,4 +1,4 @@
-"""What reports make of black boxes and backups."""
+"""Reports that use black boxes and configuration backups."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.support.forked import Ran, pvefleet
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
-KEPT = Path(__file__).parents[1] / "fixtures/offline/v1"
-"""A black box and a backup of the lab, each in format 1."""
+OFFLINE_FIXTURES = Path(__file__).parents[1] / "fixtures/offline/v1"
+"""The directory with a black box and a backup of the lab, both in format 1."""
 
 
 @pytest.fixture
@@ -38,70 +38,74 @@ def world() -> ReplicationWorld:
     return world
 
 
-def gist(world: ReplicationWorld) -> LastSeen:
+def summary_of_pve02(world: ReplicationWorld) -> LastSeen:
     return next(
-        one for one in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS)) if one.node == "pve02"
+        summary
+        for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))
+        if summary.node == "pve02"
     )
 
 
-def dead(world: ReplicationWorld, first: str, third: str) -> None:
+def kill_pve02(world: ReplicationWorld, last_seen_on_pve01: str, last_seen_on_pve03: str) -> None:
     world.kill("pve02")
-    world["pve01"].overrides["last-seen"] = (0, first, "")
-    world["pve03"].overrides["last-seen"] = (0, third, "")
+    world["pve01"].overrides["last-seen"] = (0, last_seen_on_pve01, "")
+    world["pve03"].overrides["last-seen"] = (0, last_seen_on_pve03, "")
 
 
-def of_agents(world: ReplicationWorld) -> list[str]:
-    found = [one for one in cluster_status(fleet_of(world)).findings if one.code.startswith("AGT")]
-    assert [objection(one) for one in found] == [""] * len(found)
-    return [one.message for one in found]
+def agent_messages(world: ReplicationWorld) -> list[str]:
+    found = [finding for finding in cluster_status(fleet_of(world)).findings if finding.code.startswith("AGT")]
+    assert [objection(finding) for finding in found] == [""] * len(found)
+    return [finding.message for finding in found]
 
 
-def test_the_newest_box_tells_of_a_dead_nodes_guests_jobs_and_copies(world: ReplicationWorld) -> None:
-    last = gist(world)
-    assert of_agents(world) == []
-    dead(world, replace(last, at=NOW - 900, guests=()).line, replace(last, at=NOW - 180).line)
+def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box(world: ReplicationWorld) -> None:
+    last = summary_of_pve02(world)
+    assert agent_messages(world) == []
+    kill_pve02(world, replace(last, at=NOW - 900, guests=()).line, replace(last, at=NOW - 180).line)
     fleet = fleet_of(world)
 
-    assert of_agents(world) == ["pve02 had 1 guest (1 running) 3m ago, according to the black box on pve03"]
+    assert agent_messages(world) == ["pve02 had 1 guest (1 running) 3m ago, according to the black box on pve03"]
     for report in (list_guests(fleet, "@all"), replication_status(fleet, "@all", problems=False)):
-        (knew,) = (one for one in report.findings if one.code == "AGT-I-0001")
-        assert knew.evidence == ("101 db: running; replication job 101-0 to pve03, last sync 2026-11-18T10:56:40Z",)
-    assert [one.state for one in list_guests(fleet, "@all").guests] == ["unknown"], "what was is not what is"
+        (last_known,) = (finding for finding in report.findings if finding.code == "AGT-I-0001")
+        assert last_known.evidence == (
+            "101 db: running; replication job 101-0 to pve03, last sync 2026-11-18T10:56:40Z",
+        )
+    assert [guest.state for guest in list_guests(fleet, "@all").guests] == ["unknown"], "what was is not what is"
 
 
-def test_a_namesake_of_another_cluster_is_not_told_of(world: ReplicationWorld) -> None:
-    dead(world, replace(gist(world), fingerprint="a:b").line, "")
+def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(world: ReplicationWorld) -> None:
+    kill_pve02(world, replace(summary_of_pve02(world), fingerprint="a:b").line, "")
 
-    assert of_agents(world) == []
+    assert agent_messages(world) == []
 
 
 @pytest.mark.parametrize(("line", "why"), [('{"format": 2}\n', "a newer pvefleet"), ('{"form', "corrupt")])
-def test_a_box_that_is_not_understood_keeps_no_other_from_speaking(
+def test_unparsable_black_box_is_reported_and_the_other_black_box_is_still_used(
     world: ReplicationWorld, line: str, why: str
 ) -> None:
-    dead(world, line, gist(world).line)
+    kill_pve02(world, line, summary_of_pve02(world).line)
 
-    unread, knew = of_agents(world)
+    unread, last_known = agent_messages(world)
     assert why in unread
-    assert knew.endswith("the black box on pve03")
+    assert last_known.endswith("the black box on pve03")
 
 
-def test_an_old_agent_and_a_box_that_is_not_written_are_named(world: ReplicationWorld) -> None:
+def test_status_reports_an_outdated_agent_and_a_stale_black_box(world: ReplicationWorld) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.1.9 {NOW:.0f}\n", "")
     for name in ("pve02", "pve03"):
         world[name].overrides["agent"] = (0, f"{VERSION} {NOW - 7260:.0f}\n", "")
     world["pve03"].uptime = 30
 
-    assert of_agents(world) == [
+    assert agent_messages(world) == [
         "the black box (cluster state record) on pve02 has not been updated for 2h 1m",
         f"the pvefleet agent on pve01 is version 0.1.9, but this program is {VERSION}",
     ]
 
 
-def test_a_node_whose_pmxcfs_hangs_does_not_overwrite_its_last_word(world: ReplicationWorld) -> None:
+def test_node_with_a_hung_pmxcfs_gets_no_new_summary_in_the_black_box(world: ReplicationWorld) -> None:
     world["pve02"].pmxcfs = "hung"
 
-    assert [one.node for one in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
+    assert [summary.node for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
         "pve01",
         "pve03",
     ]
@@ -112,10 +116,10 @@ def test_a_node_whose_pmxcfs_hangs_does_not_overwrite_its_last_word(world: Repli
     [("pve01", "pve02 pve03 pve01"), ("pve03", "pve01 pve02 pve03"), ("", "pve01 pve02 pve03")],
     ids=["the first", "the last", "a workstation"],
 )
-def test_the_nodes_take_turns(writer: str, next_ones: str) -> None:
+def test_black_box_writing_order_starts_with_the_node_after_the_last_writer(writer: str, next_ones: str) -> None:
     turns = black_box_content.writing_order(("pve01", "pve02", "pve03"), writer)
 
-    assert turns == {name: at for at, name in enumerate(next_ones.split())}
+    assert turns == {name: position for position, name in enumerate(next_ones.split())}
 
 
 Command = Callable[..., Ran]
@@ -126,40 +130,46 @@ def command(tmp_path_factory: pytest.TempPathFactory) -> Command:
     return partial(pvefleet, HOME=str(tmp_path_factory.mktemp("home")))
 
 
-WORDS = {"snapshot.config": ("100", "base"), "ha.what-if": ("--lost", "pve02")}
-WORDS |= dict.fromkeys(("runbook.show", "runbook.print"), ("lost-node",))
+TASK_ARGUMENTS = {"snapshot.config": ("100", "base"), "ha.what-if": ("--lost", "pve02")}
+TASK_ARGUMENTS |= dict.fromkeys(("runbook.show", "runbook.print"), ("lost-node",))
 
 
 @pytest.mark.parametrize("task", [name for name in ns.task_names if ns[name].reads and name != "cluster.logs"])
 @pytest.mark.parametrize("file", ["blackbox.zip", "backup.tar.gz"])
-def test_every_report_is_made_of_them_and_no_lack_is_taken_for_a_fault(command: Command, task: str, file: str) -> None:
-    ran = command(task, *WORDS.get(task, ()), "--offline", str(KEPT / file), "--json")
+def test_every_report_works_offline_and_does_not_treat_missing_data_as_a_fault(
+    command: Command, task: str, file: str
+) -> None:
+    result = command(task, *TASK_ARGUMENTS.get(task, ()), "--offline", str(OFFLINE_FIXTURES / file), "--json")
 
-    assert ran.err.startswith("note  offline: showing the b"), ran.err
-    assert ran.out, ran.err
-    wrong = [one["code"] for one in json.loads(ran.out)["findings"] if one["severity"] != "info"]
+    assert result.err.startswith("note  offline: showing the b"), result.err
+    assert result.out, result.err
+    wrong = [finding["code"] for finding in json.loads(result.out)["findings"] if finding["severity"] != "info"]
     assert [code for code in wrong if not code.startswith("HAV-W-003")] in ([], ["OUT-W-0003"])
 
 
-def test_a_backup_has_the_guests_of_all_nodes_but_not_what_they_do(command: Command, tmp_path: Path) -> None:
-    subprocess.run(["tar", "-xf", KEPT / "backup.tar.gz", "-C", tmp_path, "--strip-components=1"], check=True)
+def test_offline_backup_lists_the_guests_of_all_nodes_with_unknown_state(command: Command, tmp_path: Path) -> None:
+    subprocess.run(
+        ["tar", "-xf", OFFLINE_FIXTURES / "backup.tar.gz", "-C", tmp_path, "--strip-components=1"], check=True
+    )
 
-    def guests(place: Path) -> list[tuple[str, ...]]:
-        rows = json.loads(command("guest.list", "100-101", "--offline", str(place), "--json").out)["guests"]
+    def guests(source: Path) -> list[tuple[str, ...]]:
+        rows = json.loads(command("guest.list", "100-101", "--offline", str(source), "--json").out)["guests"]
         return [(row["name"], row["node"], row["state"]) for row in rows]
 
-    assert guests(KEPT) == [("web01", "pve01", "running"), ("db01", "pve02", "stopped")]
+    assert guests(OFFLINE_FIXTURES) == [("web01", "pve01", "running"), ("db01", "pve02", "stopped")]
     assert guests(tmp_path) == [("web01", "pve01", "unknown"), ("db01", "pve02", "unknown")]
-    assert guests(KEPT / "backup.tar.gz") == guests(tmp_path)
+    assert guests(OFFLINE_FIXTURES / "backup.tar.gz") == guests(tmp_path)
 
 
 @pytest.mark.parametrize("file", ["blackbox.zip", "backup.tar.gz"])
 @pytest.mark.parametrize("share", [0, 0.5])
-def test_half_a_file_is_refused_in_a_line(command: Command, tmp_path: Path, file: str, share: float) -> None:
-    whole = (KEPT / file).read_bytes()
-    (tmp_path / file).write_bytes(whole[: int(share * len(whole))])
+def test_truncated_offline_file_is_refused_with_a_one_line_error(
+    command: Command, tmp_path: Path, file: str, share: float
+) -> None:
+    content = (OFFLINE_FIXTURES / file).read_bytes()
+    (tmp_path / file).write_bytes(content[: int(share * len(content))])
 
-    ran = command("cluster.status", "--offline", str(tmp_path / file), columns=400)
+    result = command("cluster.status", "--offline", str(tmp_path / file), columns=400)
 
-    assert (ran.exit, ran.out, ran.err.count("\n")) == (2, "", 1)
-    assert "is incomplete" in ran.err
+    assert (result.exit, result.out, result.err.count("\n")) == (2, "", 1)
+    assert "is incomplete" in result.err

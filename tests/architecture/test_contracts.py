@@ -1,4 +1,4 @@
-"""The import contracts of pyproject.toml, held against a made-up tree that breaks each of them."""
+"""The import contracts of pyproject.toml, tested on a generated source tree that violates each of them."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ FORBIDDEN = [
     ("lab", "parsers"),
     ("lab", "fabfile"),
 ]
-"""Importing package, imported package: each room and the next one above it, and all else that the design rules out."""
+"""Pairs of importer and imported package: imports of the next higher layer, and other imports that are forbidden."""
 
 ALLOWED = [
     ("pvefleet.core", "parsers"),
@@ -90,7 +90,7 @@ ALLOWED = [
 
 
 def lint(tree: Path) -> subprocess.CompletedProcess[str]:
-    """Hold the contracts of *tree*'s pyproject.toml against it."""
+    """Run import-linter on *tree* with the contracts in the tree's pyproject.toml."""
     tool = Path(sys.executable).with_name("lint-imports")
     return subprocess.run(
         [tool, "--no-logo", "--no-cache"],
@@ -103,47 +103,47 @@ def lint(tree: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def grow(tree: Path, lines: list[tuple[str, str]]) -> Path:
-    """Lay out every package of the design in *tree*; each of *lines* is one module that imports one other."""
+def create_tree(tree: Path, imports: list[tuple[str, str]]) -> Path:
+    """Create every package of the project in *tree*, with one importing module for each pair in *imports*."""
     shutil.copy(ROOT / "pyproject.toml", tree)
     for package in PACKAGES:
-        folder = tree / package.replace(".", "/")
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / "__init__.py").touch()
+        directory = tree / package.replace(".", "/")
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "__init__.py").touch()
         if package != "pvefleet":
-            (folder / "target.py").touch()
-    for module in {one for contract in CONTRACTS["contracts"] for one in contract.get("allowed_importers", ())}:
+            (directory / "target.py").touch()
+    for module in {allowed for contract in CONTRACTS["contracts"] for allowed in contract.get("allowed_importers", ())}:
         if not (tree / module.replace(".", "/")).is_dir():
             (tree / f"{module.replace('.', '/')}.py").touch()
     (tree / "pvefleet/__main__.py").write_text("import fabfile.target, lab.target\n")
-    for importer, imported in lines:
+    for importer, imported in imports:
         name = "imports_" + imported.replace(".", "_")
         (tree / importer.replace(".", "/") / f"{name}.py").write_text(f"import {imported}.target\n")
     return tree
 
 
 @pytest.fixture(scope="module")
-def verdict(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """What the linter says of a tree with every forbidden import in it."""
-    return lint(grow(tmp_path_factory.mktemp("broken"), FORBIDDEN)).stdout
+def linter_output(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """Return the output of import-linter for a tree that contains every forbidden import."""
+    return lint(create_tree(tmp_path_factory.mktemp("broken"), FORBIDDEN)).stdout
 
 
 @pytest.mark.parametrize(("importer", "imported"), FORBIDDEN, ids=lambda name: name)
-def test_a_forbidden_import_is_named(verdict: str, importer: str, imported: str) -> None:
+def test_import_linter_reports_each_forbidden_import(linter_output: str, importer: str, imported: str) -> None:
     name = "imports_" + imported.replace(".", "_")
-    assert f"{importer}.{name} -> {imported}.target (l.1)" in verdict
+    assert f"{importer}.{name} -> {imported}.target (l.1)" in linter_output
 
 
-def test_every_contract_can_be_broken(tmp_path: Path) -> None:
-    tree = grow(tmp_path, FORBIDDEN)
+def test_every_import_contract_is_reported_broken_by_some_forbidden_import(tmp_path: Path) -> None:
+    tree = create_tree(tmp_path, FORBIDDEN)
     (tree / "fabfile/one.py").write_text("import fabfile.target\n")
     verdict = lint(tree).stdout
     for contract in CONTRACTS["contracts"]:
         assert f"{contract['name']} BROKEN" in verdict
 
 
-def test_a_package_without_a_place_in_the_layers_is_refused(tmp_path: Path) -> None:
-    tree = grow(tmp_path, [])
+def test_import_linter_rejects_a_package_that_is_not_assigned_to_a_layer(tmp_path: Path) -> None:
+    tree = create_tree(tmp_path, [])
     (tree / "pvefleet/helpers").mkdir()
     (tree / "pvefleet/helpers/__init__.py").touch()
     verdict = lint(tree)
@@ -151,11 +151,11 @@ def test_a_package_without_a_place_in_the_layers_is_refused(tmp_path: Path) -> N
     assert "pvefleet.helpers" in verdict.stdout
 
 
-def test_imports_that_the_design_allows_break_nothing(tmp_path: Path) -> None:
-    verdict = lint(grow(tmp_path, ALLOWED))
+def test_import_linter_accepts_the_imports_that_the_layers_allow(tmp_path: Path) -> None:
+    verdict = lint(create_tree(tmp_path, ALLOWED))
     assert verdict.returncode == 0, verdict.stdout
 
 
-def test_all_packages_that_exist_are_under_contract() -> None:
-    there = {path.parent.name for path in ROOT.glob("*/__init__.py")}
-    assert there <= {*CONTRACTS["root_packages"]}
+def test_every_top_level_package_is_covered_by_the_import_contracts() -> None:
+    packages = {path.parent.name for path in ROOT.glob("*/__init__.py")}
+    assert packages <= {*CONTRACTS["root_packages"]}

@@ -1,4 +1,4 @@
-"""The wheel: what is in it, and that its command is ``fab`` under another name, from any folder."""
+"""The contents of the wheel, its Python API, and its command, which behaves like ``fab`` in any directory."""
 
 from __future__ import annotations
 
@@ -21,51 +21,57 @@ from tests.support.waiting import HANGS
 pytestmark = pytest.mark.slow
 
 RECORDING = ROOT / "docs/recordings/pve02-dead"
-STRANGERS = ("fabfile", "lab", "parsers", "tasks", "tests")
-"""Names of ours that others have too."""
+COMMON_MODULE_NAMES = ("fabfile", "lab", "parsers", "tasks", "tests")
+"""Top-level module names in this repository that other projects also use."""
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel."""
+def wheel_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return wheel(tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(scope="module")
-def python(made: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The interpreter of an environment that has the wheel, and finds the libraries in the one that runs this."""
+def python(wheel_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the interpreter of a new virtual environment in which the wheel is installed without its dependencies."""
     python = empty_environment(tmp_path_factory.mktemp("environment"))
-    pip("--python", python, "install", "--no-index", "--no-deps", made)
+    pip("--python", python, "install", "--no-index", "--no-deps", wheel_file)
     return python
 
 
 @pytest.fixture(scope="module")
-def elsewhere(python: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with somebody else's tasks and settings; in the environment are packages with our names as well."""
+def foreign_directory(python: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory with another project's modules and Fabric settings.
+
+    Also install modules with conflicting names into the virtual environment, and link it to the libraries of the
+    interpreter that runs the tests.
+    """
     packages = site_packages(python)
     (packages / "libraries.pth").write_text(f"{site_packages(Path(sys.executable))}\n")
-    folder = tmp_path_factory.mktemp("elsewhere")
-    for name in STRANGERS:
-        (folder / f"{name}.py").write_text(f"raise SystemExit('the {name} of somebody else')\n")
+    directory = tmp_path_factory.mktemp("elsewhere")
+    for name in COMMON_MODULE_NAMES:
+        (directory / f"{name}.py").write_text(f"raise SystemExit('the {name} of somebody else')\n")
         (packages / f"{name}.py").write_text(f"raise SystemExit('the installed {name} of somebody else')\n")
     for name in (".fabric.yaml", ".invoke.yaml", "fabric.yaml", "invoke.yaml"):
-        (folder / name).write_text("tasks: {executor_class: nobody.Nothing}\nrun: {dry: true}\n")
-    return folder
+        (directory / name).write_text("tasks: {executor_class: nobody.Nothing}\nrun: {dry: true}\n")
+    return directory
 
 
-def ran(tool: Path, *argv: str, cwd: Path, home: Path, **variables: str) -> tuple[int, str, str]:
+def run_command(tool: Path, *argv: str, cwd: Path, home: Path, **variables: str) -> tuple[int, str, str]:
     """Run a command; return its exit code, standard output and error."""
     environment = {"PATH": f"{tool.parent}:/usr/bin:/bin", "HOME": str(home), "COLUMNS": "100", **variables}
-    done = subprocess.run(
+    result = subprocess.run(
         [tool, *argv], cwd=cwd, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
     )
-    return done.returncode, done.stdout, done.stderr
+    return result.returncode, result.stdout, result.stderr
 
 
-def test_whoever_installs_it_gets_one_package(made: Path) -> None:
-    names = zipfile.ZipFile(made).namelist()
+def test_wheel_installs_pvefleet_as_its_only_top_level_package(wheel_file: Path) -> None:
+    names = zipfile.ZipFile(wheel_file).namelist()
 
-    assert {name.partition("/")[0] for name in names} == {"pvefleet", f"pvefleet-{made.name.split('-')[1]}.dist-info"}
+    assert {name.partition("/")[0] for name in names} == {
+        "pvefleet",
+        f"pvefleet-{wheel_file.name.split('-')[1]}.dist-info",
+    }
     bundled = {name.split("/")[2] for name in names if name.startswith("pvefleet/_bundled/")}
     assert bundled == {"fabfile", "lab", "parsers", "runbooks", "schemas", "setup", "tests"}
     assert {name.split("/")[3] for name in names if name.startswith("pvefleet/_bundled/tests/")} == {"acceptance"}
@@ -87,21 +93,21 @@ def test_whoever_installs_it_gets_one_package(made: Path) -> None:
     ],
     ids=" ".join,
 )
-def test_from_another_folder_it_says_and_returns_what_fab_does_in_a_checkout(
-    python: Path, elsewhere: Path, tmp_path: Path, argv: tuple[str, ...]
+def test_installed_command_in_another_directory_behaves_like_fab_in_a_checkout(
+    python: Path, foreign_directory: Path, tmp_path: Path, argv: tuple[str, ...]
 ) -> None:
     hosts = {"PVEFLEET_HOSTS": str(ROOT / "hosts.toml"), "PVEFLEET_STATE": str(tmp_path)}
-    code, out, err = ran(Path(sys.executable).with_name("fab"), *argv, cwd=ROOT, home=tmp_path, **hosts)
-    ours = ran(python.with_name("pvefleet"), *argv, cwd=elsewhere, home=elsewhere, **hosts)
+    code, out, err = run_command(Path(sys.executable).with_name("fab"), *argv, cwd=ROOT, home=tmp_path, **hosts)
+    installed = run_command(python.with_name("pvefleet"), *argv, cwd=foreign_directory, home=foreign_directory, **hosts)
 
-    assert ours[0] == code
-    assert [text.replace("pvefleet", "fab").split() for text in ours[1:]] == [
+    assert installed[0] == code
+    assert [text.replace("pvefleet", "fab").split() for text in installed[1:]] == [
         text.replace("pvefleet", "fab").split() for text in (out, err)
     ]
 
 
-def test_its_help_is_our_own_page_with_the_demo_and_the_lab(python: Path, elsewhere: Path) -> None:
-    code, out, _ = ran(python.with_name("pvefleet"), "--help", cwd=elsewhere, home=elsewhere)
+def test_installed_command_prints_its_own_help_page_with_demo_and_lab(python: Path, foreign_directory: Path) -> None:
+    code, out, _ = run_command(python.with_name("pvefleet"), "--help", cwd=foreign_directory, home=foreign_directory)
 
     assert code == 0
     assert "Usage: pvefleet COMMAND" in out
@@ -109,21 +115,27 @@ def test_its_help_is_our_own_page_with_the_demo_and_the_lab(python: Path, elsewh
 
 
 @pytest.mark.parametrize("command", ["lab status", "lab.exec pve01 -- true"])
-def test_the_lab_names_the_installed_command(python: Path, elsewhere: Path, command: str) -> None:
-    code, _, err = ran(python.with_name("pvefleet"), *command.split(), cwd=elsewhere, home=elsewhere)
+def test_lab_error_hint_names_the_installed_pvefleet_command(
+    python: Path, foreign_directory: Path, command: str
+) -> None:
+    code, _, err = run_command(
+        python.with_name("pvefleet"), *command.split(), cwd=foreign_directory, home=foreign_directory
+    )
 
     assert (code, err) == (3, "lab: no lab is running here. Start one: pvefleet lab.up\n")
 
 
-def test_its_version_names_what_it_stands_on(made: Path, python: Path, elsewhere: Path) -> None:
-    code, out, _ = ran(python.with_name("pvefleet"), "--version", cwd=elsewhere, home=elsewhere)
+def test_version_option_prints_the_pvefleet_fabric_paramiko_and_invoke_versions(
+    wheel_file: Path, python: Path, foreign_directory: Path
+) -> None:
+    code, out, _ = run_command(python.with_name("pvefleet"), "--version", cwd=foreign_directory, home=foreign_directory)
 
-    version = made.name.split("-")[1]
+    version = wheel_file.name.split("-")[1]
     assert code == 0
     assert re.fullmatch(rf"pvefleet {re.escape(version)}\nFabric \d\S+\nParamiko \d\S+\nInvoke \d\S+\n", out)
 
 
-def test_the_shell_completes_its_tasks(python: Path, elsewhere: Path) -> None:
+def test_bash_completes_the_task_names_of_the_installed_command(python: Path, foreign_directory: Path) -> None:
     script = """\
         eval "$(pvefleet --print-completion-script bash)"
         complete -p pvefleet
@@ -132,45 +144,55 @@ def test_the_shell_completes_its_tasks(python: Path, elsewhere: Path) -> None:
         echo "${COMPREPLY[*]}"
     """
     bash = ("-c", f"PATH={python.parent}:$PATH; {script}")
-    code, out, err = ran(Path("/bin/bash"), *bash, cwd=elsewhere, home=elsewhere)
+    code, out, err = run_command(Path("/bin/bash"), *bash, cwd=foreign_directory, home=foreign_directory)
 
     assert (code, err) == (0, "")
     assert out.splitlines()[-1] == "cluster.status"
 
 
-def test_a_command_without_a_task_is_refused_with_the_task_for_it(python: Path, elsewhere: Path) -> None:
-    """Fabric would connect by itself, whatever the host key."""
+def test_remote_command_without_a_task_is_refused_with_a_hint_to_cluster_exec(
+    python: Path, foreign_directory: Path
+) -> None:
+    """Fabric would otherwise open its own connection and accept any host key."""
     argv = ("-H", "pve01", "--", "ls", "a b")
-    code, out, err = ran(python.with_name("pvefleet"), *argv, cwd=elsewhere, home=elsewhere)
+    code, out, err = run_command(python.with_name("pvefleet"), *argv, cwd=foreign_directory, home=foreign_directory)
 
     assert (code, out) == (2, "")
     assert "pvefleet -H pve01 cluster.exec -- ls 'a b'" in err
 
 
-def test_without_an_inventory_it_says_where_it_looked_and_how_to_begin(python: Path, elsewhere: Path) -> None:
+def test_missing_inventory_error_lists_the_searched_paths_and_suggests_discover(
+    python: Path, foreign_directory: Path
+) -> None:
     if Path("/etc/pvefleet/hosts.toml").exists():
         pytest.skip("this machine has an inventory for everybody")
-    code, out, err = ran(python.with_name("pvefleet"), "cluster.status", cwd=elsewhere, home=elsewhere)
+    code, out, err = run_command(
+        python.with_name("pvefleet"), "cluster.status", cwd=foreign_directory, home=foreign_directory
+    )
 
     assert (code, out) == (2, "")
-    assert f"in {elsewhere} or {elsewhere}/.config/pvefleet or /etc/pvefleet\n" in err
+    assert f"in {foreign_directory} or {foreign_directory}/.config/pvefleet or /etc/pvefleet\n" in err
     assert "pvefleet cluster.discover ADDRESS" in err
 
 
-def test_a_checkout_has_the_command_too(tmp_path: Path) -> None:
-    code, out, _ = ran(Path(sys.executable), "-m", "pvefleet", "--list", "cluster", cwd=ROOT, home=tmp_path)
+def test_python_m_pvefleet_lists_the_tasks_in_a_checkout(tmp_path: Path) -> None:
+    code, out, _ = run_command(Path(sys.executable), "-m", "pvefleet", "--list", "cluster", cwd=ROOT, home=tmp_path)
 
     assert code == 0
     assert "cluster.status" in out
 
 
-def test_the_source_package_makes_the_same_wheel(made: Path, tmp_path: Path) -> None:
+def test_wheel_built_from_the_sdist_has_the_same_files_as_one_from_the_checkout(
+    wheel_file: Path, tmp_path: Path
+) -> None:
     argv = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path)]
     subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=HANGS, check=True)
     (source,) = tmp_path.glob("*.tar.gz")
 
-    with zipfile.ZipFile(made) as ours, zipfile.ZipFile(wheel(tmp_path, source=source)) as again:
-        assert {one.filename: one.CRC for one in again.infolist()} == {one.filename: one.CRC for one in ours.infolist()}
+    with zipfile.ZipFile(wheel_file) as ours, zipfile.ZipFile(wheel(tmp_path, source=source)) as again:
+        assert {member.filename: member.CRC for member in again.infolist()} == {
+            member.filename: member.CRC for member in ours.infolist()
+        }
 
 
 def test_an_editable_installation_runs_the_checkout(tmp_path: Path) -> None:
@@ -178,33 +200,33 @@ def test_an_editable_installation_runs_the_checkout(tmp_path: Path) -> None:
     (site_packages(python) / "libraries.pth").write_text(f"{site_packages(Path(sys.executable))}\n")
     pip("--python", python, "install", "--no-index", "--no-deps", "--no-build-isolation", "--editable", ROOT)
 
-    code, out, _ = ran(python.with_name("pvefleet"), "explain", "NOD-E-0001", cwd=tmp_path, home=tmp_path)
-    imported = ran(python, "-c", "import pvefleet; print(pvefleet.__file__)", cwd=tmp_path, home=tmp_path)[1]
+    code, out, _ = run_command(python.with_name("pvefleet"), "explain", "NOD-E-0001", cwd=tmp_path, home=tmp_path)
+    imported = run_command(python, "-c", "import pvefleet; print(pvefleet.__file__)", cwd=tmp_path, home=tmp_path)[1]
 
     assert (code, out.split()[0], imported) == (0, "NOD-E-0001", f"{ROOT}/pvefleet/__init__.py\n")
 
 
-def test_the_wheel_contains_the_source_unchanged(made: Path) -> None:
+def test_the_wheel_contains_the_source_unchanged(wheel_file: Path) -> None:
     def source(name: str) -> Path:
         return ROOT / name.replace("pvefleet/_bundled/schemas/", "docs/schemas/").removeprefix("pvefleet/_bundled/")
 
-    with zipfile.ZipFile(made) as archive:
+    with zipfile.ZipFile(wheel_file) as archive:
         names = [name for name in archive.namelist() if name.startswith("pvefleet/")]
         assert "pvefleet/_bundled/fabfile/cluster.py" in names
         assert [name for name in names if archive.read(name) != source(name).read_bytes()] == []
 
 
-def test_the_wheel_contains_the_french_catalogue(made: Path) -> None:
-    name = next(name for name in zipfile.ZipFile(made).namelist() if name.endswith("fr/LC_MESSAGES/pvefleet.mo"))
-    with zipfile.ZipFile(made).open(name) as file:
+def test_the_wheel_contains_the_french_catalogue(wheel_file: Path) -> None:
+    name = next(name for name in zipfile.ZipFile(wheel_file).namelist() if name.endswith("fr/LC_MESSAGES/pvefleet.mo"))
+    with zipfile.ZipFile(wheel_file).open(name) as file:
         french = gettext.GNUTranslations(file)  # type: ignore[arg-type]
 
     assert french.gettext("warning") == "avertissement"
 
 
-def test_pip_refuses_it_for_an_older_python_in_a_line(made: Path, tmp_path: Path) -> None:
+def test_pip_refuses_the_wheel_for_python_3_10(wheel_file: Path, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"requires a different Python: 3.10.0 not in '>=3.11'"):
-        pip("download", "--no-index", "--no-deps", "--python-version", "3.10", "--dest", tmp_path, made)
+        pip("download", "--no-index", "--no-deps", "--python-version", "3.10", "--dest", tmp_path, wheel_file)
 
 
 def manual_example(containing: str) -> str:
@@ -215,7 +237,7 @@ def manual_example(containing: str) -> str:
 
 
 @pytest.fixture
-def project(elsewhere: Path, tmp_path: Path) -> Iterator[Path]:
+def project(foreign_directory: Path, tmp_path: Path) -> Iterator[Path]:
     """An operator's directory whose hosts.toml lists two SSH servers on loopback, which run commands on this host."""
     site = Site(tmp_path)
     user = pwd.getpwuid(os.getuid()).pw_name
@@ -228,7 +250,7 @@ def project(elsewhere: Path, tmp_path: Path) -> Iterator[Path]:
 
 
 def stock_fab(python: Path, project: Path, *argv: str) -> tuple[int, str, str]:
-    return ran(python, "-m", "fabric", *argv, cwd=project, home=project)
+    return run_command(python, "-m", "fabric", *argv, cwd=project, home=project)
 
 
 _GLOBAL_STATE = """\
@@ -246,18 +268,20 @@ assert state() == before, (before, state())
 """
 
 
-def test_importing_the_installed_api_changes_nothing_global(python: Path, elsewhere: Path) -> None:
+def test_importing_the_installed_api_changes_nothing_global(python: Path, foreign_directory: Path) -> None:
     script = _GLOBAL_STATE.format(imports="import pvefleet.parsers, pvefleet.api; pvefleet.api.mount()")
-    assert ran(python, "-c", script, cwd=elsewhere, home=elsewhere) == (0, "", "")
+    assert run_command(python, "-c", script, cwd=foreign_directory, home=foreign_directory) == (0, "", "")
 
 
 def test_importing_the_checkout_changes_nothing_global(tmp_path: Path) -> None:
     script = _GLOBAL_STATE.format(imports="import fabfile, tasks, pvefleet.api")
-    assert ran(Path(sys.executable), "-c", script, cwd=ROOT, home=tmp_path) == (0, "", "")
+    assert run_command(Path(sys.executable), "-c", script, cwd=ROOT, home=tmp_path) == (0, "", "")
 
 
 @pytest.mark.parametrize("installed", [True, False], ids=["installed", "checkout"])
-def test_public_parsers_are_the_modules_that_the_product_uses(python: Path, elsewhere: Path, installed: bool) -> None:
+def test_public_parsers_are_the_modules_that_the_product_uses(
+    python: Path, foreign_directory: Path, installed: bool
+) -> None:
     script = """\
 import pvefleet.parsers.corosync_conf
 from pvefleet.parsers import corosync_conf, names
@@ -267,13 +291,13 @@ assert corosync_conf is pvefleet.parsers.corosync_conf is node_inventory.corosyn
 assert ParseError is node_inventory.ParseError
 assert "corosync_conf" in names()
 """
-    tool, cwd = (python, elsewhere) if installed else (Path(sys.executable), ROOT)
-    assert ran(tool, "-c", script, cwd=cwd, home=elsewhere) == (0, "", "")
+    tool, cwd = (python, foreign_directory) if installed else (Path(sys.executable), ROOT)
+    assert run_command(tool, "-c", script, cwd=cwd, home=foreign_directory) == (0, "", "")
 
 
 def test_another_module_named_parsers_is_reported(python: Path, project: Path) -> None:
     (project / "parsers.py").touch()
-    code, _, err = ran(python, "-c", "import parsers, pvefleet.api", cwd=project, home=project)
+    code, _, err = run_command(python, "-c", "import parsers, pvefleet.api", cwd=project, home=project)
 
     assert code == 1
     assert "ImportError: pvefleet needs the module name 'parsers'" in err
@@ -287,7 +311,7 @@ def test_the_manuals_parser_examples_work_in_python_and_in_jc(python: Path, proj
     (project / "example.py").write_text(manual_example("sys.stdin.read()"))
     script = f"{python} example.py <{status} && {python} -m jc --corosync-quorumtool <{status}"
 
-    code, out, err = ran(Path("/bin/sh"), "-c", script, cwd=project, home=project)
+    code, out, err = run_command(Path("/bin/sh"), "-c", script, cwd=project, home=project)
 
     assert (code, err) == (0, "")
     quorate, votes, document = out.splitlines()
@@ -295,8 +319,8 @@ def test_the_manuals_parser_examples_work_in_python_and_in_jc(python: Path, proj
     assert f'"total_votes":{votes},' in document
 
 
-def test_the_wheel_declares_that_it_is_typed(made: Path) -> None:
-    assert "pvefleet/py.typed" in zipfile.ZipFile(made).namelist()
+def test_the_wheel_declares_that_it_is_typed(wheel_file: Path) -> None:
+    assert "pvefleet/py.typed" in zipfile.ZipFile(wheel_file).namelist()
 
 
 def test_the_installed_api_runs_a_command_and_returns_a_report(python: Path, project: Path) -> None:
@@ -312,14 +336,14 @@ try:
 except api.UsageError as error:
     print(error.message)
 """
-    code, out, err = ran(python, "-c", script, cwd=project, home=project)
+    code, out, err = run_command(python, "-c", script, cwd=project, home=project)
 
     assert (code, err) == (0, "")
     assert out.splitlines()[:3] == ["lab pve01 pve02", "pve02 3 hello", "ExplainReport"]
     assert out.splitlines()[3].startswith("node.drain requires exactly one node")
 
 
-def test_the_manuals_fabfile_runs_its_own_tasks_and_ours(python: Path, project: Path) -> None:
+def test_example_fabfile_in_the_manual_runs_its_own_tasks_and_mounted_tasks(python: Path, project: Path) -> None:
     (project / "fabfile.py").write_text(manual_example("api.mount"))
     kernel = os.uname().release
 
@@ -365,7 +389,7 @@ ns = api.mount(status, plain)
     ],
     ids=["own-result", "plain-task", "both-kinds"],
 )
-def test_operator_tasks_end_normally(
+def test_tasks_in_an_operators_fabfile_exit_normally_and_run_atexit_handlers(
     python: Path, project: Path, argv: tuple[str, ...], code: int, printed: str
 ) -> None:
     (project / "fabfile.py").write_text(_MIXED_FABFILE)

@@ -46,15 +46,15 @@ def texts(node: ast.AST, *, substituted: bool = False) -> Iterator[tuple[int, st
     else:
         for child in ast.iter_child_nodes(node):
             is_help = isinstance(node, ast.FunctionDef) and isinstance(child, ast.Expr) and is_task(node)
-            yield from texts(child, substituted=substituted or is_help or called(node) in SUBSTITUTING_CALLS)
+            yield from texts(child, substituted=substituted or is_help or called_name(node) in SUBSTITUTING_CALLS)
 
 
-def called(node: ast.AST) -> str:
+def called_name(node: ast.AST) -> str:
     return ast.unparse(node.func) if isinstance(node, ast.Call) else ""
 
 
 def is_task(function: ast.FunctionDef) -> bool:
-    return any(called(decorator) == "fleet" for decorator in function.decorator_list)
+    return any(called_name(decorator) == "fleet" for decorator in function.decorator_list)
 
 
 def violations(source: str, *, substituted: bool = False) -> list[tuple[int, str]]:
@@ -98,7 +98,7 @@ def test_templates_name_no_task_runner_and_no_file_of_the_checkout() -> None:
         '@fleet()\ndef status(c):\n    raise UsageError("use pvefleet run.list")',
     ],
 )
-def test_a_fixed_name_is_found(source: str) -> None:
+def test_program_name_check_finds_a_hard_coded_name_or_checkout_path(source: str) -> None:
     assert violations(source)
 
 
@@ -113,5 +113,5 @@ def test_a_fixed_name_is_found(source: str) -> None:
         'message = "pvefleet requires Python 3.11"',
     ],
 )
-def test_a_substituted_name_is_allowed(source: str) -> None:
+def test_program_name_check_allows_a_name_that_is_substituted_at_run_time(source: str) -> None:
     assert violations(source) == []

@@ -17,35 +17,35 @@ from tests.support.waiting import wait_until
 from tests.support.world import World
 
 
-def test_timeout_in_a_script_does_not_expire() -> None:
+def test_timeout_command_does_not_expire_in_tests_without_the_clocked_marker() -> None:
     assert subprocess.run(["sh", "-c", "timeout -k 1 0.01 sh -c 'sleep 0.1; exit 7'"], check=False).returncode == 7
 
 
-def test_a_source_does_not_time_out_although_its_script_sets_the_path() -> None:
+def test_fact_source_that_sets_path_does_not_time_out_without_the_clocked_marker() -> None:
     assert sources.run(Source("slow", "sleep 0.1", 0.01)).by_name["slow"].exit == 0
 
 
-def test_a_local_command_does_not_time_out() -> None:
+def test_local_command_does_not_time_out_without_the_clocked_marker() -> None:
     assert LocalNode("pve01").run(("sleep", "0.1"), timeout=0.01).exit == 0
 
 
-def test_the_fan_out_does_not_abandon_a_node() -> None:
+def test_fan_out_ignores_its_deadline_without_the_clocked_marker() -> None:
     fleet = fleet_of(World(1))
     (outcome,) = fleet.fan_out(lambda _: time.sleep(0.1), nodes=fleet.nodes, seconds=-60)
     assert outcome.error is None
 
 
-def test_wait_until_does_not_give_up() -> None:
+def test_wait_until_ignores_its_timeout_without_the_clocked_marker() -> None:
     assert wait_until(iter((False, True)).__next__, seconds=0)
 
 
-def test_liveness_probes_refuse_to_start() -> None:
+def test_background_liveness_probe_fails_a_test_without_the_clocked_marker() -> None:
     with pytest.raises(pytest.fail.Exception, match="clocked"):
         BackgroundQuery(int, clock=time.monotonic, every=1.0).wake()
 
 
 @pytest.mark.clocked
-def test_a_clocked_test_keeps_its_deadlines() -> None:
+def test_timeouts_expire_in_tests_with_the_clocked_marker() -> None:
     assert sources.run(Source("slow", "sleep 60", 0.1)).by_name["slow"].timed_out
     with pytest.raises(TimedOut):
         LocalNode("pve01").run(("sleep", "60"), timeout=0.01)

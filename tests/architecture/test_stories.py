@@ -1,4 +1,4 @@
-"""What changes a cluster is proven on one in every run of the tests, by its own story."""
+"""Every task that changes a cluster has its own main lab scenario, which has the ``story`` marker."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ import fabfile
 
 SYSTEM = Path(__file__).parents[1] / "system"
 
-AFTER_A_QUESTION = ("ha.recover", "runbook.run")
-"""Tasks that change something once they have asked how: they hand over no procedure before that."""
+INTERACTIVE_TASKS = ("ha.recover", "runbook.run")
+"""Tasks that change the cluster but return no procedure until they have asked the operator how to proceed."""
 
 
-def changing(tasks: Collection, above: str = "") -> Iterator[str]:
+def changing_tasks(tasks: Collection, prefix: str = "") -> Iterator[str]:
     for name, task in tasks.tasks.items():
         if getattr(task, "changes", False):
-            yield above + name
+            yield prefix + name
     for name, inner in tasks.collections.items():
-        yield from changing(inner, f"{above}{name}.")
+        yield from changing_tasks(inner, f"{prefix}{name}.")
 
 
-def told() -> Iterator[str]:
+def tasks_with_a_scenario() -> Iterator[str]:
     for path in SYSTEM.glob("test_*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and ast.unparse(node.func) == "pytest.mark.story":
                 yield from (ast.literal_eval(argument) for argument in node.args)
 
 
-def test_every_task_that_changes_something_has_one() -> None:
-    tasks = list(changing(fabfile.ns))
+def test_every_task_that_changes_a_cluster_has_exactly_one_main_lab_scenario() -> None:
+    tasks = list(changing_tasks(fabfile.ns))
 
     assert len(tasks) > 35
-    assert sorted(told()) == sorted((*tasks, *AFTER_A_QUESTION))
+    assert sorted(tasks_with_a_scenario()) == sorted((*tasks, *INTERACTIVE_TASKS))

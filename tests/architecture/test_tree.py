@@ -21,8 +21,8 @@ PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
 TASK_MODULES = frozenset({"cluster", "ha", "replication", "snapshot", "guest", "node", "run", "runbook"})
 
 
-def tracked() -> list[Path]:
-    """The files of the project: those git knows, or all of them where the tree came without git."""
+def project_files() -> list[Path]:
+    """Return the project's files as git lists them, or all files if the tree is not a git repository."""
     listing = subprocess.run(
         ["git", "-c", f"safe.directory={ROOT}", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
         cwd=ROOT,
@@ -37,7 +37,7 @@ def tracked() -> list[Path]:
     return [path for path in ROOT.rglob("*") if path.is_file() and not any(p.startswith(".venv") for p in path.parts)]
 
 
-FILES = tracked()
+FILES = project_files()
 
 
 def product_modules() -> Iterator[Path]:
@@ -48,12 +48,12 @@ def relative(path: Path) -> str:
     return path.relative_to(ROOT).as_posix()
 
 
-def test_every_folder_of_the_product_is_a_package() -> None:
-    folders = {path.parent for path in product_modules() if path.parent != ROOT}
-    assert [relative(folder) for folder in folders if not (folder / "__init__.py").exists()] == []
+def test_every_product_directory_with_modules_is_a_package() -> None:
+    directories = {path.parent for path in product_modules() if path.parent != ROOT}
+    assert [relative(directory) for directory in directories if not (directory / "__init__.py").exists()] == []
 
 
-def test_tests_are_no_package() -> None:
+def test_tests_directory_contains_no_init_files() -> None:
     assert [relative(path) for path in FILES if path.name == "__init__.py" and "tests" in path.parts] == []
 
 
@@ -63,24 +63,24 @@ def test_fabfile_holds_the_task_modules_and_nothing_else() -> None:
     assert nouns == TASK_MODULES
 
 
-def machine_traces(text: str) -> list[str]:
-    """Absolute paths of whoever wrote *text*: a home directory, this checkout, this interpreter."""
-    places = [str(ROOT), *(p for p in (sys.base_prefix, sys.prefix) if len(Path(p).parts) > 2)]
-    return [place for place in places if place in text] + re.findall(r"(?<![\w.~])/(?:home|Users)/\w+", text)
+def local_paths(text: str) -> list[str]:
+    """Return the workstation-specific paths in *text*: a home directory, this checkout or this interpreter."""
+    paths = [str(ROOT), *(p for p in (sys.base_prefix, sys.prefix) if len(Path(p).parts) > 2)]
+    return [path for path in paths if path in text] + re.findall(r"(?<![\w.~])/(?:home|Users)/\w+", text)
 
 
 @pytest.mark.slow
-def test_no_file_mentions_the_machine_it_was_written_on() -> None:
-    traces = {relative(path): machine_traces(path.read_bytes().decode("utf-8", "replace")) for path in FILES}
+def test_no_file_contains_a_path_of_the_developers_workstation() -> None:
+    traces = {relative(path): local_paths(path.read_bytes().decode("utf-8", "replace")) for path in FILES}
     assert {name: found for name, found in traces.items() if found} == {}
 
 
 @pytest.mark.parametrize("text", [f'see "{ROOT}/x"', "cd /home" + "/anna/src", f"{sys.prefix}/bin/python"])
-def test_a_machine_path_is_found(text: str) -> None:
-    assert machine_traces(text)
+def test_local_path_check_finds_checkout_home_and_interpreter_paths(text: str) -> None:
+    assert local_paths(text)
 
 
-def test_no_secret_key_is_in_the_tree() -> None:
+def test_no_file_in_the_repository_contains_an_openssh_private_key() -> None:
     marker = "-----BEGIN " + "OPENSSH PRIVATE KEY-----"
     assert [relative(path) for path in FILES if marker.encode() in path.read_bytes()] == []
 
@@ -88,7 +88,7 @@ def test_no_secret_key_is_in_the_tree() -> None:
 SUPPRESSION = re.compile(r"#\s*(noqa|type:\s*ignore)(.*)")
 
 
-def test_every_suppression_names_what_it_suppresses() -> None:
+def test_every_noqa_and_type_ignore_comment_names_its_error_code() -> None:
     blanket = [
         f"{relative(path)}:{number}"
         for path in product_modules()
@@ -98,21 +98,21 @@ def test_every_suppression_names_what_it_suppresses() -> None:
     assert blanket == []
 
 
-def test_the_bans_on_print_clock_and_environment_are_nowhere_suppressed() -> None:
-    lifted = [
+def test_lint_bans_on_print_clock_and_environment_are_never_suppressed() -> None:
+    suppressions = [
         f"{relative(path)}:{number}"
         for path in product_modules()
         for number, line in enumerate(path.read_text().splitlines(), 1)
         if re.search(r"#\s*noqa:.*\b(T20|TID25)", line)
     ]
-    assert lifted == []
+    assert suppressions == []
 
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 
-def wanted(*groups: str) -> list[Requirement]:
-    """What pyproject.toml asks for at run time, for what is optional, and in *groups*."""
+def declared_requirements(*groups: str) -> list[Requirement]:
+    """Return the run-time and optional dependencies in pyproject.toml, and those of the dependency *groups*."""
 
     def expand(name: str) -> Iterator[Requirement]:
         for entry in PYPROJECT["dependency-groups"][name]:
@@ -122,30 +122,36 @@ def wanted(*groups: str) -> list[Requirement]:
                 yield Requirement(entry)
 
     project = PYPROJECT["project"]
-    always = [*project["dependencies"], *(one for extra in project["optional-dependencies"].values() for one in extra)]
+    always = [
+        *project["dependencies"],
+        *(entry for extra in project["optional-dependencies"].values() for entry in extra),
+    ]
     return [*map(Requirement, always), *(r for group in groups for r in expand(group))]
 
 
-def locked(name: str) -> dict[str, Version]:
-    """Package to version in a lock file."""
+def locked_versions(name: str) -> dict[str, Version]:
+    """Return the pinned version of each package in a lock file."""
     lines = re.findall(r"^([a-z0-9.-]+)==([^ ;\\]+)", (ROOT / name).read_text(), re.MULTILINE)
     return {package: Version(version) for package, version in lines}
 
 
-def test_the_lock_answers_everything_that_pyproject_asks_for() -> None:
-    lock = locked("requirements.lock")
-    assert [str(r) for r in wanted("dev") if r.name not in lock or lock[r.name] not in r.specifier] == []
+def test_lock_file_satisfies_every_requirement_in_pyproject() -> None:
+    lock = locked_versions("requirements.lock")
+    assert [str(r) for r in declared_requirements("dev") if r.name not in lock or lock[r.name] not in r.specifier] == []
 
 
-def test_the_lowest_lock_holds_the_lower_bounds() -> None:
-    lock = locked("requirements-lowest.lock")
-    floors = {r.name: next(Version(s.version) for s in r.specifier if s.operator == ">=") for r in wanted("test")}
+def test_lowest_lock_file_pins_the_lower_bound_of_each_requirement() -> None:
+    lock = locked_versions("requirements-lowest.lock")
+    floors = {
+        r.name: next(Version(s.version) for s in r.specifier if s.operator == ">=")
+        for r in declared_requirements("test")
+    }
     # A bound such as >=3,<4 is met by 3.0.1 where 3.0.0 was never published.
     assert {name for name, floor in floors.items() if lock[name].release[:2] != (*floor.release, 0)[:2]} == set()
 
 
 @pytest.mark.parametrize("name", ["requirements.lock", "requirements-lowest.lock"])
-def test_a_lock_file_trusts_hashes_and_no_place(name: str) -> None:
+def test_lock_file_has_a_hash_for_every_package_and_names_no_index_or_url(name: str) -> None:
     text = (ROOT / name).read_text()
     assert not re.search(r"://|--(extra-)?index|--find-links|--trusted-host| @ ", text)
     blocks = re.split(r"\n(?=[a-z])", text[text.index("\n", text.index("make lock")) + 1 :])

@@ -1,4 +1,4 @@
-"""Commands under measurement: their time, their memory, their end, and when they count as not done."""
+"""How the benchmarks run a command: duration, peak memory, timeout, and detection of failed runs."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ def shell(text: str, **options: object) -> Command:
     return Command(text, ["/bin/sh", "-c", text], **options)  # type: ignore[arg-type]
 
 
-def test_a_command_is_timed_from_its_start_to_its_end() -> None:
-    ran = run(shell("sleep 0.2; cat; echo said >&2", stdin=b"given"), seconds=10)
-    assert (ran.exit, ran.stdout, ran.stderr) == (0, b"given", b"said\n")
-    assert ran.seconds >= 0.2
+def test_benchmark_run_records_the_duration_exit_code_and_output_of_a_command() -> None:
+    result = run(shell("sleep 0.2; cat; echo said >&2", stdin=b"given"), seconds=10)
+    assert (result.exit, result.stdout, result.stderr) == (0, b"given", b"said\n")
+    assert result.seconds >= 0.2
 
 
-def test_its_memory_is_its_own_and_not_that_of_whoever_measures() -> None:
-    ours = bytearray(200 << 20)
+def test_benchmark_peak_memory_excludes_the_memory_of_the_measuring_process() -> None:
+    ballast = bytearray(200 << 20)
     small = run(Command("small", ["true"]), seconds=10)
     large = run(Command("large", [sys.executable, "-c", "b'x' * (60 << 20)"]), seconds=10)
-    assert len(ours) == 200 << 20
+    assert len(ballast) == 200 << 20
     assert small.peak_mib < 30
     assert 60 < large.peak_mib < 150
 
 
-def test_it_is_killed_with_all_it_started_when_its_time_is_up(tmp_path: Path) -> None:
-    begun, began = tmp_path / "begun", time.monotonic()
+def test_benchmark_timeout_kills_the_command_and_its_child_processes(tmp_path: Path) -> None:
+    pid_file, started = tmp_path / "begun", time.monotonic()
     with pytest.raises(BenchError, match="ended with -9"):
-        run(shell(f"sleep 60 & echo $! >{begun}; wait"), seconds=1)
-    assert time.monotonic() - began < 30
-    # Whoever has adopted it may not have reaped it yet.
-    state = Path(f"/proc/{begun.read_text().strip()}/stat")
+        run(shell(f"sleep 60 & echo $! >{pid_file}; wait"), seconds=1)
+    assert time.monotonic() - started < 30
+    # The process that adopted the killed child may not have reaped it yet.
+    state = Path(f"/proc/{pid_file.read_text().strip()}/stat")
     assert not state.exists() or ") Z " in state.read_text()
 
 
@@ -52,23 +52,23 @@ def test_it_is_killed_with_all_it_started_when_its_time_is_up(tmp_path: Path) ->
         (Command("gone", ["/no/such/program"]), "could not be started"),
     ],
 )
-def test_what_did_not_do_its_work_is_no_measurement(command: Command, why: str) -> None:
+def test_benchmark_run_raises_an_error_for_a_failed_or_incomplete_command(command: Command, why: str) -> None:
     with pytest.raises(BenchError, match=why):
         run(command, seconds=10)
 
 
-def test_another_exit_status_can_be_good() -> None:
+def test_benchmark_run_accepts_a_nonzero_exit_status_that_is_declared_good() -> None:
     assert run(shell("exit 4", good=frozenset({0, 4})), seconds=10).exit == 4
 
 
-def test_what_steers_the_tool_here_does_not_reach_what_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_benchmarked_command_does_not_inherit_pvefleet_environment_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PVEFLEET_HOSTS", "/elsewhere")
-    ran = run(shell("echo ${PVEFLEET_HOSTS-none} $MINE", variables={"MINE": "mine"}), seconds=10)
-    assert ran.stdout == b"none mine\n"
+    result = run(shell("echo ${PVEFLEET_HOSTS-none} $MINE", variables={"MINE": "mine"}), seconds=10)
+    assert result.stdout == b"none mine\n"
     assert os.environ["PVEFLEET_HOSTS"] == "/elsewhere"
 
 
-def test_commands_take_turns_after_one_run_that_does_not_count(tmp_path: Path) -> None:
+def test_benchmarked_commands_alternate_after_one_uncounted_warm_up_run(tmp_path: Path) -> None:
     log = tmp_path / "log"
     commands = {name: shell(f"echo {name} >>{log}") for name in ("a", "b")}
     samples = in_turns(commands, rounds=2, budget=60)
@@ -76,12 +76,12 @@ def test_commands_take_turns_after_one_run_that_does_not_count(tmp_path: Path) -
     assert [len(sample.values) for sample in samples.values()] == [2, 2]
 
 
-def test_one_that_fails_is_left_out_and_the_others_go_on() -> None:
+def test_failing_benchmark_command_is_dropped_and_the_others_are_still_measured() -> None:
     samples = in_turns({"good": shell("true"), "bad": shell("exit 7")}, rounds=2, budget=60)
     assert len(samples["good"].values) == 2
     assert samples["bad"].values == ()
     assert "ended with 7" in samples["bad"].failure
 
 
-def test_no_round_begins_once_the_budget_is_spent() -> None:
+def test_benchmark_starts_no_further_round_after_its_time_budget_is_spent() -> None:
     assert len(in_turns({"one": shell("true")}, rounds=50, budget=0.0)["one"].values) == 1

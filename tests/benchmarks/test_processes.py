@@ -20,7 +20,7 @@ TRACE = """\
 """
 
 
-def test_subshells_count_but_failed_execs_and_children_of_native_commands_do_not() -> None:
+def test_process_count_includes_subshells_but_not_failed_execs_or_children_of_programs() -> None:
     count = count_processes(TRACE)
 
     assert (count.forks, count.execs) == (3, 2)

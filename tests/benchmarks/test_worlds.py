@@ -1,4 +1,4 @@
-"""Every recording that is measured is one that its report can be made from."""
+"""Each recording that the benchmarks generate can be replayed by its report."""
 
 from __future__ import annotations
 
@@ -19,16 +19,18 @@ FAB = Path(sys.executable).with_name("fab")
 @pytest.mark.parametrize(
     ("task", "record"),
     [
-        ("replication.status", lambda folder: worlds.replication_jobs(folder, nodes=3, jobs=4)),
-        ("ha.status", lambda folder: worlds.ha_services(folder, nodes=3, services=4)),
-        ("snapshot.list", lambda folder: worlds.snapshots(folder, nodes=3, guests=4, each=2)),
-        ("cluster.logs", lambda folder: worlds.journals(folder, nodes=3, messages=500)),
+        ("replication.status", lambda directory: worlds.replication_jobs(directory, nodes=3, jobs=4)),
+        ("ha.status", lambda directory: worlds.ha_services(directory, nodes=3, services=4)),
+        ("snapshot.list", lambda directory: worlds.snapshots(directory, nodes=3, guests=4, each=2)),
+        ("cluster.logs", lambda directory: worlds.journals(directory, nodes=3, messages=500)),
     ],
 )
-def test_a_large_cluster_is_one_in_small_too(task: str, record: Callable[[Path], None], tmp_path: Path) -> None:
+def test_small_version_of_each_benchmark_recording_can_be_replayed(
+    task: str, record: Callable[[Path], None], tmp_path: Path
+) -> None:
     record(tmp_path / "recording")
 
     command = [str(FAB), task, "--json", "--replay", str(tmp_path / "recording")]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=HANGS, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, timeout=HANGS, check=False)
 
-    assert done.returncode in (0, 4, 5), done.stderr
+    assert result.returncode in (0, 4, 5), result.stderr

@@ -139,13 +139,15 @@ CASES: dict[str, tuple[Cause, list[str]]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_only_a_certain_failure_is_critical(name: str) -> None:
+def test_boot_check_reports_only_a_certain_boot_failure_as_critical(name: str) -> None:
     cause, codes = CASES[name]
 
     assert [finding.code for finding in boot.report_of(GuestWorld(), cause).findings] == codes
 
 
-def test_a_healthy_node_gets_no_promise(capsys: pytest.CaptureFixture[str]) -> None:
+def test_boot_check_of_a_healthy_node_says_that_it_cannot_prove_a_successful_boot(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     report = boot.report_of(GuestWorld(), esps(GOOD))
     present(report)
 
@@ -155,7 +157,7 @@ def test_a_healthy_node_gets_no_promise(capsys: pytest.CaptureFixture[str]) -> N
     assert "cannot prove that a node will boot" in text
 
 
-def test_json_has_the_result_of_each_check(capsys: pytest.CaptureFixture[str]) -> None:
+def test_boot_check_json_has_the_result_of_each_check(capsys: pytest.CaptureFixture[str]) -> None:
     world = GuestWorld()
     world[NODE].overrides["boot-units"] = (124, "", "")
     present(boot.report_of(world, boot.MISSING_DISK), as_json=True)
@@ -169,7 +171,7 @@ def test_json_has_the_result_of_each_check(capsys: pytest.CaptureFixture[str]) -
     ]
 
 
-def test_only_the_named_nodes_decide_the_exit_code() -> None:
+def test_boot_check_exit_code_depends_only_on_the_selected_nodes() -> None:
     world = GuestWorld()
     world.kill("pve03")
     facts = world.facts(*SECTIONS)

@@ -63,7 +63,7 @@ def test_an_esp_is_read_without_mounting_it(tmp_path: Path, loader: str, free: i
     assert "secret" not in json.dumps(boot_files_program.collect(tmp_path))
 
 
-def test_a_truncated_copy_is_distinguished_from_an_older_one(tmp_path: Path) -> None:
+def test_boot_check_distinguishes_a_truncated_initrd_on_the_esp_from_an_older_one(tmp_path: Path) -> None:
     install_esp(tmp_path, "grub")
     write(tmp_path, f"boot/initrd.img-{NEW}", content(f"initrd.img-{NEW}", 400))
     write(tmp_path, f"boot/initrd.img-{OLD}", content("a rebuilt initrd with other content", 400))
@@ -78,13 +78,15 @@ def test_a_damaged_esp_is_reported_as_unread(tmp_path: Path, length: int) -> Non
     assert menu_of(tmp_path).error
 
 
-def test_the_esp_of_a_replaced_disk_is_reported(tmp_path: Path) -> None:
+def test_boot_check_reports_a_configured_esp_whose_partition_is_missing(tmp_path: Path) -> None:
     install_esp(tmp_path, "grub").unlink()
 
     assert menu_of(tmp_path).error == "no partition has this UUID"
 
 
-def test_pins_and_drivers_of_a_nic_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_boot_check_reads_the_pinned_names_and_drivers_of_a_nic(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     # The output of udev 252 for a NIC in a PCI slot.
     names = "ID_NET_NAME_MAC=enxaabbccddee01\nID_NET_NAME_PATH=enp3s0np0\nID_NET_NAME_SLOT=ens2np0"
     write(tmp_path, "bin/udevadm", f'#!/bin/sh\n[ "$NET_NAMING_SCHEME" = v252 ] && echo "{names}"\n')
@@ -163,7 +165,9 @@ def test_a_dataset_that_cannot_be_looked_up_makes_fstab_unknown(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(("running", "expected"), [("BOOT_IMAGE=/vmlinuz", True), (r"initrd=\EFI\initrd.img", False)])
-def test_only_the_command_line_of_the_boot_loader_in_use_counts(tmp_path: Path, running: str, expected: bool) -> None:
+def test_boot_check_reads_only_the_kernel_command_line_of_the_boot_loader_in_use(
+    tmp_path: Path, running: str, expected: bool
+) -> None:
     write(tmp_path, "proc/cmdline", running)
     write(tmp_path, "etc/default/grub", 'GRUB_CMDLINE_LINUX="net.ifnames=0"')
     write(tmp_path, "etc/kernel/cmdline", "root=ZFS=rpool/ROOT/pve-1")

@@ -40,7 +40,7 @@ SPARES = "\tcache\n\t  sdg       ONLINE       0     0     0\n\tspares\n\t  sdh  
 
 
 @pytest.mark.parametrize("code", EXPECTED)
-def test_each_fault_is_one_finding_with_its_device_guests_and_next_step(code: str) -> None:
+def test_each_disk_fault_gives_one_finding_with_its_device_guests_and_next_step(code: str) -> None:
     world = host_with_disks()
     FAULTS[code](world)
     (finding,) = check(world)
@@ -64,7 +64,7 @@ def test_each_fault_is_one_finding_with_its_device_guests_and_next_step(code: st
     ],
     ids=["usual", "cache and spare", "other attribute 197", "array of a guest", "md check", "thin pool"],
 )
-def test_a_healthy_host_is_silent(state: Callable[[World], None]) -> None:
+def test_healthy_disks_pools_and_arrays_give_no_finding(state: Callable[[World], None]) -> None:
     world = host_with_disks()
     state(world)
 
@@ -84,7 +84,7 @@ def test_cluster_status_reports_the_state_of_a_pool(code: str) -> None:
     ("code", "runbook"),
     [("DSK-W-0001", "pool-degraded"), ("DSK-E-0011", "thin-pool-full"), ("DSK-W-0012", "thin-pool-full")],
 )
-def test_the_finding_offers_its_runbook(code: str, runbook: str) -> None:
+def test_degraded_pool_and_thin_pool_findings_suggest_their_runbooks(code: str, runbook: str) -> None:
     world = host_with_disks()
     FAULTS[code](world)
 
@@ -93,7 +93,7 @@ def test_the_finding_offers_its_runbook(code: str, runbook: str) -> None:
 
 
 @pytest.mark.parametrize("code", ["DSK-W-0005", "DSK-W-0010"])
-def test_a_timeout_on_an_overloaded_node_is_unknown_and_not_a_hang(code: str) -> None:
+def test_disk_query_timeout_on_an_overloaded_node_is_unknown_and_not_a_hang(code: str) -> None:
     world = host_with_disks()
     FAULTS[code](world)
     world["pve01"].load = "2 37.77 36 99.10 0.00"
@@ -118,7 +118,7 @@ def test_an_offline_member_of_a_degraded_array_is_not_a_second_finding() -> None
     assert [finding.code for finding in check(world)] == ["DSK-W-0006"]
 
 
-def test_a_rebuilding_array_is_not_told_to_replace_a_disk() -> None:
+def test_finding_for_a_rebuilding_md_array_does_not_advise_replacing_a_disk() -> None:
     world = host_with_disks()
     faults.raid(world, "sdb1[2] sda1[0]", "[2/1] [U_]", "      [==>.....]  recovery = 12.6% (1024/8192) finish=1min\n")
     (finding,) = check(world)
@@ -136,7 +136,7 @@ def test_a_hot_nvme_disk_needs_cooling_and_not_replacement() -> None:
     assert finding.fix.startswith("Check the cooling")
 
 
-def test_lost_sessions_count_as_lost_paths_before_multipath_notices() -> None:
+def test_lost_iscsi_sessions_count_as_lost_paths_before_multipath_notices() -> None:
     world = host_with_disks()
     faults.san(world, "A", "A", sessions=("FAILED", "FAILED"))
 
@@ -259,7 +259,9 @@ def self_tests(*passed: bool) -> dict[str, object]:
         (self_tests(True, False), ""),
     ],
 )
-def test_a_disk_that_passes_its_health_check_may_still_be_failing(report: dict[str, object], expected: str) -> None:
+def test_failing_disk_is_reported_although_it_passes_the_overall_smart_check(
+    report: dict[str, object], expected: str
+) -> None:
     world = host_with_disks()
     faults.disk(world, "sdf", smart=json.dumps({"smart_status": {"passed": True}} | report))
 
@@ -274,7 +276,9 @@ def test_a_disk_that_passes_its_health_check_may_still_be_failing(report: dict[s
         ("", "", "DSK-I-0019", "sdf: SMART is not supported or is disabled"),
     ],
 )
-def test_a_disk_without_a_result_is_named_with_the_reason(text: str, severity: str, code: str, evidence: str) -> None:
+def test_disk_without_a_smart_result_is_reported_with_the_reason(
+    text: str, severity: str, code: str, evidence: str
+) -> None:
     world = host_with_disks()
     document = {"smartctl": {"messages": [{"string": text, "severity": severity}] if text else []}}
     faults.disk(world, "sdf", smart=json.dumps(document), status=2)

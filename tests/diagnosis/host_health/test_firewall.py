@@ -48,7 +48,7 @@ def test_a_firewall_that_may_allow_access_has_no_finding(cluster: str, host: str
         ("policy_out: DROP\n", "blocks corosync link 1 (UDP port 5406) for pve02, pve03"),
     ],
 )
-def test_a_block_says_for_whom(rules: str, message: str) -> None:
+def test_firewall_finding_names_the_blocked_service_and_hosts(rules: str, message: str) -> None:
     assert messages(ENABLED + rules) == [message]
 
 
@@ -64,7 +64,7 @@ def test_a_node_that_is_administered_through_a_vpn_is_not_locked_out() -> None:
     assert "NET-E-0007" not in [finding.code for finding in of_network(world)]
 
 
-def test_a_lock_out_quotes_the_rule_and_the_time_of_the_change() -> None:
+def test_firewall_lockout_finding_quotes_the_rule_and_the_time_of_the_change() -> None:
     world = GuestWorld()
     set_firewall(world, ENABLED + DROP_SSH, client="")
 

@@ -98,14 +98,14 @@ def cluster() -> GuestWorld:
         (risk.on_block_device, "sdz", "unknown"),
     ],
 )
-def test_guests_are_found_through_each_layer(
+def test_guests_at_risk_are_found_by_storage_pool_volume_group_mount_or_device(
     query: Callable[[ClusterFacts, NodeFacts, str], risk.AtRisk], name: str, evidence: str
 ) -> None:
     facts = cluster().facts(*risk.SECTIONS)
     assert query(facts, facts.nodes[0], name).evidence == f"guests at risk: {evidence}"
 
 
-def test_guests_are_unknown_without_their_configurations() -> None:
+def test_guests_at_risk_are_unknown_without_the_guest_configurations() -> None:
     facts = cluster().facts(REPLICATION)
     assert risk.on_pool(facts, facts.nodes[0], "tank").evidence == "guests at risk: unknown (storage tank-vm)"
     assert risk.on_pool(facts, facts.nodes[2], "tank").evidence == "guests at risk: none (storage tank-vm)"

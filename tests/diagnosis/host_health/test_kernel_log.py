@@ -1,4 +1,4 @@
-"""Findings from the kernel log and about pressure."""
+"""Findings from the kernel log, and findings about memory and I/O pressure."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ FAULTY = (
 
 
 @pytest.mark.parametrize(("fault", "name", "message"), FAULTY)
-def test_a_fault_is_recognized_with_its_device(fault: Fault, name: str, message: str) -> None:
+def test_kernel_fault_message_is_classified_with_its_device(fault: Fault, name: str, message: str) -> None:
     found = classify(f"[  123.604968] {message}")
 
     assert found is not None
     assert (found.type, found.name) == (fault, name)
 
 
-def test_messages_of_healthy_hosts_and_machine_checks_of_the_boot_are_silent() -> None:
+def test_harmless_kernel_messages_and_machine_checks_at_boot_give_no_finding() -> None:
     world = busy_host()
     world["pve01"].uptime = 3600
     at_boot = [(3599 - bank, f"mce: [Hardware Error]: CPU 0: Machine Check: 0 Bank {bank}: ee00") for bank in range(12)]
@@ -66,14 +66,14 @@ def test_messages_of_healthy_hosts_and_machine_checks_of_the_boot_are_silent() -
 
 
 @pytest.mark.parametrize("code", faults.FAULTS)
-def test_one_fault_gives_one_finding(code: str) -> None:
+def test_each_kernel_fault_gives_exactly_one_finding(code: str) -> None:
     world = busy_host()
     faults.FAULTS[code](world)
 
     assert [finding.code for finding in check(world)] == [code]
 
 
-def test_a_container_at_its_own_limit_is_named_and_a_nested_limit_is_told_apart() -> None:
+def test_oom_finding_distinguishes_a_containers_memory_limit_from_a_nested_limit() -> None:
     world = busy_host()
     faults.FAULTS["KRN-W-0002"](world)
     (own,) = check(world)
@@ -87,7 +87,7 @@ def test_a_container_at_its_own_limit_is_named_and_a_nested_limit_is_told_apart(
     assert objection(nested) == ""
 
 
-def test_a_kill_without_its_cgroup_names_only_the_process() -> None:
+def test_oom_kill_without_a_logged_cgroup_names_only_the_process() -> None:
     world = busy_host()
     log(world, oom_kill(60, "/qemu.slice/100.scope")[1])
 
@@ -107,7 +107,7 @@ def test_a_failing_disk_is_one_finding_with_its_guests_and_consequences() -> Non
     assert all(text in "\n".join(finding.evidence) for text in ("WD-WCC4E1234567", "EXT4-fs error", "txg_sync"))
 
 
-def test_a_flood_of_errors_is_cut_on_the_node_and_does_not_hide_an_earlier_fault() -> None:
+def test_flood_of_kernel_errors_is_truncated_and_does_not_hide_an_earlier_fault() -> None:
     world = busy_host()
     flood = [(60, faults.MEDIUM_ERROR.replace("4096208", str(sector))) for sector in range(1, 5000)]
     log(world, (7200, faults.SOFT_LOCKUP), *flood)
@@ -139,7 +139,7 @@ def test_a_journal_that_cannot_be_read_is_not_reported_as_healthy() -> None:
 
 
 @pytest.mark.parametrize("latency_ms", [0, 1], ids=["idle disks", "busy but fast disk"])
-def test_io_pressure_without_a_slow_disk_is_silent(latency_ms: int) -> None:
+def test_io_pressure_without_a_slow_disk_gives_no_finding(latency_ms: int) -> None:
     world = busy_host()
     pressure(world, io=95, latency_ms=latency_ms)
 
@@ -172,7 +172,7 @@ def test_a_failing_controller_port_volume_or_nic_is_named(message: str, times: i
     assert not any("smartctl" in command for command in finding.commands)
 
 
-def test_a_few_exceptions_on_each_sata_port_are_silent() -> None:
+def test_a_few_exceptions_on_each_sata_port_give_no_finding() -> None:
     world = busy_host()
     log(world, *[(60, f"ata{port}: exception Emask 0x10 SAct 0x0 SErr 0x4050000 action 0xe") for port in (1, 2)] * 9)
 

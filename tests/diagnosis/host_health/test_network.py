@@ -1,4 +1,4 @@
-"""Addresses, bridges and bonds, and a node that is itself cut off."""
+"""Findings about addresses, bridges and bonds, and the reports on a node that is itself isolated."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def status_of(world: World) -> StatusReport:
 
 
 @pytest.mark.parametrize("code", FAULTS)
-def test_each_fault_has_exactly_one_finding(code: str) -> None:
+def test_each_network_fault_gives_exactly_one_finding(code: str) -> None:
     world = GuestWorld()
     FAULTS[code](world)
 
@@ -127,7 +127,7 @@ def test_a_failed_bond_port_names_the_guests_above_the_bond(failed: list[str], c
 
 
 @pytest.mark.parametrize(("fault", "runbook"), [(rename_nics, "no-network"), (cut_off_by_firewall, "firewall-lockout")])
-def test_a_cut_off_node_does_not_call_its_peers_down(fault, runbook: str) -> None:
+def test_status_on_an_isolated_node_does_not_report_its_peers_as_down(fault, runbook: str) -> None:
     world = on_console(GuestWorld())
     fault(world)
 
@@ -148,7 +148,7 @@ def test_a_cut_off_node_does_not_call_its_peers_down(fault, runbook: str) -> Non
         lambda fleet: replication_status(fleet, "@all", problems=False),
     ],
 )
-def test_other_reports_of_a_cut_off_node_do_not_call_its_peers_down(report) -> None:
+def test_ha_guest_and_replication_reports_on_an_isolated_node_do_not_report_peers_as_down(report) -> None:
     world = on_console(GuestWorld())
     rename_nics(world)
 
@@ -176,14 +176,14 @@ def test_a_direct_cable_without_carrier_does_not_hide_dead_peers() -> None:
     assert codes == ["QUO-E-0001", "NOD-E-0001", "NOD-E-0001"]
 
 
-def test_silence_of_all_nodes_leads_to_a_console() -> None:
+def test_status_advises_using_a_console_if_all_nodes_time_out() -> None:
     world = on_console(World())
     world["pve01"].unreachable = UnreachableReason.TIMEOUT
 
     assert "console" in fix_text(next_step(status_of(world).findings))
 
 
-def test_a_silent_node_whose_bmc_reports_power_on_leads_to_its_console() -> None:
+def test_advice_for_an_unresponsive_node_that_is_powered_on_is_to_use_its_console() -> None:
     proof = evaluate_evidence(silent(power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E4)
 
     assert "console" in fix_text(next_step(proof.findings))
@@ -197,7 +197,7 @@ def test_hotplug_and_ovs_interfaces_are_brought_up_at_boot() -> None:
     assert world.facts(NETWORK).nodes[0][NETWORK].files.value.current.auto == ("eno1", "vmbr0")
 
 
-def test_the_source_follows_includes_and_leaves_secrets_on_the_node(tmp_path: Path) -> None:
+def test_network_config_source_follows_includes_and_omits_secrets(tmp_path: Path) -> None:
     (tmp_path / "interfaces.d").mkdir()
     (tmp_path / "interfaces").write_text("source interfaces.d/*\nsource interfaces\n")
     (tmp_path / "interfaces.new").write_text((tmp_path / "interfaces").read_text())

@@ -145,7 +145,7 @@ def test_an_old_error_is_not_quoted_as_the_reason_for_a_crash() -> None:
     assert failure_lines(journal) == [crash]
 
 
-def test_the_sources_read_only_the_journals_of_stopped_units(tmp_path: Path) -> None:
+def test_service_sources_read_only_the_journals_of_stopped_units(tmp_path: Path) -> None:
     for unit in ("pve-cluster", "pvedaemon", "pveproxy", "pvescheduler", "ceph-osd@1"):
         (tmp_path / f"invocation:{unit}.service").symlink_to("0" * 32)
     (wanted := tmp_path / "system/ceph-osd.target.wants").mkdir(parents=True)

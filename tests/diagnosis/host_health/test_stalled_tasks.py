@@ -73,7 +73,7 @@ def test_only_live_tasks_with_a_silent_log_are_sampled_with_their_children(
     [{"bytes": 2**20}, {"ticks": 150}, {"silent": 600}, {"last": "INFO: trying to get global lock - waiting..."}],
     ids=["moves data", "computes", "briefly idle", "waits for another backup"],
 )
-def test_a_silent_task_is_no_fault_by_itself(sample: dict[str, object]) -> None:
+def test_task_without_log_output_is_not_stalled_if_working_waiting_or_briefly_idle(sample: dict[str, object]) -> None:
     world = busy_host()
     silent_task(world, **sample)
 

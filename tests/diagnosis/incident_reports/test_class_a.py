@@ -1,6 +1,6 @@
-"""Class A of the field survey: a disk or pool fails or hangs.
+"""Public reports of a disk or pool that fails or hangs.
 
-pvefleet does not name the cause of these cases of the class:
+pvefleet does not name the cause in these reports:
 
 - openfoodfacts-infrastructure, 2022-03-off2-PCI-NVMe-problems.md: the host powers off, and its pool is not imported.
 - openzfs/zfs#16352 and #6244: the import panics or hangs, so the pool has no state yet.
@@ -114,7 +114,7 @@ def test_a_pool_that_usb_errors_suspended_is_named_with_its_disk() -> None:
     assert finding.evidence == ("I/O errors on /dev/sdx1", "guests at risk: 100 (storages local, local-zfs)")
 
 
-def test_an_offline_device_is_named() -> None:
+def test_disk_that_the_kernel_has_set_offline_is_reported_with_its_guests() -> None:
     """osm-fr/infrastructure#109. The report has only the kernel's "rejecting I/O to offline device"."""
     world = host_with_disks()
     faults.disk(world, "sdf", "offline")

@@ -1,7 +1,7 @@
-"""Published reports of a host that crashes, freezes or dies, and what node.why makes of them.
+"""Public reports of a host that crashes, freezes or dies, and the verdicts of ``node.why``.
 
 The causes of jiangcuo/pxvirt#115 (no log), osm-fr/infrastructure#465 (dead hardware) and #610 (ping, but no SSH) cannot
-be named either, unless a BMC has logged them.
+be named unless a BMC has logged them.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pvefleet.diagnosis.reboot_cause.report import Cause, NodeState
 from tests.support.outages import OutageWorld
 
 
-def test_a_kernel_oops_is_named() -> None:
+def test_node_why_reports_a_kernel_oops_as_a_panic() -> None:
     """blakeblackshear/frigate#3652. The lines were published from a remote log; here they reach the journal."""
     lines = (
         "BUG: unable to handle page fault for address: ffffffffbff8a2a0",
@@ -25,7 +25,7 @@ def test_a_kernel_oops_is_named() -> None:
     assert [event.message for event in verdict.evidence] == [lines[0], lines[2]]
 
 
-def test_a_hard_lockup_without_a_log_is_not_named() -> None:
+def test_node_why_reports_an_unknown_cause_for_a_hard_lockup_without_a_log() -> None:
     """peteftw.com/~pete/2026/05/ryzen-watchdog.html: the host froze until its power button was held."""
     verdict = OutageWorld().reboot(back=3000).verdict()
 
@@ -33,12 +33,12 @@ def test_a_hard_lockup_without_a_log_is_not_named() -> None:
     assert any("hardlockup_panic" in advice.text for advice in verdict.advice)
 
 
-def test_a_pcie_fault_that_resets_the_host_is_not_named() -> None:
+def test_node_why_reports_an_unknown_cause_for_an_unlogged_pcie_reset() -> None:
     """dnim.dev/blog/gpu-passthrough-host-reboot: the journal stopped, and the host was back a minute later."""
     assert OutageWorld().reboot(back=60).verdict().cause is Cause.UNKNOWN
 
 
-def test_a_member_without_ssh_is_not_called_down() -> None:
+def test_node_why_reports_a_member_without_ssh_as_unreachable_and_not_as_down() -> None:
     """osm-fr/infrastructure#279: ping and corosync answer, SSH does not. The cause is not named."""
     world = OutageWorld()
     world["pve02"].unreachable = UnreachableReason.NO_BANNER

@@ -1,4 +1,4 @@
-"""Class C: a host does not boot well after an update or a change. The state before the reboot is checked.
+"""Public reports of a host that fails to boot after an update or a change. The state before the reboot is checked.
 
 The kernel cleanup reports do not say which files were left, so those tests use the most likely state. These cases have
 no cause that the check could name: community-scripts/ProxmoxVE#1468 (never explained), tteck/Proxmox#356 (GRUB's own
@@ -14,7 +14,7 @@ from tests.support.guest_world import GuestWorld
 
 
 @pytest.mark.parametrize("systemd", [252, 257])
-def test_a_mount_unit_that_closes_an_ordering_cycle_is_named(systemd: int) -> None:
+def test_boot_check_names_a_mount_unit_that_closes_an_ordering_cycle(systemd: int) -> None:
     """homeiac/home, docs/runbooks/crucible-mount-dbus-dependency-cycle-rca.md."""
     output = (FIXTURES / f"systemd-{systemd}-mount-cycle.txt").read_text()
 
@@ -25,7 +25,7 @@ def test_a_mount_unit_that_closes_an_ordering_cycle_is_named(systemd: int) -> No
     assert "crucible-nbd-connect.service" in finding.message
 
 
-def test_a_cleanup_that_removed_every_kernel_is_named() -> None:
+def test_boot_check_reports_that_a_cleanup_removed_every_kernel() -> None:
     """tteck/Proxmox#951."""
     files = boot_files(menu("", grub(), {}), images={}, modules=[])
 
@@ -34,7 +34,7 @@ def test_a_cleanup_that_removed_every_kernel_is_named() -> None:
     assert (finding.code, finding.message) == ("BOT-E-0001", "pve02 has no kernel in /boot")
 
 
-def test_a_module_that_is_built_but_harmful_is_not_named() -> None:
+def test_boot_check_cannot_detect_a_dkms_module_that_is_built_but_harmful() -> None:
     """homeiac/home, docs/incidents/2026-02-06-still-fawn-boot-failure.md: the host then hung in its firmware."""
     cause = answers(boot_dkms=f"vendor-reset/0.1.1, {NEW}, x86_64: installed\n")
 

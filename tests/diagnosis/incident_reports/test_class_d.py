@@ -19,7 +19,7 @@ from tests.support.host_network import BRIDGED, DOWN, NO_CARRIER, link, of_netwo
         pytest.param("enp5s0", id="dev.to/futhgar/pcie-device-passthrough-nic-name-instability-and-mac-pinning-4di7"),
     ],
 )
-def test_a_renamed_bridge_port_is_named_with_its_successor(new_name: str) -> None:
+def test_finding_for_a_renamed_bridge_port_names_the_unused_nic(new_name: str) -> None:
     world = GuestWorld()
     world.ct(100, "pve01", "net0: name=eth0,bridge=vmbr0\n", status="running")
     bridge, _, second = usual_links()
@@ -33,7 +33,7 @@ def test_a_renamed_bridge_port_is_named_with_its_successor(new_name: str) -> Non
     assert finding.affected == ("100",)
 
 
-def test_a_bad_plug_is_named_while_the_carrier_is_lost() -> None:
+def test_bad_network_plug_is_reported_as_a_bridge_port_without_carrier() -> None:
     """dougiteixeira/proxmoxve#169. The report has no command output, so a lost carrier is assumed."""
     world = GuestWorld()
     set_network(world, BRIDGED, *usual_links(NO_CARRIER))

@@ -1,7 +1,8 @@
-"""Class D of the field survey: the e1000e card that hangs.
+"""Public reports of an e1000e NIC that hangs.
 
 Sources: smrtguy-io.pages.dev/thoughts/2026/e1000e-hardware-hang, and portfolio-aaf.pages.dev/homelab-highlights for the
-message. The finding needs a node that can still be read: by a second card, on its console, or after the card's reset.
+message. The finding needs a node that can still be read: through a second NIC, on its console, or after the NIC's
+reset.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Class D: an upgrade renames a NIC, as in osm-fr/infrastructure#167. The NIC names in these tests are examples."""
+"""An upgrade renames a NIC, as in osm-fr/infrastructure#167. The NIC names in these tests are examples."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.boot_answers import BRIDGE, PENDING_KERNEL, answers, network,
 from tests.support.guest_world import GuestWorld
 
 
-def test_a_rename_by_the_upgraded_udev_is_named_before_the_reboot() -> None:
+def test_boot_check_predicts_a_nic_rename_by_an_upgraded_udev() -> None:
     cause = network(BRIDGE.format("enp3s0"), nic("enp3s0", "ens2np0", "enp3s0np0"))
 
     (finding,) = report_of(GuestWorld(), cause).findings
@@ -15,7 +15,7 @@ def test_a_rename_by_the_upgraded_udev_is_named_before_the_reboot() -> None:
     assert finding.message == "pve02 would boot without a NIC for vmbr0: enp3s0 would be renamed to ens2np0"
 
 
-def test_a_rename_by_a_replaced_kernel_command_line_is_named() -> None:
+def test_boot_check_predicts_a_nic_rename_by_a_changed_kernel_command_line() -> None:
     cause = network(BRIDGE.format("eth0"), nic("eth0", "eno1"), kernel_names_now=True)
 
     (finding,) = report_of(GuestWorld(), cause).findings
@@ -23,7 +23,7 @@ def test_a_rename_by_a_replaced_kernel_command_line_is_named() -> None:
     assert finding.message.endswith("eth0 would be renamed to eno1")
 
 
-def test_a_rename_by_the_new_kernel_cannot_be_predicted_and_is_only_a_note() -> None:
+def test_boot_check_only_notes_that_a_new_kernel_may_rename_a_nic() -> None:
     causes = answers(next_boot=PENDING_KERNEL), network(BRIDGE.format("eno1"), nic("eno1", "eno1"))
 
     report = report_of(GuestWorld(), *causes)

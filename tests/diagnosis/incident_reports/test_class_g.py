@@ -1,7 +1,9 @@
-"""Published reports of power failures, and what node.why makes of them. The reports quote few log lines, so the lines
-here are those that the programs print in such a case.
+"""Public reports of power failures, and the verdicts of ``node.why``.
 
-blog.tazlab.net/posts/blackout-test-power-loss-resurrection cannot be named: the host stayed off, and left no record.
+The reports quote few log lines, so the lines here are those that the programs print in such a case.
+
+The cause in blog.tazlab.net/posts/blackout-test-power-loss-resurrection cannot be named: the host stayed off, and left
+no record.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ def test_a_power_outage_is_named_although_the_bmc_clock_is_three_hours_ahead() -
     assert report.notes == ("the clock of the BMC is 3h ahead; its times are corrected",)
 
 
-def test_a_shutdown_by_a_ups_timer_is_named() -> None:
+def test_node_why_names_the_ups_monitor_as_the_requester_of_a_shutdown() -> None:
     """gitea.goattw.net/tommy/homelab-configs, runbooks/phase5-incident-log.md, INC-005."""
     lines = [
         (-70, "nut-monitor", "UPS ups@localhost on battery"),
@@ -47,7 +49,7 @@ def test_all_nodes_stopping_at_once_points_to_a_shared_cause_without_naming_it()
     assert "pve01, pve03 went down at about the same time, which points to a shared cause" in verdict.details[0]
 
 
-def test_a_single_host_without_a_bmc_stays_unknown() -> None:
+def test_power_loss_of_a_single_host_without_a_bmc_has_an_unknown_cause() -> None:
     """virtualrealityalliance.com/memory/handoffs/finn-power-loss-2026-04-30. Its author later withdrew "power loss"."""
     world = OutageWorld().reboot([(0, "kernel", 'audit: apparmor="DENIED" operation="sendmsg"')], back=1809)
     world.ct(101, "pve02", "onboot: 1\n")

@@ -1,4 +1,4 @@
-"""Public reports of full storages, with the answers that such a node gives. The sizes are examples."""
+"""Public reports of full storages, reproduced with the output of such a node. The sizes are examples."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_a_full_root_pool_is_named_while_pvestatd_publishes_nothing() -> None:
     assert finding.message == "pve01: the root disk has only 0 B free (100% full)"
 
 
-def test_a_full_backup_pool_is_named() -> None:
+def test_status_reports_a_full_backup_server_datastore() -> None:
     """homeiac/home, docs/runbooks/pbs-disk-full-vm-crash-rca.md. The VM's frozen file systems are not detected."""
     world = GuestWorld()
     for node in world.nodes.values():

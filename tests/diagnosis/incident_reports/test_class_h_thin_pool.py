@@ -1,4 +1,4 @@
-"""Class H of the field survey, storage full: the case of the thin pool."""
+"""A public report of a thin pool that has run out of metadata space."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pvefleet.core.program import PROGRAM
 from tests.support.disk_faults import check, host_with_disks, thin_pool
 
 
-def test_full_metadata_is_named_although_the_pool_has_free_data_space() -> None:
+def test_full_thin_pool_metadata_is_reported_although_data_space_is_free() -> None:
     """yuhongwei380/Promox-docs#11: VMs had I/O errors. The names are the report's; the data usage is assumed."""
     world = host_with_disks()
     thin_pool(world, data=61, metadata=100, mode="ro")

@@ -1,4 +1,4 @@
-"""Class I of the field survey: a guest hangs, is locked or does not start.
+"""Public reports of a guest that hangs, is locked or does not start.
 
 Not reproduced: osm-fr/infrastructure#502, a VM that started only after a reboot of its host. It has no log or cause.
 """
@@ -12,7 +12,7 @@ AREAS = ("KRN", "TSK", "GST")
 
 
 def test_a_stopped_container_with_a_stale_lock_is_named() -> None:
-    """osm-fr/infrastructure#619, as the survey summarizes it; the kind of lock is assumed."""
+    """osm-fr/infrastructure#619. The test is based on a summary of that report, and the kind of lock is assumed."""
     world = busy_host()
     world.ct(102, "pve01", "lock: backup\n")
 

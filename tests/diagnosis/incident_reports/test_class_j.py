@@ -1,4 +1,4 @@
-"""Class J of the field survey: memory or I/O exhausted."""
+"""Public reports of a host whose memory or I/O capacity is exhausted."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_saturated_disk_is_named_with_its_guests() -> None:
 
 
 def test_oom_kills_after_a_failover_name_the_victims_but_not_the_forgotten_vm() -> None:
-    """gitea.romfast.ro/romfast/ROMFASTSQL, commit 2e8cd9ca, as the survey summarizes it; the messages are assumed."""
+    """gitea.romfast.ro/romfast/ROMFASTSQL, commit 2e8cd9ca. Based on a summary; the messages are assumed."""
     world = busy_host()
     world.vm(109, "pve01", name="dr-test", status="running")
     log(world, *oom_kill(600, "/qemu.slice/100.scope"), *oom_kill(60, "/lxc/101/ns/init.scope", "oracle", pid=2231))

@@ -1,4 +1,4 @@
-"""cluster.logs: messages of several nodes in the order in which they happened, whatever their clocks say."""
+"""``cluster.logs`` merges the journals of several nodes in chronological order, corrected for clock offsets."""
 
 from __future__ import annotations
 
@@ -20,32 +20,34 @@ from tests.support.presented import present
 from tests.support.scenarios.logs import NOW, Journal, asked, fleet, row, said
 
 
-def printed(report: LogsReport) -> str:
+def json_output(report: LogsReport) -> str:
     out = io.StringIO()
     present(report, as_json=True, out=out)
     return out.getvalue()
 
 
-class Nowhere(io.StringIO):
+class DiscardedOutput(io.StringIO):
     def write(self, text: str) -> int:
         return len(text)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("as_json", [True, False])
-def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
+def test_logs_peak_memory_grows_by_less_than_100_bytes_per_message(as_json: bool) -> None:
     def peak(count: int) -> int:
-        rows = [row(NOW - 100 + at / 1000, f"[KNET  ] link: host: {at} link: 0 is down") for at in range(count)]
+        rows = [
+            row(NOW - 100 + index / 1000, f"[KNET  ] link: host: {index} link: 0 is down") for index in range(count)
+        ]
         node = Journal("pve01", result=said(*rows))
         del rows
         tracemalloc.start()
         try:
-            present(read_logs(fleet(node), asked(lines=count)), as_json=as_json, out=Nowhere())
+            present(read_logs(fleet(node), asked(lines=count)), as_json=as_json, out=DiscardedOutput())
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
 
-    # The first imports what is needed.
+    # The first call is a warm-up that imports the required modules.
     _, few, many = (peak(count) for count in (1, 2_000, 8_000))
     assert many - few < 100 * 6_000
 
@@ -60,7 +62,9 @@ def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
     ],
 )
 @pytest.mark.clocked
-def test_how_journalctl_ended_is_known(journalctl: str, messages: list[str], error: str, tmp_path: Path) -> None:
+def test_logs_distinguishes_a_journalctl_failure_from_an_empty_result(
+    journalctl: str, messages: list[str], error: str, tmp_path: Path
+) -> None:
     program = tmp_path / "journalctl"
     program.write_text(f"#!/bin/sh\n{journalctl}\n")
     program.chmod(0o755)
@@ -71,22 +75,22 @@ def test_how_journalctl_ended_is_known(journalctl: str, messages: list[str], err
     assert report.nodes[0].error == error
 
 
-def test_an_answer_without_end_or_without_its_end_is_none() -> None:
+def test_logs_rejects_oversized_and_truncated_journal_output() -> None:
     a_megabyte = gzip.compress(bytes(1 << 20))
     endless = Journal("pve01", result=CommandResult(0, a_megabyte * 129, b""))
-    broken_off = Journal("pve02", result=CommandResult(0, said(row(NOW, "up")).stdout[:-9], b""))
+    truncated = Journal("pve02", result=CommandResult(0, said(row(NOW, "up")).stdout[:-9], b""))
 
-    errors = [source.error for source in read_logs(fleet(endless, broken_off), asked()).nodes]
+    errors = [source.error for source in read_logs(fleet(endless, truncated), asked()).nodes]
 
     assert "printed more than 128 MB" in errors[0]
     assert "is incomplete" in errors[1]
 
 
-def test_messages_are_merged_by_corrected_time() -> None:
-    one = Journal("pve01", 0.0, [(NOW - 30, "first"), (NOW - 10, "third")])
-    two = Journal("pve02", 300.0, [(NOW - 20, "second"), (NOW - 5, "fourth")])
+def test_logs_merges_messages_by_time_corrected_for_clock_offsets() -> None:
+    pve01 = Journal("pve01", 0.0, [(NOW - 30, "first"), (NOW - 10, "third")])
+    pve02 = Journal("pve02", 300.0, [(NOW - 20, "second"), (NOW - 5, "fourth")])
 
-    report = read_logs(fleet(one, two), asked())
+    report = read_logs(fleet(pve01, pve02), asked())
 
     assert [(line.node, line.message) for line in report.lines] == [
         ("pve01", "first"),
@@ -98,8 +102,8 @@ def test_messages_are_merged_by_corrected_time() -> None:
     assert report.exit_code is ExitCode.OK
 
 
-def test_the_newest_are_kept_and_the_cut_is_said() -> None:
-    node = Journal("pve01", 0.0, [(NOW - 100 + at, f"m{at}") for at in range(50)])
+def test_logs_keeps_the_newest_lines_and_marks_the_result_as_truncated() -> None:
+    node = Journal("pve01", 0.0, [(NOW - 100 + index, f"m{index}") for index in range(50)])
 
     report = read_logs(fleet(node), asked(lines=3))
 
@@ -109,9 +113,11 @@ def test_the_newest_are_kept_and_the_cut_is_said() -> None:
 
 
 @pytest.mark.parametrize("turns", [True, False])
-def test_what_a_pattern_finds_comes_in_order_and_the_newest_are_kept(tmp_path: Path, turns: bool) -> None:
+def test_logs_with_grep_keeps_the_newest_matches_in_chronological_order(tmp_path: Path, turns: bool) -> None:
     nodes = [
-        Journal(name, messages=[(NOW - 100 + 2 * at + odd, f"m{2 * at + odd}") for at in range(20)], turns=turns)
+        Journal(
+            name, messages=[(NOW - 100 + 2 * index + odd, f"m{2 * index + odd}") for index in range(20)], turns=turns
+        )
         for odd, name in enumerate(("pve01", "pve02"))
     ]
 
@@ -119,10 +125,12 @@ def test_what_a_pattern_finds_comes_in_order_and_the_newest_are_kept(tmp_path: P
 
     assert [line.message for line in report.lines] == ["m36", "m37", "m38", "m39"]
     assert all(node.cut for node in report.nodes)
-    assert printed(read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(lines=2, grep="m"))) == printed(report)
+    assert json_output(read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(lines=2, grep="m"))) == json_output(
+        report
+    )
 
 
-def test_a_node_that_is_not_read_is_named_and_costs_no_other() -> None:
+def test_logs_reports_an_unreachable_node_and_still_shows_the_others() -> None:
     report = read_logs(fleet(Journal("pve01", messages=[(NOW, "here")]), Journal("pve02", dead=True)), asked())
 
     assert [line.message for line in report.lines] == ["here"]
@@ -131,7 +139,7 @@ def test_a_node_that_is_not_read_is_named_and_costs_no_other() -> None:
     assert read_logs(fleet(Journal("pve02", dead=True)), asked()).exit_code is ExitCode.NO_NODE_READ
 
 
-def test_nothing_that_matches_is_no_error_but_a_complaint_is() -> None:
+def test_logs_treats_no_matches_as_ok_but_reports_journalctl_errors_and_invalid_output() -> None:
     nothing = Journal("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b""))
     assert read_logs(fleet(nothing), asked(grep="x")).exit_code is ExitCode.OK
 
@@ -142,7 +150,7 @@ def test_nothing_that_matches_is_no_error_but_a_complaint_is() -> None:
     assert read_logs(fleet(garbage), asked()).nodes[0].error
 
 
-def test_following_shows_each_message_once_also_two_of_the_same_moment() -> None:
+def test_logs_follow_shows_each_message_once_even_with_equal_timestamps() -> None:
     node = Journal("pve01", 0.0, [(NOW - 2, "a"), (NOW - 1, "b")])
     rounds = follow_logs(fleet(node), asked())
 
@@ -157,7 +165,7 @@ def test_following_shows_each_message_once_also_two_of_the_same_moment() -> None
 @pytest.mark.parametrize(
     "since", ["2h", "90s", "15min", "1d", "@1795000000", "today", "2026-11-24", "2026-11-24 22:00"]
 )
-def test_moments_and_ages(since: str) -> None:
+def test_logs_since_accepts_durations_dates_and_timestamps(since: str) -> None:
     assert parse_query(unit="", since=since, grep="", lines="5").since
 
 
@@ -165,7 +173,7 @@ def test_moments_and_ages(since: str) -> None:
     "options",
     [{"since": "soon"}, {"since": "-1h; rm"}, {"lines": "0"}, {"lines": "many"}, {"unit": "-x"}, {"unit": "a b"}],
 )
-def test_options_that_mean_nothing_are_refused(options: dict[str, str]) -> None:
+def test_logs_refuses_invalid_since_lines_and_unit_options(options: dict[str, str]) -> None:
     with pytest.raises(UsageError):
         parse_query(**({"unit": "", "since": "1h", "grep": "", "lines": "5"} | options))
 
@@ -180,15 +188,15 @@ def test_options_that_mean_nothing_are_refused(options: dict[str, str]) -> None:
         ({"lines": "5"}, True),
     ],
 )
-def test_how_much_is_wanted_is_said_by_a_time_a_pattern_or_a_number(options: dict[str, str], chosen: bool) -> None:
-    what = parse_query(**({"unit": "", "since": "", "grep": "", "lines": ""} | options))
+def test_log_query_has_an_explicit_range_only_with_since_grep_or_lines(options: dict[str, str], chosen: bool) -> None:
+    query = parse_query(**({"unit": "", "since": "", "grep": "", "lines": ""} | options))
 
-    assert what.chosen is chosen
-    assert what.since == "-1h"
-    assert what.lines == (5 if "lines" in options else 500)
+    assert query.chosen is chosen
+    assert query.since == "-1h"
+    assert query.lines == (5 if "lines" in options else 500)
 
 
-def test_a_pattern_that_looks_like_an_option_stays_a_pattern() -> None:
+def test_logs_passes_a_grep_pattern_that_looks_like_an_option_as_a_pattern() -> None:
     node = Journal("pve01", messages=[(NOW, "x")])
     read_logs(fleet(node), asked(grep="--flush"))
 
@@ -196,7 +204,7 @@ def test_a_pattern_that_looks_like_an_option_stays_a_pattern() -> None:
     assert argv[argv.index("-g") + 1] == "--flush"
 
 
-def test_following_tells_once_who_is_not_read_and_that_there_is_nothing() -> None:
+def test_logs_follow_reports_an_unreachable_node_once_per_outage() -> None:
     dead = Journal("pve02", dead=True)
     rounds = follow_logs(fleet(Journal("pve01"), dead), parse_query(unit="", since="", grep="", lines=""))
 
@@ -214,7 +222,7 @@ def test_following_tells_once_who_is_not_read_and_that_there_is_nothing() -> Non
     assert "no answer" in text()
 
 
-def test_a_recording_gives_the_same_messages_again(tmp_path: Path) -> None:
+def test_logs_replay_gives_the_same_messages_and_errors_as_the_recorded_run(tmp_path: Path) -> None:
     nodes = (
         Journal("pve01", messages=[(NOW - 5, "first"), (NOW - 3, "third")]),
         Journal("pve02", off=90.0, messages=[(NOW - 4, "second")]),
@@ -226,12 +234,12 @@ def test_a_recording_gives_the_same_messages_again(tmp_path: Path) -> None:
     report = read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
     again = read_logs(replace(fleet(), replay=tmp_path / "rec"), asked())
 
-    assert printed(again) == printed(report)
+    assert json_output(again) == json_output(report)
     assert [line.message for line in again.lines] == ["first", "second", "third"]
     assert [bool(source.error) for source in again.nodes] == [False, False, True, True, True]
 
 
-def test_a_recording_says_which_cluster_it_is_of(tmp_path: Path) -> None:
+def test_logs_recording_stores_the_cluster_fingerprint(tmp_path: Path) -> None:
     key = "a" * 64
     nodes = Journal("pve01", result=said(key=key)), Journal("pve02", messages=[(NOW - 5, "up")])
     read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
@@ -240,14 +248,14 @@ def test_a_recording_says_which_cluster_it_is_of(tmp_path: Path) -> None:
     assert read_logs(replace(fleet(), replay=tmp_path / "rec"), asked()).exit_code is ExitCode.OK
 
 
-def test_a_recording_answers_its_own_question_only(tmp_path: Path) -> None:
+def test_logs_replay_refuses_options_that_differ_from_the_recording(tmp_path: Path) -> None:
     read_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked())
 
     with pytest.raises(UsageError, match="made with different options"):
         read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(grep="quorum"))
 
 
-def test_what_is_no_recording_of_journals_is_refused(tmp_path: Path) -> None:
+def test_logs_replay_refuses_a_missing_or_invalid_recording(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
         read_logs(replace(fleet(), replay=tmp_path), asked())
     (tmp_path / "logs.json").write_text('{"format": 1, "asked": {}, "nodes": []}')
@@ -255,13 +263,15 @@ def test_what_is_no_recording_of_journals_is_refused(tmp_path: Path) -> None:
         read_logs(replace(fleet(), replay=tmp_path), asked())
 
 
-def test_following_is_neither_recorded_nor_replayed(tmp_path: Path) -> None:
+def test_logs_refuses_follow_together_with_record(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="--follow"):
         next(follow_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked()))
 
 
 @pytest.mark.parametrize("since", ["2026-11-18T03:10:00Z", "2026-11-18T04:10:00+01:00", "2026-11-18 03:10:00 UTC"])
-def test_since_is_passed_on_in_utc_and_its_reading_is_stated(since: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_logs_converts_since_to_utc_and_prints_how_it_was_interpreted(
+    since: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert parse_query(unit="", since=since, grep="", lines="", now=1790000000).since == "2026-11-18 03:10:00"
 
     note = capsys.readouterr().err
@@ -269,6 +279,6 @@ def test_since_is_passed_on_in_utc_and_its_reading_is_stated(since: str, capsys:
     assert note.endswith("that is in the future\n")
 
 
-def test_since_refuses_a_day_that_does_not_exist() -> None:
+def test_logs_since_refuses_a_day_that_does_not_exist() -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
         parse_query(unit="", since="2026-02-30", grep="", lines="", now=1790000000)

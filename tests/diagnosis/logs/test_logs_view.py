@@ -1,4 +1,4 @@
-"""Messages of many nodes: a line each, whatever its length, in colour on a terminal alone."""
+"""The text output of ``cluster.logs``: one line per message, with colour only on a terminal."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ def report(*lines: LogLine, chosen: bool = True, cut: bool = True) -> LogsReport
     return LogsReport(("corosync",), "-1h", lines, sources, ExitCode.OK, chosen=chosen)
 
 
-def shown(one: LogsReport, out: io.StringIO) -> list[str]:
-    present(one, as_json=False, out=out)
+def rendered_lines(logs: LogsReport, out: io.StringIO) -> list[str]:
+    present(logs, as_json=False, out=out)
     return re.sub(r"\x1b\[[0-9;]*m", "", out.getvalue()).splitlines()
 
 
-def test_a_message_is_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logs_prints_each_message_on_one_line_with_colour_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = (LogLine(0.1239, "pve1", "corosync", 3, f" {LONG}"), LogLine(60, "pve02", "pmxcfs", None, "[status] up\n"))
-    said = (
+    expected = (
         f"1970-01-01 00:00:00.123 UTC pve1  corosync: {LONG.strip()}\n"
         "1970-01-01 00:01:00.000 UTC pve02 pmxcfs: [status] up\n"
         "pve1: showing only the newest 1 message; use --lines to see more\n"
@@ -42,34 +42,37 @@ def test_a_message_is_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
     for out in (io.StringIO(), Terminal()):
         present(report(*lines), as_json=False, out=out)
-        assert re.sub(r"\x1b\[[0-9;]*m", "", out.getvalue()) == said
+        assert re.sub(r"\x1b\[[0-9;]*m", "", out.getvalue()) == expected
         assert ("\x1b" in out.getvalue()) is out.isatty()
 
 
-def test_a_terminal_gets_the_end_and_how_to_see_the_rest_unless_more_was_asked_for(
+def test_logs_on_a_terminal_shows_the_last_50_messages_unless_more_were_requested(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
-    many = [LogLine(at, "pve1" if at % 2 else "pve02", "corosync", 3 if at == 7 else 6, f"m{at}") for at in range(120)]
+    many = [
+        LogLine(index, "pve1" if index % 2 else "pve02", "corosync", 3 if index == 7 else 6, f"m{index}")
+        for index in range(120)
+    ]
 
-    last = shown(report(*many, chosen=False, cut=False), Terminal())
+    last = rendered_lines(report(*many, chosen=False, cut=False), Terminal())
     assert (len(last), last[0][-4:], last[-2][-5:]) == (51, " m70", " m119")
     assert last[-1] == "70 older messages not shown, including 1 error; use --lines 60 to see all"
-    assert shown(report(*many[50:], chosen=False), Terminal())[-1] == (
+    assert rendered_lines(report(*many[50:], chosen=False), Terminal())[-1] == (
         "more than 20 older messages not shown; use --lines 350 to see more"
     )
-    assert len(shown(report(*many[:50], chosen=False, cut=False), Terminal())) == 50
-    for asked, out in ((True, Terminal()), (False, io.StringIO())):
-        assert len(shown(report(*many, chosen=asked, cut=False), out)) == 120
+    assert len(rendered_lines(report(*many[:50], chosen=False, cut=False), Terminal())) == 50
+    for chosen, out in ((True, Terminal()), (False, io.StringIO())):
+        assert len(rendered_lines(report(*many, chosen=chosen, cut=False), out)) == 120
 
 
-def test_what_is_wrong_and_who_says_it_have_colours_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logs_colours_messages_by_priority_and_gives_each_node_its_own_colour(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
     out = Terminal()
-    said = ((3, "pve1"), (4, "pve02"), (6, "pve1"))
+    entries = ((3, "pve1"), (4, "pve02"), (6, "pve1"))
 
     present(
-        report(*(LogLine(0, node, "corosync", priority, f"m{priority}") for priority, node in said), cut=False),
+        report(*(LogLine(0, node, "corosync", priority, f"m{priority}") for priority, node in entries), cut=False),
         as_json=False,
         out=out,
     )
@@ -83,15 +86,15 @@ def test_what_is_wrong_and_who_says_it_have_colours_of_their_own(monkeypatch: py
     assert "\x1b[35m pve02" in warning
 
 
-def test_none_is_said() -> None:
+def test_logs_says_that_no_messages_were_found() -> None:
     out = io.StringIO()
     present(report(), as_json=False, out=out)
     assert out.getvalue().endswith("no log messages found for corosync\n")
 
 
-def test_printing_grows_linearly_with_the_messages() -> None:
+def test_cost_of_printing_logs_grows_linearly_with_the_number_of_messages() -> None:
     def operations(count: int) -> int:
-        many = report(*(LogLine(at, "pve1", "corosync", 6, f"message {at}") for at in range(count)))
+        many = report(*(LogLine(index, "pve1", "corosync", 6, f"message {index}") for index in range(count)))
         return count_operations(lambda: present(many, as_json=False, out=io.StringIO()))
 
     assert operations(2000) <= 12 * operations(200)
@@ -102,7 +105,7 @@ def test_log_times_are_shown_in_the_operators_time_zone(monkeypatch: pytest.Monk
         with monkeypatch.context() as patch:
             patch.setenv("TZ", "JST-9")
             time.tzset()
-            lines = shown(report(LogLine(60.5, "pve02", "pmxcfs", None, "up"), cut=False), io.StringIO())
+            lines = rendered_lines(report(LogLine(60.5, "pve02", "pmxcfs", None, "up"), cut=False), io.StringIO())
     finally:
         time.tzset()
 

@@ -38,7 +38,9 @@ def verdict_of(*events: tuple[float, str]) -> Verdict:
         ([(100, FAILED.format(1)), (100, "Power Supply PS1 Status | Power Supply AC lost")], Cause.UNKNOWN, False),
     ],
 )
-def test_the_events_of_an_outage_give_its_cause(events: list[tuple[float, str]], cause: Cause, confirmed: bool) -> None:
+def test_bmc_events_during_an_outage_determine_the_reboot_cause(
+    events: list[tuple[float, str]], cause: Cause, confirmed: bool
+) -> None:
     verdict = verdict_of(*events)
 
     assert (verdict.cause, verdict.confirmed) == (cause, confirmed)
@@ -53,7 +55,7 @@ def test_the_events_of_an_outage_give_its_cause(events: list[tuple[float, str]],
         [(0, "Voltage 12V | Lower Critical going low | Asserted | Reading 9 < Threshold 10 Volts")],
     ],
 )
-def test_a_critical_event_that_proves_no_cause_is_evidence(events: list[tuple[float, str]]) -> None:
+def test_critical_bmc_event_that_proves_no_reboot_cause_is_listed_as_evidence(events: list[tuple[float, str]]) -> None:
     verdict = verdict_of(*events)
 
     assert verdict.cause is Cause.UNKNOWN
@@ -61,7 +63,7 @@ def test_a_critical_event_that_proves_no_cause_is_evidence(events: list[tuple[fl
     assert verdict.details[0].startswith("near the outage, the BMC logged: ")
 
 
-def test_routine_events_are_not_evidence() -> None:
+def test_routine_bmc_events_are_not_evidence_of_a_reboot_cause() -> None:
     verdict = verdict_of(
         (0, "Processor #0x60 | Correctable machine check error | Asserted"),
         (0, "Temperature Inlet | Upper Non-critical going high | Asserted"),

@@ -31,17 +31,17 @@ SHUTDOWN = [
 ]
 
 
-def replayed(folder: Path, *, last: str = "5") -> RebootCauseReport:
-    return command.node_why(replay_fleet(Environment({}, False), folder), last=last, boot="1")
+def replayed(directory: Path, *, last: str = "5") -> RebootCauseReport:
+    return command.node_why(replay_fleet(Environment({}, False), directory), last=last, boot="1")
 
 
-def test_the_command_replays_a_recording_without_hosts_toml(tmp_path: Path) -> None:
+def test_node_why_replays_a_recording_without_hosts_toml(tmp_path: Path) -> None:
     world = OutageWorld().reboot().peers_log().bmc_logs((0, "Processor #0x60 | IERR | Asserted"), ahead=3600)
     report = world.why(record=tmp_path / "outage")
 
-    ran = pvefleet("node.why", "--replay", str(tmp_path / "outage"), "--json", PVEFLEET_HOSTS=str(tmp_path / "none"))
+    result = pvefleet("node.why", "--replay", str(tmp_path / "outage"), "--json", PVEFLEET_HOSTS=str(tmp_path / "none"))
 
-    assert (ran.exit, json.loads(ran.out)["boots"][0]["verdict"]["cause"]) == (report.exit_code, "hardware-fault")
+    assert (result.exit, json.loads(result.out)["boots"][0]["verdict"]["cause"]) == (report.exit_code, "hardware-fault")
     assert replayed(tmp_path / "outage") == report
     assert not [path for path in (tmp_path / "outage").rglob("*") if path.stat().st_mode & 0o077]
 
@@ -50,7 +50,7 @@ def test_the_command_replays_a_recording_without_hosts_toml(tmp_path: Path) -> N
     ("log", "cause"),
     [(BmcLog((LOST,), NOW + 3600), Cause.POWER_LOSS), (BmcError("pve02", "no login", hint="check"), Cause.UNKNOWN)],
 )
-def test_a_replay_has_the_bmc_and_the_peers_of_a_dead_node(
+def test_node_why_replay_includes_the_bmc_and_peer_logs_of_a_dead_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, log: BmcLog | BmcError, cause: Cause
 ) -> None:
     bmc = Mock(status=lambda: PowerReading(0, Power.OFF, "off"), event_log=Mock(side_effect=[log]))
@@ -101,7 +101,7 @@ def test_the_captured_journals_need_no_redaction() -> None:
         assert [line for line in lines if without_secrets(line) != line and b"CMD" not in line] == []
 
 
-def test_a_round_that_the_recording_lacks_is_reported_as_unread(tmp_path: Path) -> None:
+def test_node_why_replay_reports_a_journal_missing_from_the_recording_as_unread(tmp_path: Path) -> None:
     OutageWorld().reboot([IDLE]).why(record=tmp_path)
     (tmp_path / "why.rounds/journals").rename(tmp_path / "moved")
 
@@ -118,7 +118,9 @@ def test_a_round_that_the_recording_lacks_is_reported_as_unread(tmp_path: Path) 
         ({"bmc": {"log": []}}, "not a valid recording of node.why"),
     ],
 )
-def test_a_damaged_recording_is_refused(tmp_path: Path, changes: dict[str, object] | None, reason: str) -> None:
+def test_node_why_refuses_to_replay_a_damaged_recording(
+    tmp_path: Path, changes: dict[str, object] | None, reason: str
+) -> None:
     OutageWorld().reboot().why(record=tmp_path)
     frame = tmp_path / "why.json"
     frame.write_text(json.dumps(json.loads(frame.read_text()) | (changes or {})))

@@ -56,7 +56,7 @@ def test_a_clean_shutdown_names_only_a_requester_that_was_logged(lines: list[Lin
     assert requester in verdict.requested_by if requester else not verdict.requested_by
 
 
-def test_the_user_of_the_web_interface_is_taken_from_the_access_log() -> None:
+def test_reboot_requester_in_the_web_interface_is_taken_from_the_access_log() -> None:
     world, time = rebooted(*REBOOT), f"{datetime.fromtimestamp(END - 22, UTC):%d/%m/%Y:%H:%M:%S %z}"
     line = '::ffff:10.0.0.{} - {}@pve [{}] "POST /api2/extjs/nodes/{}/status HTTP/1.1" 200 25\n'
     world.say("pve02", "api-requests", line.format(5, "eve", time, "pve02") + line.format(6, "bob", time, "pve03"))
@@ -64,7 +64,7 @@ def test_the_user_of_the_web_interface_is_taken_from_the_access_log() -> None:
     assert world.verdict().requested_by == "eve@pve from 10.0.0.5 in the web interface or API"
 
 
-def test_an_open_session_is_shown_but_not_called_the_requester() -> None:
+def test_open_ssh_session_is_shown_but_not_reported_as_the_reboot_requester() -> None:
     world = rebooted(*REBOOT)
     accepted = (-9000, "sshd-session", "Accepted publickey for root from 10.0.0.5 port 44300 ssh2: RSA SHA256:z1b")
     world.say("pve02", "logins-1", journal([accepted, (-9000, "systemd-logind", "New session 15 of user root.")]))
@@ -93,7 +93,7 @@ def test_an_open_session_is_shown_but_not_called_the_requester() -> None:
         ([REBOOT[0], EXPIRED], "logged no quorum loss"),
     ],
 )
-def test_a_fence_names_what_led_to_it(lines: list[Line], reason: str) -> None:
+def test_node_why_names_the_failure_that_led_to_a_fence(lines: list[Line], reason: str) -> None:
     verdict = rebooted(*lines).verdict()
 
     assert (verdict.cause, verdict.confirmed) == (Cause.FENCE, True)
@@ -109,7 +109,7 @@ def test_a_fence_names_what_led_to_it(lines: list[Line], reason: str) -> None:
         ([(-7000, "nut-monitor", "UPS ups@localhost on battery"), IDLE, IDLE], Cause.POWER_LOSS),
     ],
 )
-def test_indirect_evidence_gives_only_a_probable_cause(lines: list[Line], cause: Cause) -> None:
+def test_indirect_evidence_gives_only_a_probable_reboot_cause(lines: list[Line], cause: Cause) -> None:
     verdict = rebooted(*lines).verdict()
 
     assert (verdict.cause, verdict.confirmed) == (cause, False)
@@ -129,7 +129,7 @@ def test_indirect_evidence_gives_only_a_probable_cause(lines: list[Line], cause:
     ],
     ids=["idle", "no HA", "near miss", "no reset", "lock regained", "logout", "old I/O error", "power returned"],
 )
-def test_a_journal_that_simply_ends_is_unknown(lines: list[Line]) -> None:
+def test_reboot_cause_is_unknown_if_the_journal_ends_without_evidence(lines: list[Line]) -> None:
     fenced_by_crm = (130, "pve-ha-crm", "fencing: acknowledged - got agent lock for node 'pve02'")
 
     verdict = rebooted(*lines).peers_log([*LEFT_WITHOUT_NOTICE, fenced_by_crm]).verdict()
@@ -178,7 +178,7 @@ def test_a_pstore_record_counts_for_the_boot_that_wrote_it(when: float, lines: l
         (0, "Watchdog2 #0x03 | Hard reset | Asserted", Cause.UNKNOWN, False),
     ],
 )
-def test_a_bmc_event_counts_by_its_corrected_time(
+def test_bmc_event_is_matched_to_an_outage_by_its_clock_corrected_time(
     when: float, event: str, cause: Cause, confirmed: bool, ahead: float
 ) -> None:
     verdict = rebooted().peers_log().bmc_logs((when, event), ahead=ahead).verdict()

@@ -78,7 +78,7 @@ def test_a_pool_that_was_suspended_earlier_is_reported_but_is_not_the_cause(line
     assert verdict.advice[0].command.endswith("cluster.check")
 
 
-def test_a_suspension_at_the_end_has_no_duplicate_evidence_or_advice() -> None:
+def test_pool_suspension_at_the_end_of_the_journal_has_no_duplicate_evidence_or_advice() -> None:
     verdict = rebooted((0, "kernel", SUSPENDED)).verdict()
 
     assert (verdict.cause, len(verdict.evidence), len(verdict.advice)) == (Cause.STORAGE_FAILURE, 1, 1)

@@ -78,13 +78,13 @@ def test_a_genuine_power_cut_is_unknown_and_is_dated_by_the_peers() -> None:
     assert report.exit_code == 0
 
 
-def test_a_node_that_never_rebooted_is_no_warning() -> None:
+def test_node_why_exits_0_for_a_node_that_never_rebooted() -> None:
     report = OutageWorld().why()
 
     assert (report.exit_code, report.guests, report.unread) == (0, (), ())
 
 
-def test_the_timeline_joins_all_sources_by_corrected_clocks() -> None:
+def test_node_why_timeline_merges_all_sources_by_clock_corrected_time() -> None:
     world = with_guests(OutageWorld())
     world["pve02"].clock, world["pve01"].clock = 500.0, -90.0
     world.reboot().peers_log().bmc_logs((3, "Watchdog2 #0x03 | Hard reset | Asserted"), ahead=7200)
@@ -134,7 +134,7 @@ def test_an_orderly_departure_alone_proves_no_shutdown(task: str, cause: Cause) 
     assert world.verdict().cause is cause
 
 
-def test_no_reachable_node_is_an_error_and_not_a_verdict() -> None:
+def test_node_why_exits_11_with_an_unknown_cause_if_no_node_is_reachable() -> None:
     world = OutageWorld()
     for name in world.nodes:
         world[name].unreachable = UnreachableReason.TIMEOUT
@@ -149,7 +149,9 @@ def test_no_reachable_node_is_an_error_and_not_a_verdict() -> None:
     ("node", "source"),
     [("pve02", "boots"), ("pve02", "boot-end-1"), ("pve01", "membership-log"), ("pve03", "peer-log-1")],
 )
-def test_a_source_that_fails_is_named_and_never_ok(node: str, source: str, answer: tuple[int, str, str]) -> None:
+def test_node_why_names_a_failed_source_and_exits_with_a_warning(
+    node: str, source: str, answer: tuple[int, str, str]
+) -> None:
     world = OutageWorld().reboot([(0, "systemd-logind", "System is rebooting."), (0, "systemd", "Shutting down.")])
     assert world.why().exit_code == 0
     world[node].overrides[source] = answer
@@ -161,12 +163,12 @@ def test_a_source_that_fails_is_named_and_never_ok(node: str, source: str, answe
 
 
 @pytest.mark.parametrize(("last", "boot"), [("0", "1"), ("x", "1"), ("5", "-1"), ("5", "2")])
-def test_a_wrong_boot_number_is_a_usage_error(last: str, boot: str) -> None:
+def test_node_why_rejects_an_invalid_boot_number(last: str, boot: str) -> None:
     with pytest.raises(UsageError):
         OutageWorld().reboot().why(last=last, boot=boot)
 
 
-def test_the_terminal_json_and_html_show_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:
+def test_node_why_shows_its_verdict_as_text_json_and_html(capsys: pytest.CaptureFixture[str]) -> None:
     report = with_guests(OutageWorld().reboot([IDLE, (0, "app", "<script>")]).peers_log()).why()
 
     present(report, width=80)

@@ -63,7 +63,7 @@ def encrypted(site: Path, plain: BackupReport) -> Path:
 
 
 @pytest.mark.slow
-def test_one_file_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
+def test_one_encrypted_backup_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
     opened = open_backup(str(encrypted), passphrase)
 
     assert (opened.node, sorted(opened.hosts), opened.missing_secrets_of("pve02")) == ("pve01", ["pve01", "pve02"], ())
@@ -84,7 +84,7 @@ def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path,
 
 
 @pytest.mark.slow
-def test_download_to_a_nodes_own_disk_is_no_export(site: Path, tmp_path: Path) -> None:
+def test_backup_download_to_a_nodes_own_disk_is_not_recorded_as_a_key_export(site: Path, tmp_path: Path) -> None:
     fleet = replace(fleet_of(site, "pve09"), origin_node="pve09")
 
     report = backup(fleet, to=str(tmp_path), with_secrets=True, passphrase_file=str(site / "passphrase"))
@@ -93,7 +93,7 @@ def test_download_to_a_nodes_own_disk_is_no_export(site: Path, tmp_path: Path) -
     assert not (site / "pve09/var/lib/pvefleet/exported-keys").exists()
 
 
-def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport) -> None:
+def test_backup_without_secrets_lists_the_secrets_that_a_restore_will_lack(plain: BackupReport) -> None:
     file = Path(plain.nodes[0].fetched)
     opened = open_backup(str(file), passphrase)
     present(plain, as_json=False, out=(out := io.StringIO()), width=400)
@@ -106,11 +106,11 @@ def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport)
     assert "the corosync key, the encryption keys of backup storages, SSH host keys" in out.getvalue()
 
 
-def test_file_has_nothing_from_another_cluster(plain: BackupReport) -> None:
+def test_backup_file_includes_no_peers_from_another_cluster(plain: BackupReport) -> None:
     assert [row.peers for row in plain.nodes] == [("pve02",), ("pve01",), ()]
 
 
-def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain: BackupReport) -> None:
+def test_opening_a_backup_directory_selects_the_newest_database_of_the_nodes_cluster(plain: BackupReport) -> None:
     file = Path(plain.nodes[0].fetched)
 
     assert open_backup(str(file), passphrase).nodes_with_newer_database == ("pve02",)
@@ -122,7 +122,7 @@ def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain
     assert str(file.parent) in raised.value.hint
 
 
-def test_a_newer_ha_status_is_not_a_newer_configuration(tmp_path: Path) -> None:
+def test_peer_backup_with_only_a_newer_ha_status_does_not_count_as_newer(tmp_path: Path) -> None:
     install(tmp_path / "pve01")
     install(tmp_path / "pve02", extra=("ha/manager_status",))
 
@@ -132,7 +132,7 @@ def test_a_newer_ha_status_is_not_a_newer_configuration(tmp_path: Path) -> None:
     assert open_backup(own.fetched, passphrase).nodes_with_newer_database == ()
 
 
-def test_the_jobs_of_pve_zsync_and_sanoid_are_saved(tmp_path: Path) -> None:
+def test_backup_includes_the_job_files_of_pve_zsync_and_sanoid(tmp_path: Path) -> None:
     jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
     install(tmp_path / "pve01")
     for path in jobs:
@@ -145,13 +145,13 @@ def test_the_jobs_of_pve_zsync_and_sanoid_are_saved(tmp_path: Path) -> None:
     assert tuple(files[path].data.decode() for path in jobs) == jobs
 
 
-def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:
+def test_offline_reports_can_load_a_backup_that_includes_peers(plain: BackupReport) -> None:
     assert offline.load(Path(plain.nodes[0].fetched))[2] == "backup of pve01"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_library", [True, False])
-def test_wrong_passphrase_and_truncated_file_are_told_apart(
+def test_wrong_passphrase_and_truncated_backup_give_different_errors(
     encrypted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_library: bool
 ) -> None:
     if not has_library:
@@ -164,7 +164,7 @@ def test_wrong_passphrase_and_truncated_file_are_told_apart(
         open_backup(str(tmp_path / "cut"), passphrase)
 
 
-def test_archive_is_refused_wherever_it_is_cut(plain: BackupReport) -> None:
+def test_backup_archive_is_refused_wherever_it_is_truncated(plain: BackupReport) -> None:
     data = Path(plain.nodes[0].fetched).read_bytes()
 
     for length in (*range(0, len(data), len(data) // 20), len(data) - 1):
@@ -203,7 +203,9 @@ def test_backup_of_an_earlier_release_opens(release: str, tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-def test_file_that_reads_back_wrong_is_deleted(site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_downloaded_backup_that_fails_verification_is_deleted(
+    site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(
         "pvefleet.recovery.backup.store_command.encrypt", lambda data, _key: encryption.encrypt(data, b"other")
     )
@@ -225,7 +227,7 @@ def test_unusable_passphrase_file_is_refused(tmp_path: Path, content: bytes) -> 
         passphrase_source(interactive=False, file=str(tmp_path / "file"))()
 
 
-def test_member_of_a_bond_has_its_permanent_mac_address() -> None:
+def test_backup_reports_the_permanent_mac_address_of_a_bond_member() -> None:
     entry = {"ifname": "nic1", "link_type": "ether", "address": "aa:00", "permaddr": "AA:01", "master": "bond0"}
     files = {INTERFACES: BackupFile(json.dumps([{"ifname": "lo", "link_type": "loopback"}, entry]).encode())}
 
@@ -234,14 +236,16 @@ def test_member_of_a_bond_has_its_permanent_mac_address() -> None:
     assert host.nics == (Nic("nic1", "aa:01", master="bond0"),)
 
 
-def test_hidden_files_in_the_directory_of_a_run_are_ignored(plain: BackupReport, tmp_path: Path) -> None:
+def test_hidden_files_in_a_backup_directory_are_ignored(plain: BackupReport, tmp_path: Path) -> None:
     run = shutil.copytree(Path(plain.nodes[0].fetched).parent, tmp_path / "run")
     (run / "._pve01.tar.gz").write_bytes(b"\0\5\26\7 Mac OS X")
 
     assert open_backup(str(run), passphrase, node="pve01").node == "pve02"
 
 
-def test_a_damaged_file_of_a_run_leads_to_an_intact_one(plain: BackupReport, tmp_path: Path) -> None:
+def test_error_for_a_truncated_backup_suggests_an_intact_file_of_the_same_run(
+    plain: BackupReport, tmp_path: Path
+) -> None:
     run = shutil.copytree(Path(plain.nodes[0].fetched).parent, tmp_path / "run")
     (run / "pve01.tar.gz").write_bytes((run / "pve01.tar.gz").read_bytes()[:-99])
 
@@ -251,7 +255,9 @@ def test_a_damaged_file_of_a_run_leads_to_an_intact_one(plain: BackupReport, tmp
     assert "pve01" in open_backup(raised.value.hint.rpartition(" ")[2], passphrase).hosts
 
 
-def test_an_uncompressed_archive_gets_the_command_that_compresses_it(plain: BackupReport, tmp_path: Path) -> None:
+def test_error_for_an_uncompressed_backup_gives_the_command_that_compresses_it(
+    plain: BackupReport, tmp_path: Path
+) -> None:
     (file := tmp_path / "pve01.tar").write_bytes(gzip.decompress(Path(plain.nodes[0].fetched).read_bytes()))
 
     with pytest.raises(UsageError, match="is not compressed") as raised:
@@ -261,12 +267,14 @@ def test_an_uncompressed_archive_gets_the_command_that_compresses_it(plain: Back
     assert open_backup(f"{file}.gz", passphrase).node == "pve01"
 
 
-def test_offline_says_that_a_file_is_encrypted(encrypted: Path) -> None:
+def test_offline_mode_refuses_an_encrypted_backup_and_says_why(encrypted: Path) -> None:
     with pytest.raises(UsageError, match="is encrypted"):
         offline.load(encrypted)
 
 
-def test_memory_is_in_proportion_to_the_file_and_not_to_the_limit(plain: BackupReport, tmp_path: Path) -> None:
+def test_opening_a_backup_uses_little_memory_even_if_it_exceeds_the_size_limit(
+    plain: BackupReport, tmp_path: Path
+) -> None:
     with gzip.open(tmp_path / "zeros.tar.gz", "wb", compresslevel=1) as zeros:
         zeros.writelines(bytes(1_000_000) for _ in range(301))
     tracemalloc.start()

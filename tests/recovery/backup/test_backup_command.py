@@ -1,4 +1,4 @@
-"""cluster.backup --to: what leaves the nodes, and what it takes to read it."""
+"""``cluster.backup --to``: what a downloaded backup contains, how to decrypt it, and how a download fails."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ PASSPHRASE = "correct horse"
 
 
 def contents(archive: bytes) -> bytes:
-    """All that stands in an archive's files."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as made:
-        return b"".join(file.read() for one in made if (file := made.extractfile(one)))
+    """Return the concatenated contents of all files in an archive."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return b"".join(file.read() for member in tar if (file := tar.extractfile(member)))
 
 
 @pytest.fixture
 def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    """Two nodes; the second has no database."""
+    """Yield a fleet of two nodes, of which pve02 has no config.db."""
     store = fill(tmp_path / "pve01")
     (tmp_path / "pve02/var/lib").mkdir(parents=True)
     names = ("pve01", "pve02")
@@ -44,12 +44,12 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
 
 
 def names(archive: bytes) -> set[str]:
-    """The files in an archive, without the backup's name."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as made:
-        return {one.name.partition("/")[2] for one in made if one.isfile()}
+    """Return the paths of the files in an archive, without the top-level directory."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {member.name.partition("/")[2] for member in tar if member.isfile()}
 
 
-def test_what_is_fetched_has_no_key_in_it(fleet: Fleet, tmp_path: Path) -> None:
+def test_downloaded_backup_contains_no_secrets_and_is_readable_only_by_its_owner(fleet: Fleet, tmp_path: Path) -> None:
     report = backup(fleet, to=str(tmp_path / "here"), with_secrets=False)
 
     fetched = Path(report.nodes[0].fetched)
@@ -59,7 +59,7 @@ def test_what_is_fetched_has_no_key_in_it(fleet: Fleet, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_with_secrets_it_takes_openssl_and_the_passphrase(
+def test_backup_with_secrets_can_be_decrypted_with_openssl_and_the_passphrase(
     fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{PASSPHRASE}\n"))
@@ -68,16 +68,16 @@ def test_with_secrets_it_takes_openssl_and_the_passphrase(
 
     data = Path(report.nodes[0].fetched).read_bytes()
     decrypt = [*report.encrypted.split(), "-pass", f"pass:{PASSPHRASE}"]
-    made = subprocess.run(decrypt, input=data, capture_output=True, check=True).stdout
-    assert {"config.db", "etc/corosync/authkey", "etc/pve/priv/shadow.cfg"} <= names(made)
-    assert SECRET in contents(made)
+    decrypted = subprocess.run(decrypt, input=data, capture_output=True, check=True).stdout
+    assert {"config.db", "etc/corosync/authkey", "etc/pve/priv/shadow.cfg"} <= names(decrypted)
+    assert SECRET in contents(decrypted)
 
 
-def test_a_disk_that_is_full_keeps_no_piece_of_an_archive(fleet: Fleet, tmp_path: Path) -> None:
+def test_backup_download_to_a_full_disk_leaves_no_partial_archive(fleet: Fleet, tmp_path: Path) -> None:
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
 
     class Fetched(Disk):
-        """After its tar, files of this process cannot grow any more."""
+        """A node that limits the file size of this process after it has run tar, to simulate a full local disk."""
 
         def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
             result = super().run(argv, timeout=timeout, stdin=stdin)
@@ -98,7 +98,7 @@ def test_a_disk_that_is_full_keeps_no_piece_of_an_archive(fleet: Fleet, tmp_path
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
-def test_a_node_without_one_is_named(fleet: Fleet) -> None:
+def test_backup_reports_an_error_for_a_node_without_config_db(fleet: Fleet) -> None:
     report = backup(fleet, to="", with_secrets=False)
 
     assert [bool(row.path) for row in report.nodes] == [True, False]
@@ -106,12 +106,14 @@ def test_a_node_without_one_is_named(fleet: Fleet) -> None:
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
-def test_nothing_is_written_into_the_checkout(fleet: Fleet) -> None:
+def test_backup_refuses_a_target_inside_the_pvefleet_source_directory(fleet: Fleet) -> None:
     with pytest.raises(UsageError, match="inside the pvefleet source directory"):
         backup(fleet, to=str(project_root() / "backups"), with_secrets=False)
 
 
-def test_without_a_passphrase_nothing_is_begun(fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_with_an_empty_passphrase_is_refused_before_anything_is_downloaded(
+    fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
 
     with pytest.raises(Refused, match="passphrase is empty"):

@@ -30,48 +30,50 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "pve01"
 
 
-def make(node: Path, names: list[str], reason: str = "cluster.backup", keep: int = 0) -> list[str]:
+def make_backups(node: Path, names: list[str], reason: str = "cluster.backup", keep: int = 0) -> list[str]:
     """Make backups, and return the names of all that remain."""
     for name in names:
         backup_on_node.keep(name, reason, keep, root=node)
     return sorted(path.name for path in (node / "var/lib/pvefleet/backups").iterdir() if path.is_dir())
 
 
-def test_large_keep_survives_automatic_backups_and_a_backup_without_keep(node: Path) -> None:
-    make(node, NAMES[:12], keep=14)
-    make(node, NAMES[12:23], "cluster.set-totem")
+def test_backups_made_with_a_large_keep_survive_automatic_backups_and_those_without_keep(node: Path) -> None:
+    make_backups(node, NAMES[:12], keep=14)
+    make_backups(node, NAMES[12:23], "cluster.set-totem")
 
-    assert make(node, NAMES[23:24]) == [*NAMES[:12], *NAMES[13:24]]
-    assert make(node, NAMES[24:25], keep=2) == NAMES[13:25]
+    assert make_backups(node, NAMES[23:24]) == [*NAMES[:12], *NAMES[13:24]]
+    assert make_backups(node, NAMES[24:25], keep=2) == NAMES[13:25]
 
 
 def test_backup_of_an_open_run_is_spared_until_the_run_is_closed(node: Path) -> None:
-    make(node, NAMES[:1], "cluster.set-totem")
+    make_backups(node, NAMES[:1], "cluster.set-totem")
     journal = node / "var/lib/pvefleet/runs" / NAMES[0] / "journal"
     journal.parent.mkdir(parents=True)
     journal.write_text('{"step":"","phase":"failed"}\n{"step":"","phase":"undoing"}\n')
 
-    assert make(node, NAMES[1:12], "cluster.set-totem") == [NAMES[0], *NAMES[2:12]]
+    assert make_backups(node, NAMES[1:12], "cluster.set-totem") == [NAMES[0], *NAMES[2:12]]
     journal.write_text('{"step":"","phase":"undone"}\n')
-    assert make(node, NAMES[12:13], "cluster.set-totem") == NAMES[3:13]
+    assert make_backups(node, NAMES[12:13], "cluster.set-totem") == NAMES[3:13]
     assert backup_on_node.CLOSED_ENTRY == CLOSED_PATTERN
 
 
 def test_new_installation_keeps_the_old_clusters_backups_on_the_node(node: Path) -> None:
-    make(node, NAMES[:2])
+    make_backups(node, NAMES[:2])
     (node / "etc/corosync/authkey").unlink()
     database = node / "var/lib/pve-cluster/config.db"
     database.write_bytes(database.read_bytes().replace(b"BEGIN CERT", b"OTHER CERT"))
 
-    assert make(node, NAMES[2:4], keep=1) == [*NAMES[:2], NAMES[3]]
+    assert make_backups(node, NAMES[2:4], keep=1) == [*NAMES[:2], NAMES[3]]
 
 
 def test_new_backup_survives_a_clock_that_was_set_back(node: Path) -> None:
-    assert make(node, [NAMES[5], NAMES[0]], keep=1) == [NAMES[0]]
+    assert make_backups(node, [NAMES[5], NAMES[0]], keep=1) == [NAMES[0]]
 
 
 @pytest.mark.clocked
-def test_layout_skips_a_suspended_pool_and_outlasts_a_hung_program(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_of_the_disk_layout_skips_a_suspended_pool_and_times_out_a_hung_program(
+    node: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for pool, state in (("rpool", "ONLINE"), ("tank", "SUSPENDED")):
         (node / f"proc/spl/kstat/zfs/{pool}").mkdir(parents=True)
         (node / f"proc/spl/kstat/zfs/{pool}/state").write_text(f"{state}\n")
@@ -83,7 +85,7 @@ def test_layout_skips_a_suspended_pool_and_outlasts_a_hung_program(node: Path, m
     monkeypatch.setattr(backup_on_node, "_LAYOUT_SECONDS", 0)
 
     unread = backup_on_node.keep(NAMES[0], "cluster.backup", root=node)["unread"]
-    make(node, NAMES[1:2], "cluster.set-totem")
+    make_backups(node, NAMES[1:2], "cluster.set-totem")
 
     backups = node / "var/lib/pvefleet/backups"
     assert (backups / NAMES[0] / "layout/zpool-status.txt").read_text() == "status -P rpool\n"
@@ -107,20 +109,24 @@ OLD = replace(NEW, name=NAMES[0])
         pytest.param(OLD, NEW, False, id="newer"),
     ],
 )
-def test_download_expires_only_if_the_new_one_has_all_of_it(new: Download, old: Download, expires: bool) -> None:
+def test_downloaded_backup_expires_only_if_a_newer_one_covers_all_its_contents(
+    new: Download, old: Download, expires: bool
+) -> None:
     assert expired_downloads(new, [old, new], 1) == ([old] if expires else [])
 
 
-def test_smaller_downloads_do_not_count_toward_keep() -> None:
+def test_downloaded_backups_with_less_content_do_not_count_toward_keep() -> None:
     assert expired_downloads(NEW, [OLD, replace(NEW, name=NAMES[1], with_secrets=False)], 2) == []
 
 
-def test_index_that_names_another_directory_is_ignored() -> None:
+def test_backup_index_that_names_a_file_in_another_directory_is_ignored() -> None:
     assert read_index(NEW.text.encode()) == NEW
     assert read_index(replace(NEW, files={"../pve01.tar.gz": "0"}).text.encode()) is None
 
 
-def test_keep_removes_downloads_only_after_a_complete_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keep_removes_old_downloads_only_after_a_complete_backup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     numbers = count()
     monkeypatch.setattr("pvefleet.recovery.backup.command.new_run_id", lambda _fleet: NAMES[next(numbers)])
     install(tmp_path / "pve01")
@@ -146,7 +152,7 @@ def test_keep_removes_downloads_only_after_a_complete_one(tmp_path: Path, monkey
         ("DELETE FROM tree WHERE inode != 0", "lacks the cluster's configuration"),
     ],
 )
-def test_backup_of_a_damaged_database_replaces_nothing(tmp_path: Path, damage: str, warning: str) -> None:
+def test_backup_of_a_damaged_database_does_not_expire_older_backups(tmp_path: Path, damage: str, warning: str) -> None:
     install(tmp_path / "pve01", extra=("corosync.conf",))
     (tmp_path / "pve01/etc/corosync/corosync.conf").write_text("totem {}")
     fleet, target = fleet_of(tmp_path, "pve01"), tmp_path / "downloads"
@@ -159,7 +165,7 @@ def test_backup_of_a_damaged_database_replaces_nothing(tmp_path: Path, damage: s
     assert (good.exit_code, report.exit_code) == (ExitCode.OK, ExitCode.WARNING)
     assert warning in report.nodes[0].warnings[0]
     assert (
-        make(tmp_path / "pve01", [])
+        make_backups(tmp_path / "pve01", [])
         == sorted(path.name for path in target.iterdir())
         == sorted((good.name, report.name))
     )
@@ -167,6 +173,6 @@ def test_backup_of_a_damaged_database_replaces_nothing(tmp_path: Path, damage: s
 
 
 @pytest.mark.parametrize("keep", ["0", "-1", "ten", "1.5"])
-def test_invalid_keep_is_refused(tmp_path: Path, keep: str) -> None:
+def test_backup_refuses_a_keep_value_that_is_not_a_positive_integer(tmp_path: Path, keep: str) -> None:
     with pytest.raises(UsageError, match="not a valid number"):
         backup(fleet_of(tmp_path, "pve01"), to="", with_secrets=False, keep=keep)
