@@ -1,4 +1,4 @@
-"""A stage on which the engine's scripts call the programs of :mod:`tests.advice.programs` and get their results."""
+"""An in-memory cluster on which the engine's scripts call the programs of :mod:`tests.advice.programs`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What systemd, corosync, pmxcfs and the QDevice make of the causes in a :class:`Model`."""
+"""How systemd, corosync, pmxcfs and the QDevice react to the faults in a :class:`Model`."""
 
 from __future__ import annotations
 

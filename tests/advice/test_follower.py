@@ -76,12 +76,12 @@ def advising(*steps: dict[str, str]) -> Callable[[], Reply]:
     return lambda: report(finding(*steps))
 
 
-def test_advice_that_changes_nothing_is_a_loop_and_prints_the_transcript() -> None:
+def test_advice_follower_reports_a_loop_with_a_transcript_if_the_advice_changes_nothing() -> None:
     with pytest.raises(Loop, match=r"(?s)GST-W-0004:104: a problem.*pve02# journalctl"):
         follow_advice(Scripted(advising(step("native", "journalctl"))), RUNNING)
 
 
-def test_two_problems_that_cause_each_other_are_a_loop() -> None:
+def test_advice_follower_reports_a_loop_if_two_problems_cause_each_other() -> None:
     cluster = Scripted(lambda: report(finding(step("native", "toggle"), subject=str(len(cluster.log) % 2))))
     with pytest.raises(Loop):
         follow_advice(cluster, RUNNING)
@@ -97,38 +97,38 @@ def test_two_problems_that_cause_each_other_are_a_loop() -> None:
     ],
     ids=["advises itself", "advises a report", "advises the status"],
 )
-def test_a_refusal_without_a_way_forward_fails(refusal: Reply) -> None:
+def test_advice_follower_fails_on_a_refusal_that_offers_no_usable_next_step(refusal: Reply) -> None:
     cluster = Scripted(advising(step("pvefleet", START)), replies={"guest.start 104 --plan": refusal, "guest.list": OK})
     with pytest.raises(NoWayForward):
         follow_advice(cluster, RUNNING)
 
 
-def test_an_ok_status_fails_while_a_guest_is_down() -> None:
+def test_advice_follower_fails_if_the_status_is_ok_while_a_guest_is_down() -> None:
     with pytest.raises(EarlyOk, match="VM 104 is stopped"):
         follow_advice(Scripted(lambda: OK), Scenario(guest_problems=lambda: ["VM 104 is stopped"]))
 
 
-def test_the_eleventh_command_is_not_run() -> None:
+def test_advice_follower_fails_if_the_repair_needs_more_than_ten_commands() -> None:
     steps = [step("native", f"step {number}") for number in range(1, MAX_COMMANDS + 2)]
     assert len(follow_advice(Scripted(advising(*steps[:-1]), "step 10"), RUNNING).commands) == 10
     with pytest.raises(TooManyCommands):
         follow_advice(Scripted(advising(*steps), "step 11"), RUNNING)
 
 
-def test_a_change_is_confirmed_with_the_text_of_its_plan() -> None:
+def test_advice_follower_confirms_a_change_with_the_text_from_its_plan() -> None:
     replies = {"guest.start 104 --plan": plan(confirmation="start 104")}
     cluster = Scripted(advising(step("pvefleet", START)), "guest.start 104 --yes --confirm 'start 104'", replies)
     assert follow_advice(cluster, RUNNING).commands == [START]
 
 
-def test_a_conditional_step_is_taken_only_if_its_condition_holds() -> None:
+def test_advice_follower_takes_a_conditional_step_only_if_its_condition_holds() -> None:
     status = advising(step("native", "repair", condition="If pve03 is confirmed down"))
     with pytest.raises(Loop):
         follow_advice(Scripted(status, "repair"), RUNNING)
     follow_advice(Scripted(status, "repair"), Scenario(lambda: [], conditions=["confirmed down"]))
 
 
-def test_a_manual_action_is_carried_out_only_when_a_step_asks_for_it() -> None:
+def test_advice_follower_performs_a_manual_action_only_when_a_step_asks_for_it() -> None:
     cluster = Scripted(advising(step("manual", text="Check the power supply.")), "cable")
     scenario = Scenario(lambda: [], manual_actions={"cable": lambda: cluster.log.append("cable")})
     with pytest.raises(Loop):
@@ -137,7 +137,7 @@ def test_a_manual_action_is_carried_out_only_when_a_step_asks_for_it() -> None:
     follow_advice(cluster, scenario)
 
 
-def test_a_risk_is_accepted_only_if_the_scenario_lists_it() -> None:
+def test_advice_follower_accepts_a_risk_only_if_the_scenario_lists_it() -> None:
     replies = {"guest.start 104 --plan": plan(finding(acceptable=True))}
     accepted = "guest.start 104 --accept GST-W-0004:104=checked --yes"
     cluster = Scripted(advising(step("pvefleet", START)), accepted, replies)
@@ -146,7 +146,7 @@ def test_a_risk_is_accepted_only_if_the_scenario_lists_it() -> None:
     follow_advice(cluster, Scenario(lambda: [], accepted_risks=["GST-W-0004"]))
 
 
-def test_reports_refusals_and_runs_lead_on() -> None:
+def test_advice_follower_takes_next_steps_from_reports_refusals_and_runs() -> None:
     replies = {
         "ha.status": report(finding(step("pvefleet", START))),
         "guest.start 104 --plan": plan(finding(step("pvefleet", "pvefleet guest.unlock 104"))),
@@ -156,10 +156,10 @@ def test_reports_refusals_and_runs_lead_on() -> None:
     assert len(follow_advice(cluster, RUNNING).commands) == 4
 
 
-def test_only_the_first_problem_is_followed_before_the_next_status() -> None:
+def test_advice_follower_handles_only_the_first_problem_before_the_next_status() -> None:
     cluster = Scripted(lambda: report(finding(step("native", "first")), finding(step("native", "second"))), "first")
     assert follow_advice(cluster, RUNNING).commands == ["pve02# first"]
 
 
-def test_a_reply_skips_the_progress_events() -> None:
+def test_advice_follower_skips_progress_events_when_it_parses_json_output() -> None:
     assert Reply.parse(0, '{"event": "begun"}\n{\n "exit_code": 0\n}\n', "").document == {"exit_code": 0}

@@ -81,14 +81,14 @@ def test_black_box_files_are_replaced_atomically_despite_a_leftover_temporary_fi
     # A power cut between creating the hard link and renaming it leaves this file behind.
     (box / "half").hardlink_to(box / "blackbox.zip")
 
-    def look(frame, _event, _argument):
+    def trace(frame, _event, _argument):
         if frame.f_code.co_filename != black_box_on_node.__file__:
             return None
         states.append(stored_files(box))
-        return look
+        return trace
 
     before = sys.gettrace()
-    sys.settrace(look)
+    sys.settrace(trace)
     try:
         keep(box, make_payload(b"two", "a"))
     finally:

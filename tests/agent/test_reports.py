@@ -70,7 +70,9 @@ def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box
         assert last_known.evidence == (
             "101 db: running; replication job 101-0 to pve03, last sync 2026-11-18T10:56:40Z",
         )
-    assert [guest.state for guest in list_guests(fleet, "@all").guests] == ["unknown"], "what was is not what is"
+    assert [guest.state for guest in list_guests(fleet, "@all").guests] == ["unknown"], (
+        "the last known state is not the current state"
+    )
 
 
 def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(world: ReplicationWorld) -> None:

@@ -130,7 +130,7 @@ def test_bundle_includes_french_translations_schemas_and_shell_completion(bundle
 
 def test_bundle_reports_a_usage_error_on_a_host_that_is_not_a_pve_node(bundle: Path) -> None:
     if Path("/usr/bin/pvecm").exists():
-        pytest.skip("this machine is a node")
+        pytest.skip("this host is a Proxmox VE node")
     code, out, err = run_bundle(bundle, "cluster.status")
 
     assert (code, out) == (2, "")

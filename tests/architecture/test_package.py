@@ -165,7 +165,7 @@ def test_missing_inventory_error_lists_the_searched_paths_and_suggests_discover(
     python: Path, foreign_directory: Path
 ) -> None:
     if Path("/etc/pvefleet/hosts.toml").exists():
-        pytest.skip("this machine has an inventory for everybody")
+        pytest.skip("this host has a system-wide inventory")
     code, out, err = run_command(
         python.with_name("pvefleet"), "cluster.status", cwd=foreign_directory, home=foreign_directory
     )

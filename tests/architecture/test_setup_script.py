@@ -27,22 +27,22 @@ LAB_TOOLS = ("mmdebstrap", "newuidmap", "nsenter", "ssh", "unshare")
 class Host:
     """A simulated host: a directory with a copy of the script in ``tree``, and ``bin`` as the only PATH entry."""
 
-    folder: Path
+    directory: Path
 
     @property
     def tree(self) -> Path:
-        return self.folder / "tree"
+        return self.directory / "tree"
 
     def has(self, *names: str) -> None:
         """Link the real programs into the PATH. A program that is not installed gets a stub that does nothing."""
         for name in names:
             if found := shutil.which(name):
-                (self.folder / "bin" / name).symlink_to(found)
+                (self.directory / "bin" / name).symlink_to(found)
             else:
                 self.stub(name, "")
 
     def stub(self, name: str, body: str) -> None:
-        path = self.folder / "bin" / name
+        path = self.directory / "bin" / name
         path.unlink(missing_ok=True)
         path.write_text(f"#!/bin/sh\n{body}\n")
         path.chmod(0o755)
@@ -61,15 +61,15 @@ case "$1" in
 -m) case "$2" in
     venv) mkdir -p "$4/bin"; cp "$0" "$4/bin/python"; touch "$4/pyvenv.cfg"
           echo "#!$PWD/$4/bin/python" >"$4/bin/pip" ;;
-    pip) echo "pip $*" >>"{self.folder}/log" ;;
+    pip) echo "pip $*" >>"{self.directory}/log" ;;
     esac ;;
 esac""",
         )
 
     def setup(self, *, root: bool, **variables: str) -> subprocess.CompletedProcess[str]:
-        argv = [str(self.folder / "bin/bash"), "setup/setup.sh"]
+        argv = [str(self.directory / "bin/bash"), "setup/setup.sh"]
         if root and os.geteuid() != 0:
-            pytest.skip("only root can see what root sees")
+            pytest.skip("this test requires root")
         if not root and os.geteuid() == 0:
             argv = [
                 shutil.which("setpriv") or "setpriv",
@@ -78,14 +78,14 @@ esac""",
                 "--clear-groups",
                 *argv,
             ]
-            for path in (self.folder, *self.folder.rglob("*")):
+            for path in (self.directory, *self.directory.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
-        env = {"PATH": str(self.folder / "bin"), "TMPDIR": str(self.folder), **variables}
+        env = {"PATH": str(self.directory / "bin"), "TMPDIR": str(self.directory), **variables}
         return subprocess.run(argv, cwd=self.tree, env=env, capture_output=True, text=True, timeout=HANGS, check=False)
 
     @property
     def log(self) -> list[str]:
-        path = self.folder / "log"
+        path = self.directory / "log"
         return path.read_text().splitlines() if path.exists() else []
 
 
@@ -135,7 +135,7 @@ def test_setup_prefers_the_system_python_if_it_is_new_enough_and_has_venv(
 
 
 def test_setup_on_macos_needs_no_gnu_tools_and_no_lab_packages(host: Host) -> None:
-    (host.folder / "bin/sha256sum").unlink()
+    (host.directory / "bin/sha256sum").unlink()
     host.has("cksum")
     host.python("3.13.5")
     first, second = (host.setup(root=False, OSTYPE="darwin24") for _ in range(2))
@@ -217,7 +217,7 @@ def test_setup_succeeds_for_a_non_root_user_and_lists_the_missing_lab_packages(h
 def test_setup_as_root_installs_the_missing_lab_packages(host: Host) -> None:
     host.has("ssh", "unshare", "nsenter")
     host.python("3.11.2")
-    host.stub("apt-get", f'echo "apt-get $*" >>"{host.folder}/log"')
+    host.stub("apt-get", f'echo "apt-get $*" >>"{host.directory}/log"')
     result = host.setup(root=True)
     assert result.returncode == 0, result.stderr
     assert [line for line in host.log if line.startswith("apt-get")] == [
@@ -228,8 +228,8 @@ def test_setup_as_root_installs_the_missing_lab_packages(host: Host) -> None:
 def test_setup_runs_apt_get_update_and_retries_if_the_installation_fails(host: Host) -> None:
     host.has("ssh", "unshare", "nsenter", "newuidmap")
     host.python("3.11.2")
-    fresh = host.folder / "fresh"
-    host.stub("apt-get", f'echo "$1" >>"{host.folder}/log"; [ "$1" = update ] && touch {fresh}; [ -e {fresh} ]')
+    fresh = host.directory / "fresh"
+    host.stub("apt-get", f'echo "$1" >>"{host.directory}/log"; [ "$1" = update ] && touch {fresh}; [ -e {fresh} ]')
     assert host.setup(root=True).returncode == 0
     assert host.log[:3] == ["install", "update", "install"]
 

@@ -1,4 +1,4 @@
-"""The history that a seed stands for: the guests, what is in progress, and what is killed when."""
+"""Derive a failure history from a seed: the guests, the operation in progress, and what is killed when."""
 
 from __future__ import annotations
 

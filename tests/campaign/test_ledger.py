@@ -17,7 +17,7 @@ def test_only_overlapping_instances_of_one_guest_are_a_double_run() -> None:
     assert list(double_runs(first | records("b", 11, 12) | records("c", 1, 12, "vm-201-disk-0"))) == []
 
 
-def test_a_loss_above_the_stated_maximum_is_reported() -> None:
+def test_campaign_reports_data_loss_above_the_stated_maximum() -> None:
     written, kept = records("a", 1, 30) | records("b", 40, 50), records("a", 1, 9) | records("b", 40, 50)
 
     assert list(understated_losses(written, Failover(200, 31, 20, kept))) == []

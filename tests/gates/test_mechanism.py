@@ -31,13 +31,13 @@ def changed(gates: Gates, **fields: Any) -> Gates:
     return {KEY: replace(gates[KEY], step=replace(gates[KEY].step, **fields))}
 
 
-def test_a_removed_check_lets_the_step_act(gates: Gates) -> None:
+def test_hazard_table_detects_a_check_that_was_removed_from_a_gate(gates: Gates) -> None:
     (problem,) = problems(changed(gates, gate=gates[KEY].step.gate[1:]), ROWS)
 
     assert problem.endswith("task_is_running pve01 guest-100: the step would act despite the fault")
 
 
-def test_a_new_check_needs_a_row_and_gets_a_suggestion(gates: Gates) -> None:
+def test_new_gate_check_needs_a_hazard_row_and_gets_a_suggested_one(gates: Gates) -> None:
     step = gates[KEY].step
     extended = changed(gates, gate=(*step.gate, all_links_connected), reads=step.reads | {BASE})
 
@@ -47,13 +47,13 @@ def test_a_new_check_needs_a_row_and_gets_a_suggestion(gates: Gates) -> None:
     assert list(problems(extended, [*ROWS, row])) == []
 
 
-def test_a_check_whose_section_is_not_read_fails(gates: Gates) -> None:
+def test_hazard_table_detects_a_gate_check_whose_fact_section_is_not_read(gates: Gates) -> None:
     found = problems(changed(gates, gate_reads=frozenset()), ROWS)
 
     assert any("also refuses without the last fault" in problem for problem in found)
 
 
-def test_a_false_claim_of_redundancy_fails(gates: Gates) -> None:
+def test_hazard_table_detects_a_gate_check_that_is_wrongly_declared_redundant(gates: Gates) -> None:
     first, second, *others = ROWS
     claim = replace(first, redundant_with=second.check)
 
@@ -75,7 +75,7 @@ def test_a_false_claim_of_redundancy_fails(gates: Gates) -> None:
         "def guard(step: Step): return dict(gate=(len,))\n    guard(len)\n    if option: guard(abs)",
     ],
 )
-def test_a_check_in_an_unreached_branch_is_reported(tmp_path: Path, body: str) -> None:
+def test_gate_check_in_a_branch_that_no_scenario_reaches_is_reported(tmp_path: Path, body: str) -> None:
     module = tmp_path / "steps.py"
     module.write_text(f"{IMPORTS}def build(option):\n    {body}\n")
     build, trace = runpy.run_path(str(module))["build"], Trace(str(tmp_path))

@@ -70,7 +70,7 @@ def lose_quorum(stage: DrainStage, survivor: str = "pve01") -> None:
     stage.world[survivor].pmxcfs = "read-only"
 
 
-def test_a_delay_holds_up_only_the_following_guests_of_its_node_within_one_order() -> None:
+def test_startup_delay_affects_only_later_guests_with_the_same_node_and_order() -> None:
     specs = ((100, "a", None, 0), (101, "a", 1, 9), (102, "a", 1, 0), (103, "b", 1, 0), (104, "b", 0, 0))
     chosen = [PowerGuest(vmid, "qemu", node, startup=Startup(order, up)) for vmid, node, order, up in specs]
 
@@ -166,7 +166,7 @@ def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_pa
 
 
 @pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda one: one.name)
-def test_a_command_that_exits_0_without_an_effect_fails(procedure: ChangePower, tmp_path: Path) -> None:
+def test_guest_power_command_that_exits_0_without_an_effect_fails(procedure: ChangePower, tmp_path: Path) -> None:
     stage = guests(tmp_path)
     stage.world.qemu_states[101] = "io-error"  # type: ignore[attr-defined]
     stage.effects = lambda *_: None
@@ -186,7 +186,9 @@ def test_a_stop_request_that_the_crm_drops_fails_without_a_long_wait(tmp_path: P
     ("build", "procedure"),
     [(guests, StartGuests("@all")), (guests, ResumeGuests("@all")), (stopped_guests, StopGuests("@all"))],
 )
-def test_guests_in_the_wanted_state_need_nothing(build: Any, procedure: ChangePower, tmp_path: Path) -> None:
+def test_guest_power_commands_have_nothing_to_do_for_guests_in_the_target_state(
+    build: Any, procedure: ChangePower, tmp_path: Path
+) -> None:
     report = plan(build(tmp_path), procedure)
 
     assert (report.steps, report.refusals, report.exit_code) == ((), (), ExitCode.OK)
@@ -265,7 +267,7 @@ OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str
 
 
 @pytest.mark.parametrize(("build", "spoil", "procedure", "code", "next_command"), OBSTACLES)
-def test_an_obstacle_refuses_the_guest_and_leads_to_its_fix(
+def test_guest_power_command_refuses_a_blocked_guest_and_names_the_fix(
     build: Any, spoil: Any, procedure: ChangePower, code: str, next_command: str, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)

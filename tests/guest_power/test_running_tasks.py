@@ -42,7 +42,7 @@ def run_task(stage: DrainStage, kind: str, vmid: int, *, age: int = 300) -> str:
         (stopped_guests, "qmstop", StartGuests("100")),
     ],
 )
-def test_a_running_task_refuses_the_command_until_it_is_ended(
+def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
     build: Any, kind: str, procedure: Any, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)

@@ -104,7 +104,9 @@ def choose(world: World, selector: str = "100,101") -> Choice:
     ],
     ids=["not recorded again", "recorded again", "two reboots", "two reboots, recorded again"],
 )
-def test_the_record_from_before_the_crash_is_kept(tmp_path: Path, crash: Record, later: list[Record]) -> None:
+def test_was_running_uses_the_black_box_record_from_before_the_crash(
+    tmp_path: Path, crash: Record, later: list[Record]
+) -> None:
     choice = choose(rebooted(tmp_path, [crash, *later]))
 
     assert choice.vmids == [100]
@@ -123,13 +125,13 @@ def test_a_guest_that_was_off_before_the_last_boot_is_not_started(tmp_path: Path
     assert choose(rebooted(tmp_path, records)).vmids == []
 
 
-def test_a_record_from_the_middle_of_a_node_shutdown_is_corrected(tmp_path: Path) -> None:
+def test_was_running_includes_guests_that_a_node_shutdown_stopped_before_the_record(tmp_path: Path) -> None:
     history = index(("stopall", "", 2050, 1950), ("qmshutdown", 101, 2049, 2020), ("qmshutdown", 100, 2019, 1951))
 
     assert choose(rebooted(tmp_path, [CRASH], history)).vmids == [100, 101]
 
 
-def test_a_node_shutdown_long_before_the_record_does_not_count(tmp_path: Path) -> None:
+def test_was_running_ignores_a_node_shutdown_long_before_the_record(tmp_path: Path) -> None:
     history = index(("stopall", "", 9050, 8950), ("qmshutdown", 101, 9049, 9020), ("startall", "", 8000, 7990))
 
     assert choose(rebooted(tmp_path, [CRASH], history)).vmids == [100]
@@ -145,7 +147,7 @@ def test_a_node_shutdown_long_before_the_record_does_not_count(tmp_path: Path) -
         ([("qmdestroy", 100, 300, 299), ("qmcreate", 100, 200, 199)], Skipped.REPLACED),
     ],
 )
-def test_a_guest_that_changed_after_the_record_is_skipped(
+def test_was_running_skips_a_guest_that_changed_after_the_record(
     tmp_path: Path, tasks: list[TaskRow], reason: Skipped
 ) -> None:
     choice = choose(rebooted(tmp_path, [CRASH], index(*tasks)))
@@ -190,7 +192,7 @@ def test_deleted_guests_and_stopped_ha_resources_are_named(tmp_path: Path) -> No
     assert (choice.vmids, choice.skipped) == ([100, 102], {Skipped.STOPPED: [103], Skipped.DELETED: [555]})
 
 
-def test_a_node_that_has_been_up_for_weeks_counts_only_on_request(tmp_path: Path) -> None:
+def test_was_running_includes_a_node_that_has_been_up_for_weeks_only_on_request(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [CRASH, Record("old", LONG, LONG + 60, (102,), "pve02")])
     world["pve02"].uptime = LONG
 
@@ -199,21 +201,23 @@ def test_a_node_that_has_been_up_for_weeks_counts_only_on_request(tmp_path: Path
 
 
 @pytest.mark.parametrize(("records", "extent"), [([CRASH], "rotated"), ([], "rotated"), ([CRASH], "garbage")])
-def test_an_incomplete_or_unreadable_history_refuses(tmp_path: Path, records: list[Record], extent: str) -> None:
+def test_was_running_is_refused_if_the_task_history_is_incomplete_or_unreadable(
+    tmp_path: Path, records: list[Record], extent: str
+) -> None:
     world = rebooted(tmp_path, records, index(("vzdump", "", 300, 299)), extent)
 
     with pytest.raises(Refused, match="on pve01: its task history"):
         start_guests(fleet_of(world), "", was_running=True)
 
 
-def test_an_unreadable_black_box_is_not_mistaken_for_none(tmp_path: Path) -> None:
+def test_unreadable_black_box_is_not_mistaken_for_a_missing_one(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [])
     world["pve03"].overrides["boot-records"] = (124, "", "")
 
     assert choose(world).unknown == {"pve01": "the black box on pve03 could not be read"}
 
 
-def test_a_cluster_shutdown_leads_to_cluster_start(tmp_path: Path) -> None:
+def test_was_running_after_a_cluster_shutdown_is_refused_with_a_hint_to_cluster_start(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [CRASH])
     world["pve01"].overrides["last-shutdown"] = (0, f"20261121-032104-0001 manual old {int(NOW) - 900}\n", "")
 
@@ -231,7 +235,9 @@ def test_a_cluster_shutdown_leads_to_cluster_start(tmp_path: Path) -> None:
         ([Record("old", 9, 900)], "", ""),
     ],
 )
-def test_the_plan_says_what_the_choice_rests_on(tmp_path: Path, records: list[Record], vmids: str, note: str) -> None:
+def test_was_running_plan_explains_how_the_guests_were_selected(
+    tmp_path: Path, records: list[Record], vmids: str, note: str
+) -> None:
     world = rebooted(tmp_path, records)
     procedure = start_guests(fleet_of(world), "", was_running=True)
 
@@ -274,7 +280,7 @@ def test_a_stopped_vm_that_is_being_backed_up_is_not_recorded_as_running(tmp_pat
     ],
     ids=["no record", "one crash", "second crash before the guests returned"],
 )
-def test_a_failover_starts_what_was_running(
+def test_failover_with_was_running_starts_only_the_guests_that_were_running(
     tmp_path: Path, records: list[Record], started: set[int], note: str
 ) -> None:
     wish = replace(failover.FAILOVER.wish, guests="100,101", start=StartPolicy.WAS_RUNNING)

@@ -1,4 +1,4 @@
-"""Four installations that people have, in memory, each with guests that need special handling."""
+"""In-memory models of four typical installations, each with guests that need special handling."""
 
 from __future__ import annotations
 

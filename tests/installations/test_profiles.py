@@ -151,7 +151,9 @@ def test_a_healthy_installation_gives_no_warning(profile: str, tmp_path: Path) -
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_command_works_or_gives_the_true_reason(profile: str, tmp_path: Path) -> None:
+def test_each_command_works_on_each_installation_profile_or_says_why_it_does_not_apply(
+    profile: str, tmp_path: Path
+) -> None:
     backend, unexpected = installed(tmp_path, PROFILES[profile]), {}
     backend.settings = '[clusters.lab.snapshots.daily]\nguests = "@all"\nkeep_daily = 7\n'
     for name, text in FILES.items():
@@ -177,7 +179,7 @@ def test_a_snapshot_of_a_linked_clone_can_be_deleted_or_restored(profile: str, t
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_rule_can_be_changed_where_a_guest_is_under_ha(profile: str, tmp_path: Path) -> None:
+def test_ha_rule_commands_work_on_each_installation_profile_that_has_ha_guests(profile: str, tmp_path: Path) -> None:
     backend = installed(tmp_path, PROFILES[profile])
     backend.pvefleet(["ha.add-rule", "near", "--guests", "100", "--prefer", "pve01", "--yes"])
 

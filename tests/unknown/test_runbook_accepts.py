@@ -14,7 +14,7 @@ from pvefleet.runbooks.execution_io_command import ClusterIO
 from pvefleet.runbooks.filled import FilledStep
 
 
-def test_only_accepted_timeouts_reach_the_commands_that_take_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runbook_passes_accepted_timeouts_only_to_commands_that_support_accept(monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[Sequence[str]] = []
     monkeypatch.setattr(ChildCommands, "run", lambda _self, _fleet, words: started.append(tuple(words)) or 0)
     options = ChangeOptions(accept=("RBK-W-0001=slow", "OUT-W-0004=slow"))

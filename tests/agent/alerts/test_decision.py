@@ -46,7 +46,7 @@ def alerted(world: World, agent: Watcher) -> Watcher:
     return agent
 
 
-def test_a_healthy_cluster_sends_nothing_and_is_checked_every_five_minutes(agent: Watcher) -> None:
+def test_healthy_cluster_sends_no_alert_and_is_checked_every_five_minutes(agent: Watcher) -> None:
     assert agent.settle() == []
     assert (agent.state.tracked, agent.next_check) == ({}, CHECK_INTERVAL)
 
@@ -68,7 +68,7 @@ def test_a_warning_must_persist_longer_than_a_critical_finding(world: World, age
     assert agent.check(1) == [("firing", "LNK-W-0001", "pve02/link1")]
 
 
-def test_a_finding_that_disappears_between_checks_starts_again(world: World, agent: Watcher) -> None:
+def test_alert_delay_restarts_if_the_finding_disappears_between_checks(world: World, agent: Watcher) -> None:
     for _ in range(3):
         world.kill("pve02")
         agent.check(15)
@@ -97,7 +97,7 @@ def test_an_alert_is_resolved_once_after_it_has_stayed_absent(world: World, aler
     assert alerted.settle() == []
 
 
-def test_a_brief_recovery_sends_nothing(world: World, alerted: Watcher) -> None:
+def test_brief_recovery_does_not_resolve_a_firing_alert(world: World, alerted: Watcher) -> None:
     revive(world, "pve02")
     alerted.check(30)
     world.kill("pve02")
@@ -128,7 +128,7 @@ def test_a_clock_jump_neither_hastens_nor_delays_an_alert(world: World, agent: W
     assert agent.events[0].since <= agent.events[0].at
 
 
-def test_a_reboot_of_all_nodes_repeats_nothing_and_time_goes_on(world: World, alerted: Watcher) -> None:
+def test_alert_is_not_repeated_after_all_nodes_reboot_and_can_still_be_resolved(world: World, alerted: Watcher) -> None:
     alerted.boot, alerted.seconds = "second", 0.0
     assert alerted.settle() == []
 
@@ -136,7 +136,9 @@ def test_a_reboot_of_all_nodes_repeats_nothing_and_time_goes_on(world: World, al
     assert alerted.settle() == [BACK]
 
 
-def test_a_check_that_a_newer_one_has_overtaken_changes_nothing(world: World, agent: Watcher) -> None:
+def test_alert_check_with_older_facts_than_the_last_check_leaves_the_state_unchanged(
+    world: World, agent: Watcher
+) -> None:
     overtaken = agent.snapshot()
     world.kill("pve02")
     agent.check(5)
@@ -185,13 +187,13 @@ def test_one_fault_on_several_nodes_is_one_alert_until_its_first_node_recovers()
     assert agent.settle() == [("firing", "NOD-E-0001", "pve03"), BACK]
 
 
-def test_no_two_causes_explain_each_other() -> None:
+def test_no_two_alert_causes_are_each_treated_as_a_consequence_of_the_other() -> None:
     causes = [Located(kind_by_code(code).finding("pve02", ""), frozenset({"pve02"})) for code in CAUSE_CODES]
 
     assert not any(explains(a, b, cause_age=0) and explains(b, a, cause_age=0) for a in causes for b in causes)
 
 
-def test_a_finding_that_gets_worse_is_not_resolved(agent: Watcher) -> None:
+def test_alert_is_not_resolved_when_its_finding_gets_worse(agent: Watcher) -> None:
     agent.raised = [REPLICATION_FAILED.finding("100-0", "failed once")]
     agent.settle()
     agent.raised = [REPLICATION_KEEPS_FAILING.finding("100-0", "failed three times")]
@@ -283,7 +285,7 @@ def test_a_waiver_does_not_resolve_an_alert(alerted: Watcher) -> None:
     assert alerted.settle() == []
 
 
-def test_any_finding_can_be_raised(agent: Watcher) -> None:
+def test_finding_that_the_agent_raises_itself_fires_and_resolves_an_alert(agent: Watcher) -> None:
     agent.raised = [RUN_IN_PROGRESS.finding("start", "waiting for the other nodes")]
     assert agent.settle() == [("firing", RUN_IN_PROGRESS, "start")]
 
@@ -301,7 +303,7 @@ def test_a_node_that_has_just_booted_alone_waits_for_its_network(world: World, a
     assert agent.check(10) == [("firing", "QUO-E-0001", "lab")]
 
 
-def test_a_node_that_returns_with_an_old_state_repeats_nothing(world: World, alerted: Watcher) -> None:
+def test_node_that_returns_with_an_old_alert_state_repeats_no_alert(world: World, alerted: Watcher) -> None:
     old = replace(alerted.state, generation=1000)
     revive(world, "pve02")
     assert alerted.settle() == [BACK]
@@ -323,7 +325,7 @@ def test_the_alerts_of_both_sides_of_a_partition_are_resolved_once() -> None:
     assert sorted(majority.settle()) == [BACK, ("resolved", "QUO-E-0001", "lab")]
 
 
-def test_a_partition_has_two_sides_and_one_heartbeat_even_if_ssh_crosses_it(world: World) -> None:
+def test_only_the_majority_of_a_partition_sends_heartbeats_although_ssh_still_works(world: World) -> None:
     world["pve03"].part = 1
     facts = world.facts()
 
@@ -331,7 +333,7 @@ def test_a_partition_has_two_sides_and_one_heartbeat_even_if_ssh_crosses_it(worl
     assert [is_cluster_readable(facts, name) for name in world.nodes] == [True, True, False]
 
 
-def test_a_node_without_corosync_is_no_side_of_its_own(world: World) -> None:
+def test_node_with_stopped_corosync_does_not_count_as_a_partition_for_alerts(world: World) -> None:
     world["pve03"].corosync = "stopped"
 
     assert side_of(world.facts(), "pve03") == ("pve01", "pve02", "pve03")
@@ -354,7 +356,7 @@ def test_a_node_that_can_read_only_itself_sends_no_heartbeat(world: World) -> No
     ],
     ids=["retrying", "delivered", "courier died", "being sent", "courier crashed"],
 )
-def test_an_undelivered_message_is_taken_over_only_from_a_failed_courier(
+def test_undelivered_alert_is_taken_over_only_if_its_sending_node_has_failed(
     world: World,
     agent: Watcher,
     is_queued: bool,
@@ -377,7 +379,7 @@ def test_an_undelivered_message_is_taken_over_only_from_a_failed_courier(
     assert bool(second.state.in_flight) is is_kept
 
 
-def test_a_damaged_state_is_rejected(alerted: Watcher) -> None:
+def test_damaged_alert_state_is_rejected_by_its_parser(alerted: Watcher) -> None:
     line = serialize_state(alerted.state)
     damaged = ["", "\0" * 100, "{}", line[:-20], line.replace('"sent":1', '"sent":2')]
 

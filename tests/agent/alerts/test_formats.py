@@ -1,4 +1,4 @@
-"""What an alert says, and how each chat service receives it."""
+"""The text of an alert, and its format for each chat service."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_message_lists_a_second_disk_of_the_same_node_and_its_guests() -> None
     assert message.endswith("\nAffected guests: 102, 1000\nFix: Replace it\nAlso: disk sdb on pve02 is dead")
 
 
-def test_long_evidence_displaces_neither_the_guests_nor_the_fix() -> None:
+def test_long_evidence_displaces_neither_the_guests_nor_the_fix_from_an_alert() -> None:
     evidence = (*["I/O error " * 100] * 50, "serial: Z1", "guests at risk: 101")
     agent = Watcher(World(3), raised=[replace(FINDING, evidence=evidence, affected=("101", "pve-ha-lrm"))])
     agent.settle()
@@ -80,7 +80,7 @@ def test_text_from_the_cluster_is_not_markup_in_the_default_body(key: str, text:
     assert len(shown.split("\n")) == 5
 
 
-def test_a_command_in_inline_code_can_be_pasted() -> None:
+def test_command_in_an_alerts_inline_code_can_be_pasted() -> None:
     assert "\n`Fix: rm /a/* && sync`\n" in document_with("rm /a/* && sync")["text"]
 
 
@@ -140,7 +140,9 @@ def test_telegram_gets_one_preformatted_block(text: str) -> None:
         ("telegram", "400", "HTTP 400 Bad Request: check chat_id, and that the bot is in that chat"),
     ],
 )
-def test_a_test_alert_uses_the_format(tmp_path: Path, body_format: str, response: str, note: str) -> None:
+def test_a_test_alert_uses_the_configured_webhook_format(
+    tmp_path: Path, body_format: str, response: str, note: str
+) -> None:
     with local_receiver() as receiver:
         receiver.respond(response)
         target, chosen = HttpTarget(receiver.webhook_url, timeout=HANGS), WebhookFormat(body_format)
@@ -153,7 +155,7 @@ def test_a_test_alert_uses_the_format(tmp_path: Path, body_format: str, response
     assert CANARY not in (tmp_path / "webhook.status").read_text()
 
 
-def test_the_examples_in_the_manual_are_valid(tmp_path: Path) -> None:
+def test_alert_settings_examples_in_the_manual_are_valid(tmp_path: Path) -> None:
     manual = (Path(__file__).parents[3] / "docs/monitoring.md").read_text()
     (file := tmp_path / "alerts.toml").touch(0o600)
     formats = set()

@@ -70,7 +70,7 @@ def test_a_test_alert_goes_to_the_recipients_in_the_settings(root: Path) -> None
         "\udcff",
     ],
 )
-def test_text_from_the_cluster_cannot_add_a_header(text: str) -> None:
+def test_text_from_the_cluster_cannot_add_a_header_to_an_alert_mail(text: str) -> None:
     finding = replace(FINDING, message=text, subject=text, evidence=(text,))
     document = event_document(replace(EVENT, cluster=text, node=text, finding=finding))
 

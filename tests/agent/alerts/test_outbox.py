@@ -110,7 +110,7 @@ def test_a_clock_that_is_set_back_does_not_postpone_the_retry(node: Node) -> Non
     assert node.outbox.flush()[0].delivered == 1
 
 
-def test_a_failing_channel_does_not_hold_up_the_other(node: Node) -> None:
+def test_failing_alert_channel_does_not_delay_the_other_channel(node: Node) -> None:
     node.settings = replace(node.settings, command=Hook(("/bin/false",), HANGS))
     node.outbox.enqueue(events("a"))
 

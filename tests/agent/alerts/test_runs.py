@@ -67,19 +67,19 @@ def test_lost_quorum_is_expected_only_if_the_rebooted_node_alone_is_missing() ->
     assert Watcher(three, announcements=rebooting()).settle() == [("firing", "QUO-E-0001", "lab")]
 
 
-def test_the_silence_ends_with_the_timeout_of_the_step(agent: Watcher) -> None:
+def test_run_stops_silencing_alerts_when_the_timeout_of_its_step_expires(agent: Watcher) -> None:
     agent.announcements = rebooting(age=20, seconds=15)
 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
 
 
-def test_the_newest_copy_of_the_announcement_counts(agent: Watcher) -> None:
+def test_only_the_newest_copy_of_a_runs_announcement_silences_alerts(agent: Watcher) -> None:
     agent.announcements = [AnnouncementCopy(RUN, 9, Announcement(2, 1, ())), *rebooting()]
 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
 
 
-def test_an_announcement_from_the_future_silences_nothing(agent: Watcher) -> None:
+def test_run_announcement_dated_in_the_future_silences_no_alert(agent: Watcher) -> None:
     agent.announcements = rebooting(age=-3600)
 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
@@ -103,7 +103,7 @@ def test_a_live_run_with_an_idle_journal_is_no_alert(agent: Watcher, age: int, a
     assert agent.settle() == []
 
 
-def test_only_lingering_expectations_outlive_their_run() -> None:
+def test_expected_finding_stays_silenced_after_its_run_only_with_outlive_run() -> None:
     agent = Watcher(World(3), raised=[LINK_FLAPPED.finding("pve01-pve02/link1", "flapped")])
     lingering = Announced((LINK_FLAPPED,), "pve02", 3600, outlive_run=True)
     agent.announcements = [AnnouncementCopy(RUN, 600, Announcement(1, 9, (lingering,)))]
@@ -114,7 +114,7 @@ def test_only_lingering_expectations_outlive_their_run() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"epoch": 1}', '{"epoch": 1, "number": 1, "expected": [], "new": 1}'])
-def test_a_damaged_announcement_is_ignored(text: str) -> None:
+def test_damaged_run_announcement_is_ignored_by_the_alert_check(text: str) -> None:
     assert read_announcement(text) is None
 
 
@@ -164,7 +164,7 @@ def start(stage: Stage, procedure: Any, at_moment: Callable[[int], None] | None 
 
 
 @pytest.mark.slow
-def test_every_finding_of_a_reboot_is_expected(tmp_path: Path) -> None:
+def test_reboot_run_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
     watched = Watched(stage, Watcher(stage.world))
 
@@ -174,7 +174,7 @@ def test_every_finding_of_a_reboot_is_expected(tmp_path: Path) -> None:
     assert watched.silenced >= {"NOD-E-0001 pve02", "HAV-W-0009 pve02"}
 
 
-def test_every_finding_of_a_corosync_restart_is_expected(tmp_path: Path) -> None:
+def test_corosync_restart_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), restarts)
     watched = Watched(stage, Watcher(stage.world))
 

@@ -31,7 +31,7 @@ def receiver() -> Iterator[Receiver]:
         yield receiver
 
 
-def test_the_body_has_the_text_fields_of_chat_services_and_none_that_they_define_differently() -> None:
+def test_webhook_body_has_the_chat_text_fields_and_no_fields_with_conflicting_meanings() -> None:
     assert DOCUMENT["title"] == "[CRITICAL] prod: pve02 is unreachable"
     assert DOCUMENT["message"] == "NOD-E-0001, reported by pve01 at 2027-01-15T08:00:00Z\nFix: Check pve02"
     assert DOCUMENT["text"] == DOCUMENT["content"] == f"{DOCUMENT['title']}\n{DOCUMENT['message']}"
@@ -76,14 +76,14 @@ def test_a_login_in_the_url_becomes_basic_authentication(receiver: Receiver) -> 
         ("garbage", "the response is not valid HTTP"),
     ],
 )
-def test_an_error_does_not_quote_the_response(receiver: Receiver, response: str, error: str) -> None:
+def test_webhook_error_does_not_quote_the_response(receiver: Receiver, response: str, error: str) -> None:
     receiver.respond(response)
 
     assert send_http(HttpTarget(receiver.webhook_url, timeout=HANGS), DOCUMENT).error == error
     assert len(receiver.requests()) == 1
 
 
-def test_a_closed_port_is_one_line() -> None:
+def test_webhook_to_a_closed_port_fails_with_a_one_line_error() -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         target = HttpTarget(f"http://127.0.0.1:{closed.getsockname()[1]}/{CANARY}", timeout=HANGS)
@@ -91,7 +91,7 @@ def test_a_closed_port_is_one_line() -> None:
         assert send_http(target, None).error == "connection failed: Connection refused"
 
 
-def test_the_timeout_covers_a_response_that_trickles(receiver: Receiver) -> None:
+def test_webhook_timeout_also_applies_to_a_response_that_arrives_slowly(receiver: Receiver) -> None:
     receiver.respond("trickle")
 
     assert send_http(HttpTarget(receiver.webhook_url, timeout=0.3), DOCUMENT).error == "no response within 0.3 s"
@@ -110,7 +110,9 @@ def test_tls_needs_a_trusted_certificate_for_the_host_name(tmp_path: Path) -> No
         assert send_http(trusted, DOCUMENT) == Attempt()
 
 
-def test_a_command_gets_the_document_and_a_clean_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alert_command_gets_the_alert_document_and_a_clean_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("WEBHOOK_URL", CANARY)
 
     assert run_hook(Hook(("/bin/sh", "-c", f"cd {tmp_path}; cat >input; env >env"), HANGS), DOCUMENT) == Attempt()
@@ -120,14 +122,14 @@ def test_a_command_gets_the_document_and_a_clean_environment(tmp_path: Path, mon
     assert CANARY not in (tmp_path / "env").read_text()
 
 
-def test_the_error_of_a_command_has_neither_its_arguments_nor_its_output() -> None:
+def test_error_of_an_alert_command_reveals_neither_its_arguments_nor_its_output() -> None:
     failed = run_hook(Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 7"), HANGS), DOCUMENT)
 
     assert failed == Attempt("/bin/sh exited with code 7", output=CANARY, exit_code=7)
     assert run_hook(Hook(("/missing", CANARY)), DOCUMENT).error == "cannot run /missing: No such file or directory"
 
 
-def test_a_hanging_command_is_killed_with_its_children(tmp_path: Path) -> None:
+def test_hanging_alert_command_is_killed_with_its_children(tmp_path: Path) -> None:
     script = f"trap '' TERM; sleep 60 & echo $! >{tmp_path}/child; wait"
 
     attempt = run_hook(Hook(("/bin/sh", "-c", script), 1), DOCUMENT)

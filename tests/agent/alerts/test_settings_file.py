@@ -35,7 +35,7 @@ def read(directory: Path, text: str, clusters: tuple[str, ...] = ("prod",), mode
     return read_settings_file(file, "prod", clusters, Environment({"PING": f"{URL}/ping"}, False))
 
 
-def test_every_setting_reaches_the_node_but_no_private_key_does(tmp_path: Path) -> None:
+def test_every_alert_setting_is_copied_to_the_node_but_no_private_key_is(tmp_path: Path) -> None:
     write_self_signed(tmp_path / "ca.pem")
     text = f"""
         [heartbeat]
@@ -93,7 +93,7 @@ def test_format_1_is_written_unchanged_so_that_a_node_keeps_its_delivery_history
     assert serialize_settings(settings) == released.read_bytes()
 
 
-def test_a_plan_runs_no_command_from_the_file(tmp_path: Path) -> None:
+def test_install_plan_runs_no_command_from_alerts_toml(tmp_path: Path) -> None:
     (file := tmp_path / "alerts.toml").touch(0o600)
     file.write_text(f'heartbeat.url.command = ["touch", "{tmp_path}/ran"]')
 
@@ -117,7 +117,7 @@ def test_each_of_several_clusters_needs_its_own_heartbeat(tmp_path: Path) -> Non
         read(tmp_path, f'[heartbeat]\nurl = "{URL}"', ("prod", "test"))
 
 
-def test_a_file_that_other_users_can_read_is_refused(tmp_path: Path) -> None:
+def test_alerts_toml_that_other_users_can_read_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="other users can access"):
         read(tmp_path, WEBHOOK, mode=0o640)
 
@@ -161,7 +161,7 @@ def test_a_file_that_other_users_can_read_is_refused(tmp_path: Path) -> None:
         ('mail.to = "root"\nmail.from = "root\\nBcc: x"', "mail.from contains an invalid mail address"),
     ],
 )
-def test_an_error_names_the_cause_but_no_secret(tmp_path: Path, text: str, reason: str) -> None:
+def test_error_in_alerts_toml_names_the_cause_but_no_secret(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(UsageError) as raised:
         read(tmp_path, text)
 
@@ -171,7 +171,7 @@ def test_an_error_names_the_cause_but_no_secret(tmp_path: Path, text: str, reaso
 
 
 @pytest.mark.parametrize(("text", "reason"), [(f'{{"{URL}', "damaged"), ('{"format": 3}', "newer version")])
-def test_unusable_settings_on_a_node_are_an_error(tmp_path: Path, text: str, reason: str) -> None:
+def test_unusable_alert_settings_on_a_node_are_an_error(tmp_path: Path, text: str, reason: str) -> None:
     (file := tmp_path / "settings.json").write_text(text)
 
     with pytest.raises(UsageError, match=reason):
@@ -185,7 +185,9 @@ def test_unusable_settings_on_a_node_are_an_error(tmp_path: Path, text: str, rea
         (None, "", "alerts: none, unlike other nodes, because alerts.toml is not on this host"),
     ],
 )
-def test_the_plan_names_channels_that_a_node_will_lack(alerts: AlertSettings | None, installed: str, text: str) -> None:
+def test_install_plan_names_the_alert_channels_that_a_node_will_lack(
+    alerts: AlertSettings | None, installed: str, text: str
+) -> None:
     assert describe_configuration(AgentConfiguration(alerts), installed, others_alert=True) == text
 
 

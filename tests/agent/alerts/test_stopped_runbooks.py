@@ -54,5 +54,5 @@ def test_a_killed_runbook_is_an_alert_an_hour_after_the_timeout_of_its_step(tmp_
     assert [finding.code for finding in stopped_runbook_findings([late], has_open_run=False)] == ["RUN-W-0004"]
 
 
-def test_a_journal_that_is_older_than_a_week_is_ignored(tmp_path: Path) -> None:
+def test_runbook_journal_older_than_a_week_raises_no_alert(tmp_path: Path) -> None:
     assert read_copy(tmp_path, "", "stuck", age=8 * 24 * HOUR) == []

@@ -39,7 +39,7 @@ def without_numbers(lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_the_check_predicts_whether_pmxcfs_starts(fault: str, tmp_path: Path) -> None:
+def test_database_check_predicts_whether_pmxcfs_starts(fault: str, tmp_path: Path) -> None:
     copy = check_database(Host.install(tmp_path, fault).database.read_bytes())
 
     assert copy.defects
@@ -47,7 +47,9 @@ def test_the_check_predicts_whether_pmxcfs_starts(fault: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_the_lab_refuses_the_same_databases_with_the_same_messages(fault: str, tmp_path: Path) -> None:
+def test_emulated_pmxcfs_refuses_the_same_databases_as_the_real_one_with_the_same_messages(
+    fault: str, tmp_path: Path
+) -> None:
     database = Host.install(tmp_path, fault).database
     if fault not in REFUSED:
         load(database)
@@ -59,7 +61,7 @@ def test_the_lab_refuses_the_same_databases_with_the_same_messages(fault: str, t
 
 
 @pytest.mark.parametrize("fault", REFUSED)
-def test_status_names_the_database_for_each_genuine_message(fault: str) -> None:
+def test_status_blames_the_database_for_each_real_pmxcfs_corruption_message(fault: str) -> None:
     world = World()
     world[NODE].pmxcfs = "stopped"
     lines = ["systemd[1]: Starting pve-cluster.service", *(f"pmxcfs[9]: {line}" for line in GENUINE[fault][1])]
@@ -87,7 +89,7 @@ def test_an_inconsistency_that_is_only_in_the_wal_is_found(tmp_path: Path) -> No
     assert [defect.kind for defect in check_files(files).defects] == ["unknown-type"]
 
 
-def test_a_torn_last_transaction_is_normal_but_damage_before_later_ones_is_not(tmp_path: Path) -> None:
+def test_torn_last_wal_transaction_is_normal_but_damage_before_later_ones_is_not(tmp_path: Path) -> None:
     writes = [f"UPDATE tree SET data = x'0{number}' WHERE name = 'storage.cfg'" for number in range(3)]
     files = with_wal(Host.install(tmp_path).database, *writes)
 
@@ -109,7 +111,7 @@ def test_rows_are_salvaged_from_the_wal_if_sqlite_cannot_open_the_file(tmp_path:
     }
 
 
-def test_leaves_below_a_lost_root_page_are_salvaged(tmp_path: Path) -> None:
+def test_sqlite_leaf_pages_below_a_lost_root_page_are_salvaged(tmp_path: Path) -> None:
     content = Host.install(tmp_path).database.read_bytes()
 
     copy = check_database(content[:4096] + bytes(4096) + content[8192:])
@@ -117,7 +119,7 @@ def test_leaves_below_a_lost_root_page_are_salvaged(tmp_path: Path) -> None:
     assert (copy.stops_pmxcfs, copy.is_complete, set(copy.files)) == (True, False, set(plain_files(FILES)))
 
 
-def test_random_damage_never_crashes_the_check(tmp_path: Path) -> None:
+def test_random_damage_never_crashes_the_database_check(tmp_path: Path) -> None:
     original, chance = Host.install(tmp_path).database.read_bytes(), random.Random(1)
     for _ in range(150):
         content = bytearray(original)
@@ -127,7 +129,7 @@ def test_random_damage_never_crashes_the_check(tmp_path: Path) -> None:
         check_database(bytes(content))
 
 
-def test_the_check_changes_no_file_and_reports_no_content(tmp_path: Path) -> None:
+def test_database_check_changes_no_file_and_reports_no_file_content(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "duplicate-file")
     host.database.with_name("config.db-wal").write_bytes(b"x" * 5000)
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
@@ -148,7 +150,7 @@ def test_the_check_changes_no_file_and_reports_no_content(tmp_path: Path) -> Non
         ("no-name", "stops-pmxcfs", ["CDB-E-0001"], 5),
     ],
 )
-def test_the_report_has_one_finding_per_damaged_node(
+def test_check_db_reports_one_finding_per_damaged_node(
     fault: str, result: str, codes: list[str], exit_code: int, tmp_path: Path
 ) -> None:
     report = database_report(staged(tmp_path, fault).world.facts(DATABASE_CHECK), [])
@@ -167,7 +169,7 @@ def test_a_database_that_cannot_be_read_is_unknown() -> None:
     assert (report.nodes[0].result, report.exit_code) == ("unknown", 4)
 
 
-def test_the_report_says_which_backups_are_usable(tmp_path: Path) -> None:
+def test_check_db_reports_which_backups_are_usable(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.host.back_up("20261101-000000-aaaa", FILES, at=1_790_000_000)
     stage.host.back_up("20261102-000000-bbbb", FILES, authkey="b" * 64, at=1_790_000_001)

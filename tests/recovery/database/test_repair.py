@@ -113,7 +113,7 @@ def test_guests_that_only_the_damaged_database_has_are_a_risk(tmp_path: Path) ->
     assert (finding.code, finding.evidence) == ("CDB-W-0009", ("guests that only the damaged database has: 200",))
 
 
-def test_a_copy_is_repaired_only_if_all_peers_are_confirmed_down(tmp_path: Path) -> None:
+def test_repair_db_uses_a_repaired_copy_only_if_all_peers_are_confirmed_down(tmp_path: Path) -> None:
     stage = alone(tmp_path)
     planned = plan(stage, None, "CDB-W-0009")
     assert (planned.premise.method, planned.report.confirmation) == ("copy", "repair pve02")
@@ -154,7 +154,7 @@ def test_an_armed_watchdog_is_released_or_refuses_the_repair(tmp_path: Path) -> 
     assert run(stage, plan(stage)).state is RunState.DONE
 
 
-def test_a_member_needs_corosync(tmp_path: Path) -> None:
+def test_repair_db_is_refused_on_a_cluster_member_without_running_corosync(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.world[NODE].corosync = "stopped"
     assert codes(plan(stage)) == ["CDB-E-0005"]
@@ -192,7 +192,7 @@ def test_a_running_guest_that_would_lose_its_configuration_is_a_risk(tmp_path: P
     assert evidence == ("guest 100 is running on pve02, but will have no configuration",)
 
 
-def test_a_backup_of_another_cluster_is_refused(tmp_path: Path) -> None:
+def test_repair_db_refuses_a_backup_of_another_cluster(tmp_path: Path) -> None:
     stage = alone(tmp_path)
     other = stage.host.back_up(BACKUP, {**FILES, "pve-root-ca.pem": b"other CA"}, authkey="b" * 64)
     without_authkey = DatabaseBackup("/backups/pve02.tar.gz", check_database((other / "config.db").read_bytes()))
@@ -203,7 +203,7 @@ def test_a_backup_of_another_cluster_is_refused(tmp_path: Path) -> None:
     assert codes(plan(stage, SourceRequest(backup="20250101"))) == ["CDB-E-0007"]
 
 
-def test_a_standalone_node_can_use_the_dump_of_a_join(tmp_path: Path) -> None:
+def test_repair_db_on_a_standalone_node_can_use_the_database_dump_from_a_cluster_join(tmp_path: Path) -> None:
     stage = staged(tmp_path, "empty", clustered=False)
     assert codes(plan(stage)) == ["CDB-E-0007"]
 

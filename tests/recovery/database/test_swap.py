@@ -57,7 +57,7 @@ def execute(host: Host, statements: str) -> None:
 
 
 @pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault != "empty"])
-def test_a_repaired_copy_loads_and_never_has_a_higher_version(fault: str, tmp_path: Path) -> None:
+def test_repaired_database_loads_and_never_has_a_higher_version(fault: str, tmp_path: Path) -> None:
     host = Host.install(tmp_path)
     # Some faults are a write of their own, and one lowers the version.
     highest = load(host.database).version + 1
@@ -77,7 +77,7 @@ def test_a_repaired_copy_loads_and_never_has_a_higher_version(fault: str, tmp_pa
     assert host.active == HA_UNITS | {"pve-cluster"}
 
 
-def test_the_later_duplicate_wins_and_the_other_is_kept(tmp_path: Path) -> None:
+def test_database_repair_keeps_the_later_duplicate_and_moves_the_other_to_lost_and_found(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "duplicate-file")
     execute(host, "UPDATE tree SET data = x'4e' WHERE inode = (SELECT max(inode) FROM tree)")
 
@@ -88,7 +88,7 @@ def test_the_later_duplicate_wins_and_the_other_is_kept(tmp_path: Path) -> None:
     assert (loser.name.partition("-")[2], loser.read_bytes()) == ("storage.cfg", FILES["storage.cfg"])
 
 
-def test_guests_of_an_unknown_owner_are_set_aside(tmp_path: Path) -> None:
+def test_database_repair_moves_guests_without_an_owner_node_to_lost_and_found(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "missing-directory")
     execute(host, "DELETE FROM tree WHERE inode = (SELECT parent FROM tree WHERE name = '101.conf')")
 
@@ -100,7 +100,7 @@ def test_guests_of_an_unknown_owner_are_set_aside(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("fault", ["bad-page", "empty"])
-def test_a_running_pmxcfs_supplies_what_the_disk_has_lost(fault: str, tmp_path: Path) -> None:
+def test_database_repair_recovers_lost_files_from_the_memory_of_a_running_pmxcfs(fault: str, tmp_path: Path) -> None:
     host = Host.install(tmp_path)
     host.start_pmxcfs()
     host.watchdog.mkdir()
@@ -132,7 +132,7 @@ def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
     assert files_in(host.database) == plain_files(FILES)
 
 
-def test_the_copy_from_memory_wins_against_the_blank_database_of_a_reboot(
+def test_resumed_repair_prefers_the_saved_pmxcfs_memory_to_a_blank_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = Host.install(tmp_path)
@@ -163,14 +163,16 @@ def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(t
         host.carry_out(order_for(host)._replace(needs_memory=True))
 
 
-def test_nothing_is_stopped_if_reading_etc_pve_times_out(tmp_path: Path) -> None:
+def test_database_repair_stops_no_service_if_reading_etc_pve_times_out(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "bad-page")
 
     with pytest.raises(Unchanged, match="unknown whether pmxcfs is running"):
         swap_program.Swap(order_for(host), tmp_path, lambda *_, **__: (False, swap_program.TIMED_OUT)).repair()
 
 
-def test_nothing_is_stopped_on_a_nearly_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_repair_stops_no_service_on_a_nearly_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host = Host.install(tmp_path, "bad-page")
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=100_000))
 
@@ -256,7 +258,7 @@ def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", ["copy", "peers"])
-def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
+def test_database_swap_killed_at_any_write_leaves_no_mixed_files_and_can_be_resumed(
     method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = files_program.write_durably
@@ -291,7 +293,7 @@ def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
     assert kill_at > 6
 
 
-def test_the_modules_of_the_program_define_no_name_twice() -> None:
+def test_modules_of_the_database_swap_program_define_no_name_twice() -> None:
     """They share one namespace on the node."""
     module = ast.parse(program_source(getsource(files_program), getsource(swap_program)))
     names = [node.name for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
@@ -342,7 +344,7 @@ def test_a_node_without_corosync_conf_does_not_get_an_empty_database(tmp_path: P
 @pytest.mark.parametrize(
     ("change", "reason"), [({"backup_version": 1}, "backup differs"), ({"node": "pve09"}, "no directory")]
 )
-def test_a_wrong_backup_is_not_installed(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
+def test_database_repair_does_not_install_a_wrong_backup(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
     host = running_host(tmp_path)
     order = order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES))
 
@@ -503,7 +505,9 @@ def test_a_saved_file_and_its_new_directories_survive_a_power_loss(
     assert synced == [b"data", ["config.db"], ["original"], ["repair"]]
 
 
-def test_a_native_command_reports_success_failure_or_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_swap_program_reports_success_failure_or_timeout_of_a_native_command(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     assert swap_program.run_native("echo", "active", seconds=HANGS) == (True, "active")
     assert swap_program.run_native("false", seconds=HANGS) == (False, "")
     monkeypatch.setattr("subprocess.run", Mock(side_effect=subprocess.TimeoutExpired("true", 1)))
@@ -518,7 +522,7 @@ def test_a_native_command_reports_success_failure_or_a_timeout(monkeypatch: pyte
         ("copy", "repair", OSError, 1),
     ],
 )
-def test_the_entry_point_reports_the_outcome_and_turns_sigterm_into_an_error(
+def test_database_swap_program_reports_its_outcome_and_turns_sigterm_into_an_error(
     monkeypatch: pytest.MonkeyPatch, method: str, action: str, error: type[Exception] | None, status: int
 ) -> None:
     swap, system, handlers = Mock(repair=Mock(side_effect=error)), Mock(), {}
@@ -535,7 +539,9 @@ def test_the_entry_point_reports_the_outcome_and_turns_sigterm_into_an_error(
         handlers[signal.SIGTERM](signal.SIGTERM, None)
 
 
-def test_the_space_needed_grows_with_the_database(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disk_space_required_for_a_repair_grows_with_the_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host = running_host(tmp_path, "low-version")
     execute(host, "UPDATE tree SET data = zeroblob(500000) WHERE name = 'storage.cfg'")
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=4_000_000))
@@ -543,7 +549,7 @@ def test_the_space_needed_grows_with_the_database(tmp_path: Path, monkeypatch: p
     assert_refused_with_pmxcfs_running(host, order_for(host), "MiB of free space")
 
 
-def test_the_chosen_backup_wins_against_a_running_pmxcfs(tmp_path: Path) -> None:
+def test_database_repair_prefers_the_chosen_backup_to_the_memory_of_a_running_pmxcfs(tmp_path: Path) -> None:
     host, files = running_host(tmp_path, "empty"), {**FILES, "storage.cfg": b"from the backup"}
 
     host.carry_out(order_for(host, "backup", host.back_up("20261101-000000-aaaa", files)))

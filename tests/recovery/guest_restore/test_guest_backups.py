@@ -74,7 +74,7 @@ def test_a_selector_also_matches_deleted_guests(world: RestorePointWorld, select
     assert [guest.vmid for guest in listed(world, selector).guests] == vmids
 
 
-def test_named_nodes_limit_the_list_to_what_they_can_read(world: RestorePointWorld) -> None:
+def test_guest_backups_with_named_nodes_lists_only_what_those_nodes_can_read(world: RestorePointWorld) -> None:
     assert {volid.partition(":")[0] for volid in listed(world, "@all", "pve02").names} == {"pbs"}
 
 
@@ -110,7 +110,7 @@ def test_an_offline_storage_is_unknown_and_not_empty(world: RestorePointWorld) -
     assert "storage pbs could not be listed" in error.value.hint
 
 
-def test_a_dead_node_may_have_further_backups(world: RestorePointWorld) -> None:
+def test_backup_list_is_marked_incomplete_if_a_node_is_dead(world: RestorePointWorld) -> None:
     world.kill("pve03")
 
     report = listed(world)
@@ -177,7 +177,7 @@ def test_a_backup_server_is_listed_once_unless_that_listing_fails(
     assert guest.backups[0].nodes == ("pve01", "pve02", "pve03")[lister_fails:]
 
 
-def test_the_heading_names_the_zone_of_the_times(world: RestorePointWorld) -> None:
+def test_backup_list_heading_names_the_time_zone(world: RestorePointWorld) -> None:
     try:
         with pytest.MonkeyPatch.context() as monkeypatch:
             monkeypatch.setenv("TZ", "JST-9")

@@ -66,7 +66,7 @@ def test_a_rule_that_does_not_forbid_the_vmid_blocks_nothing(option: str) -> Non
     assert not plan(with_rules(with_vm(), option, "101\n"), "101").report.refusals
 
 
-def test_rules_that_cannot_be_read_are_reported_as_unknown_and_block_nothing() -> None:
+def test_unreadable_vmid_rules_are_reported_as_unknown_and_block_no_restore() -> None:
     world = backed_up_world()
     world.vm(150, "pve02", CONFIG.replace("101", "150"))
     world.backup(150)
@@ -110,7 +110,9 @@ def test_a_restore_test_needs_a_vmid_in_the_enforced_range(as_id: int | None, co
         ),
     ],
 )
-def test_the_source_reads_the_rules(tmp_path: Path, files: dict[str, str], next_unused: int) -> None:
+def test_vmid_rules_read_from_etc_pve_determine_the_next_unused_vmid(
+    tmp_path: Path, files: dict[str, str], next_unused: int
+) -> None:
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
@@ -121,7 +123,7 @@ def test_the_source_reads_the_rules(tmp_path: Path, files: dict[str, str], next_
     assert rules.next_unused(100) == next_unused
 
 
-def test_a_placeholder_may_have_an_identity_and_a_pending_one() -> None:
+def test_restore_placeholder_config_is_recognized_with_a_uid_and_a_pending_uid() -> None:
     assert is_placeholder(f"lock: create\nmemory: 128\n{UID}\n[PENDING]\n{OTHER_UID}")
     assert not is_placeholder(CONFIG + UID)
 

@@ -24,7 +24,7 @@ CAPTURES = sorted((Path(__file__).parents[2] / "fixtures/qemu-10.0/qmrestore").g
         ("rescan volumes...", "rescan volumes..."),
     ],
 )
-def test_progress_has_the_bytes_the_rate_and_the_remaining_time(line: str, shown: str) -> None:
+def test_restore_progress_shows_the_bytes_the_rate_and_the_remaining_time(line: str, shown: str) -> None:
     assert describe_progress(line) == shown
 
 

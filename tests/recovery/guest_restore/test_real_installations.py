@@ -55,7 +55,7 @@ def test_a_held_guest_is_not_reset_if_a_disk_may_have_survived(storage: str, lis
 
 
 @pytest.mark.parametrize("replicate", ["", "replicate=0,"])
-def test_one_surviving_zfs_disk_blocks_the_reset(replicate: str) -> None:
+def test_one_surviving_zfs_disk_blocks_the_reset_of_a_held_guest(replicate: str) -> None:
     world = with_vm(TWO_DISKS.format("local-zfs").replace("size", f"{replicate}size"))
     held_by_node_restore(world, 101)
     assert not plan(world, "@all", held=True).report.refusals
@@ -118,21 +118,21 @@ class ServerWorld(RestoreWorld):
         return 0, "".join(blocks), ""
 
 
-def test_the_copy_on_the_storage_of_the_backup_job_is_preferred() -> None:
+def test_restore_prefers_the_backup_copy_on_the_storage_of_the_backup_job() -> None:
     row = rows(plan(ServerWorld(), "101"))[101]
 
     assert (row.backup, row.why) == (ServerWorld.volid("pbs"), "the backup also exists on storage pbs-offsite")
 
 
 @pytest.mark.parametrize("fault", [{"verification": {"state": "failed"}}, {"encrypted": "ab:cd"}])
-def test_a_usable_copy_is_preferred(fault: dict[str, Any]) -> None:
+def test_restore_uses_the_offsite_backup_copy_if_the_primary_copy_is_unusable(fault: dict[str, Any]) -> None:
     world = ServerWorld()
     world.copies["pbs"] = fault
 
     assert rows(plan(world, "101"))[101].backup == world.volid("pbs-offsite")
 
 
-def test_an_unreadable_copy_leads_to_the_other_copy() -> None:
+def test_refusal_for_an_unreadable_backup_suggests_its_copy_on_another_storage() -> None:
     world = ServerWorld()
     world.archives[world.volid("pbs")] = None
 
@@ -141,7 +141,7 @@ def test_an_unreadable_copy_leads_to_the_other_copy() -> None:
     assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs-offsite')}")
 
 
-def test_a_different_key_is_never_overwritten() -> None:
+def test_advice_for_a_backup_with_another_key_never_overwrites_the_storages_key() -> None:
     world = ServerWorld()
     world.copies, world.keys = {"pbs": {"encrypted": "ab:cd"}}, {"pbs": "ef:01"}
 

@@ -103,7 +103,7 @@ BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any
 
 
 @pytest.mark.parametrize("case", BAD_INPUTS)
-def test_bad_input_is_refused_with_one_finding(case: str) -> None:
+def test_guest_restore_refuses_each_bad_input_with_one_finding(case: str) -> None:
     code, spoil, options = BAD_INPUTS[case]
     world = damaged_world()
     spoil(world)
@@ -115,7 +115,7 @@ def test_bad_input_is_refused_with_one_finding(case: str) -> None:
     assert {objection(finding) for finding in report.findings} == {""}
 
 
-def test_every_blocking_finding_has_a_bad_input() -> None:
+def test_every_blocking_restore_finding_is_covered_by_a_bad_input_case() -> None:
     blocking = {kind for kind in kinds_in(guest_restore) if "-E-" in kind or kind.acceptable}
 
     assert {code for code, _, _ in BAD_INPUTS.values()} == blocking
@@ -164,7 +164,7 @@ def test_an_unreadable_backup_offers_the_previous_one() -> None:
     )
 
 
-def test_archive_selects_an_older_backup() -> None:
+def test_archive_option_restores_an_older_backup() -> None:
     world = damaged_world()
     older = world.backup(101, age=2 * HOUR)
 
@@ -192,7 +192,7 @@ def test_deleted_guests_are_restored_only_if_named() -> None:
     assert everything.report.confirmation == "reset to backup"
 
 
-def test_held_selects_nothing_on_a_healthy_cluster() -> None:
+def test_restore_with_the_held_option_has_nothing_to_do_if_no_guest_is_held() -> None:
     report = plan(damaged_world(), "@all", held=True).report
 
     assert (report.refusals, report.steps, report.idle) == ((), (), "no selected guest is held")
@@ -278,7 +278,7 @@ def test_thin_storage_needs_only_the_size_of_the_backup() -> None:
     assert "exceed the free space" in rows(plan(world, "101", storage="local-lvm"))[101].why
 
 
-def test_a_copy_gets_new_mac_addresses_and_is_started_only_on_request() -> None:
+def test_guest_restored_as_a_copy_gets_new_mac_addresses_and_starts_only_on_request() -> None:
     world = damaged_world()
     world["pve02"].vms[101] = "running"
 

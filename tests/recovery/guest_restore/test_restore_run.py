@@ -97,7 +97,7 @@ def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
     [(100, True), (101, True), (102, True), (102, False)],
     ids=["with volumes", "held", "deleted", "deleted and not verified"],
 )
-def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: bool) -> None:
+def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: bool) -> None:
     world = damaged_world()
     newest = world.backup(vmid, age=60)
     stage = staged(tmp_path, world)
@@ -219,7 +219,9 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("key", [KEY, "20261122000000"], ids=["retry", "new run"])
-def test_a_later_run_tells_the_volume_of_an_interrupted_restore_from_the_original(tmp_path: Path, key: str) -> None:
+def test_later_run_distinguishes_the_volume_of_an_interrupted_restore_from_the_original(
+    tmp_path: Path, key: str
+) -> None:
     stage = staged(tmp_path)
     procedure = stage.restores.restore("100")
     interrupt_next_restore(stage)
@@ -306,7 +308,7 @@ def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path
 
 
 @pytest.mark.slow
-def test_a_thick_original_releases_its_reservation_until_it_is_put_back(tmp_path: Path) -> None:
+def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it_again(tmp_path: Path) -> None:
     world = damaged_world()
     world.pools.volume("pve02", "vm-100-disk-0", reservation=4096)
     stage = staged(tmp_path, world)

@@ -75,7 +75,9 @@ def test_a_running_guest_is_tested_on_its_own_node_with_the_memory_reserve() -> 
     ],
     ids=["guest", "HA resource", "replication job"],
 )
-def test_a_used_id_is_skipped_or_refused(occupy: Callable[[RestoreWorld], None]) -> None:
+def test_restore_test_skips_a_used_vmid_and_refuses_it_if_explicitly_requested(
+    occupy: Callable[[RestoreWorld], None],
+) -> None:
     world = backed_up_world()
     occupy(world)
 
@@ -84,7 +86,7 @@ def test_a_used_id_is_skipped_or_refused(occupy: Callable[[RestoreWorld], None])
     assert (codes(refused), refused.report.exit_code) == (["GRS-E-0005"], 3)
 
 
-def test_ids_with_backups_jobs_or_leftover_volumes_are_not_spare() -> None:
+def test_restore_test_avoids_vmids_with_backups_jobs_or_leftover_volumes() -> None:
     world = with_restore_point()
     world.add_backup("pbs", 1000100)
     world["pve02"].overrides["volumes"] = (0, "storage\tnas\tnfs\nname\t1000101/vm-1000101-disk-0.raw\nwhole\n", "")
@@ -98,12 +100,12 @@ def test_ids_with_backups_jobs_or_leftover_volumes_are_not_spare() -> None:
 
 
 @pytest.mark.parametrize(("options", "timeout"), [({"start": Start.NONE}, 300), ({"parallel": 4}, 300), ({}, 0)])
-def test_options_that_do_not_apply_are_rejected(options: dict[str, Any], timeout: int) -> None:
+def test_restore_test_rejects_options_that_do_not_apply_to_it(options: dict[str, Any], timeout: int) -> None:
     with pytest.raises(UsageError):
         restore_test(fleet_of(with_restore_point()), RestoreOptions("100", **options), timeout)
 
 
-def test_a_node_without_spare_memory_is_avoided_or_refused() -> None:
+def test_restore_test_avoids_or_refuses_a_node_without_spare_memory() -> None:
     world = backed_up_world()
     world["pve01"].memory = 3 * GIB
 
@@ -146,7 +148,7 @@ def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> 
     assert "--net2 name=eth2 " in " ".join(plan(world, "300").premise.tests[0].restore_argv)
 
 
-def test_a_template_is_skipped() -> None:
+def test_restore_test_skips_a_template() -> None:
     world = backed_up_world()
     world.backup(100, "name: vm100\n" + vm_config(100, "template: 1\n"), age=60)
 
@@ -155,7 +157,7 @@ def test_a_template_is_skipped() -> None:
     assert (codes(planned), [test.vmid for test in planned.premise.tests]) == (["GRT-I-0005"], [101])
 
 
-def test_a_record_of_a_newer_format_is_not_overwritten() -> None:
+def test_restore_test_does_not_overwrite_a_record_of_a_newer_format() -> None:
     world = backed_up_world()
     record(world, {100: []}, version=2)
 
@@ -163,7 +165,7 @@ def test_a_record_of_a_newer_format_is_not_overwritten() -> None:
         plan(world)
 
 
-def test_a_failed_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
+def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.failing.add(100)
 
@@ -217,7 +219,7 @@ def drill(*tests: dict[str, Any], version: int = 1) -> DrillReport:
     return predict_recovery(world.facts(*DRILL_SECTIONS), "pve01", Objectives(), {})
 
 
-def test_the_drill_shows_the_measured_time_and_its_date(capsys: pytest.CaptureFixture[str]) -> None:
+def test_drill_shows_the_time_and_date_of_a_measured_restore_test(capsys: pytest.CaptureFixture[str]) -> None:
     report = drill(result(), result("aborted"))
     present(report)
 
@@ -227,7 +229,7 @@ def test_the_drill_shows_the_measured_time_and_its_date(capsys: pytest.CaptureFi
     assert all("42 s, 2026-11-21" in text for text in (capsys.readouterr().out, drill_page(report)))
 
 
-def test_a_failed_test_outdates_an_earlier_proof() -> None:
+def test_drill_discards_an_earlier_measured_time_after_a_failed_restore_test() -> None:
     report = drill(result(), result("failed"))
 
     (guest,), (finding,) = report.guests, report.findings
@@ -241,7 +243,9 @@ def test_a_failed_test_outdates_an_earlier_proof() -> None:
     [(result(identity=["uuid=other"]), 1), (result(), 2), (result(ended="x"), 1), (result(ended=1e99), 1)],
     ids=["reused VMID", "newer format", "damaged", "out of range"],
 )
-def test_the_drill_ignores_a_record_that_it_cannot_attribute(test: dict[str, Any], version: int) -> None:
+def test_drill_ignores_a_restore_test_record_that_it_cannot_attribute_to_the_guest(
+    test: dict[str, Any], version: int
+) -> None:
     (guest,) = drill(test, version=version).guests
 
     assert (guest.restore_test, guest.measured) == (None, False)
@@ -268,7 +272,9 @@ def test_other_commands_leave_out_a_test_guest_but_not_its_clone() -> None:
 @pytest.mark.parametrize(
     ("problem", "timer", "warns"), [("", "active", False), ("locked", "active", True), ("", "inactive", True)]
 )
-def test_the_status_warns_only_if_the_cleanup_is_stuck(problem: str, timer: str, warns: bool) -> None:
+def test_status_warns_about_a_restore_test_guest_only_if_its_cleanup_is_stuck(
+    problem: str, timer: str, warns: bool
+) -> None:
     world = backed_up_world()
     state = {"plan": {"token": TOKEN, "vmid": 100, "test_id": 1000100}, "started": True, "progress": ""}
     world["pve01"].overrides["active-restore-test"] = (0, f"{json.dumps(state | {'problem': problem})}\n{timer}\n", "")

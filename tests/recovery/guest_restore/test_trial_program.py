@@ -211,7 +211,7 @@ def is_clean(host: FakeHost) -> bool:
     return not (host.config.exists() or host.folder.exists() or host.pve.running) and host.pve.volumes == {ORIGINAL}
 
 
-def test_a_passed_test_starts_only_the_isolated_guest_and_records_the_time(tmp_path: Path) -> None:
+def test_passed_restore_test_starts_only_the_isolated_guest_and_records_the_time(tmp_path: Path) -> None:
     host = armed_host(tmp_path)
 
     assert main(host, "test", PLAN.token) == 0
@@ -240,7 +240,7 @@ def test_a_container_loses_mounts_devices_and_raw_lxc_options_except_its_id_map(
 @pytest.mark.parametrize(
     ("value", "enabled"), [("1", True), ("type=isa,enabled=1", True), ("0,fstrim_cloned_disks=1", False)]
 )
-def test_the_guest_agent_counts_only_if_it_is_enabled(value: str, enabled: bool) -> None:
+def test_restore_test_requires_the_guest_agent_only_if_it_is_enabled(value: str, enabled: bool) -> None:
     assert has_guest_agent(f"agent: {value}\n") is enabled
 
 
@@ -255,7 +255,7 @@ def test_the_guest_agent_counts_only_if_it_is_enabled(value: str, enabled: bool)
         ({"free_memory": 2**29}, "aborted", "needs 1.0 GiB of free memory", 0),
     ],
 )
-def test_a_test_that_does_not_pass_is_recorded_and_its_guest_is_removed(
+def test_restore_test_that_does_not_pass_is_recorded_and_its_guest_is_removed(
     tmp_path: Path, settings: dict[str, Any], outcome: str, reason: str, starts: int
 ) -> None:
     host = armed_host(tmp_path, **settings)
@@ -277,7 +277,7 @@ def test_a_truncated_archive_fails_the_test_before_a_guest_is_created(tmp_path: 
     assert is_clean(host)
 
 
-def test_the_record_keeps_the_newest_test_of_each_outcome(tmp_path: Path) -> None:
+def test_restore_test_record_keeps_the_newest_test_of_each_outcome(tmp_path: Path) -> None:
     host = armed_host(tmp_path)
     for answers in (False, True, False):
         host.pve.agent_answers = answers
@@ -315,7 +315,7 @@ def test_the_timer_cleans_up_after_a_kill_at_any_point(tmp_path: Path) -> None:
     assert point > 20
 
 
-def test_the_timer_does_nothing_while_the_test_runs_or_is_about_to_start(tmp_path: Path) -> None:
+def test_cleanup_timer_does_nothing_while_the_restore_test_runs_or_is_about_to_start(tmp_path: Path) -> None:
     waiting, running = armed_host(tmp_path), killed_host(tmp_path, MARKER)
     running.pause(86400)
 
@@ -332,7 +332,7 @@ def test_the_timer_does_nothing_while_the_test_runs_or_is_about_to_start(tmp_pat
     [f"memory: 512\nscsi0: {OWN}\n", f"#{marker(1000101, 'def456')}\nscsi0: {OWN}\n", "memory: 128\n"],
     ids=["no marker", "marker of another run", "later placeholder"],
 )
-def test_the_timer_spares_a_guest_that_is_not_of_this_run_and_removes_itself(tmp_path: Path, config: str) -> None:
+def test_cleanup_timer_spares_a_guest_that_is_not_from_its_run_and_removes_itself(tmp_path: Path, config: str) -> None:
     host = killed_host(tmp_path, MARKER)
     host.pause(600)
     host.write_config(config)
@@ -355,7 +355,7 @@ def test_the_timer_waits_for_a_native_restore_that_has_outlived_the_test(tmp_pat
     assert is_clean(host)
 
 
-def test_the_timer_waits_for_a_backup_of_the_test_guest(tmp_path: Path) -> None:
+def test_cleanup_timer_waits_for_a_backup_of_the_restore_test_guest(tmp_path: Path) -> None:
     host = killed_host(tmp_path, "serial0: socket")
     host.write_config(f"{ISOLATED_VM}lock: backup\n")
 
@@ -373,7 +373,7 @@ def test_volumes_that_had_the_spare_id_before_abort_the_test_and_are_kept(tmp_pa
     assert (host.tests[-1]["outcome"], host.pve.volumes, host.config.exists()) == ("aborted", {OWN}, False)
 
 
-def test_a_native_command_reports_its_error_or_its_timeout(tmp_path: Path) -> None:
+def test_restore_test_program_reports_the_error_or_timeout_of_a_native_command(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     host = Host(tmp_path, tmp_path, "unit", tmp_path)
 
@@ -383,7 +383,7 @@ def test_a_native_command_reports_its_error_or_its_timeout(tmp_path: Path) -> No
         host.run(("sleep", "60"), -1)
 
 
-def test_the_program_archive_needs_only_the_standard_library(tmp_path: Path) -> None:
+def test_restore_test_program_needs_only_the_standard_library(tmp_path: Path) -> None:
     (tmp_path / "program.zip").write_bytes(program_archive())
     load = "import sys; sys.path.insert(0, 'program.zip'); import pvefleet.recovery.guest_restore.trial_program"
 
@@ -391,7 +391,7 @@ def test_the_program_archive_needs_only_the_standard_library(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])
-def test_a_test_runs_only_once_and_only_for_the_run_that_armed_it(tmp_path: Path, problem: str) -> None:
+def test_restore_test_runs_only_once_and_only_for_the_run_that_armed_it(tmp_path: Path, problem: str) -> None:
     host = armed_host(tmp_path)
     host.save(TrialState(PLAN, started=problem == "already started"))
     if problem == "not armed":
@@ -422,7 +422,9 @@ def test_a_guest_without_the_marker_is_not_stripped_or_started(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("failing", ["perl", "pvesm"])
-def test_an_unreadable_storage_aborts_the_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str) -> None:
+def test_unreadable_storage_aborts_the_restore_test(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
     host, native = armed_host(tmp_path), FakeHost.native
 
     def run(host: FakeHost, argv: list[str]) -> str:
@@ -437,7 +439,7 @@ def test_an_unreadable_storage_aborts_the_test(tmp_path: Path, monkeypatch: pyte
     assert is_clean(host)
 
 
-def test_nothing_is_restored_unless_the_timer_would_know_about_it(
+def test_restore_test_restores_nothing_unless_the_cleanup_timer_can_find_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = armed_host(tmp_path)
@@ -461,7 +463,7 @@ def test_the_kernel_kills_the_test_vm_first_if_memory_runs_out(tmp_path: Path) -
     assert (tmp_path / "proc/50/oom_score_adj").read_text() == "1000"
 
 
-def test_the_guest_agent_gets_its_whole_timeout(tmp_path: Path) -> None:
+def test_restore_test_waits_the_full_timeout_for_the_guest_agent(tmp_path: Path) -> None:
     host = armed_host(tmp_path, agent_answers=False)
 
     main(host, "test", PLAN.token)
@@ -481,7 +483,7 @@ def test_a_half_restored_guest_is_unmounted_before_its_volumes_are_freed(
     assert host.pve.commands.index(f"umount -R {mount}") < host.pve.commands.index(f"pvesm free {OWN}")
 
 
-def test_a_finished_test_removes_its_timer(tmp_path: Path) -> None:
+def test_finished_restore_test_removes_its_cleanup_timer(tmp_path: Path) -> None:
     host, units = armed_host(tmp_path), tmp_path / "etc/systemd/system"
     units.mkdir(parents=True)
     for name in ("unit.timer", "unit.service", "other.service"):
@@ -502,7 +504,7 @@ def test_a_display_is_kept_unless_it_uses_the_gpu_of_the_node(display: str, is_k
     assert (display in isolated_config(f"vga: {display}\n", PLAN, ())) is is_kept
 
 
-def test_a_vmid_is_free_only_if_pmxcfs_says_so(tmp_path: Path) -> None:
+def test_restore_test_treats_a_vmid_as_free_only_if_pmxcfs_confirms_it(tmp_path: Path) -> None:
     host = Host(tmp_path, tmp_path, "unit", tmp_path)
     (tmp_path / "etc/pve").mkdir(parents=True)
     with pytest.raises(FileNotFoundError):
@@ -513,7 +515,9 @@ def test_a_vmid_is_free_only_if_pmxcfs_says_so(tmp_path: Path) -> None:
     assert (host.owner(101), host.owner(102)) == ("pve02", "")
 
 
-def test_a_running_command_stores_a_durable_heartbeat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_test_stores_a_durable_heartbeat_while_a_command_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host, state = armed_host(tmp_path), TrialState(PLAN)
     (tmp_path / "run").mkdir()
     monkeypatch.setattr("subprocess.Popen", Mock(return_value=Mock(poll=Mock(side_effect=[None, 0]), returncode=0)))

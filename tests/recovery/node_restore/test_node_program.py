@@ -146,7 +146,7 @@ def test_join_gives_the_node_the_name_that_owns_its_guests(node: Node, hosts: ob
     assert node.commands.index("hostname pve05") < node.commands.index("systemctl start pve-cluster")
 
 
-def test_only_guests_that_no_node_has_are_created(node: Node) -> None:
+def test_node_restore_creates_only_the_guests_that_no_node_has(node: Node) -> None:
     paths = [f"nodes/pve02/qemu-server/{vmid}.conf" for vmid in (100, 101, 102)] + ["nodes/pve05/lxc/103.conf"]
     node.stage(guests=dict.fromkeys(paths, encoded("restored")))
     node.write(f"etc/pve/{GUEST}", "current")
@@ -256,7 +256,9 @@ def test_data_file_systems_are_added_once_and_mounted(node: Node, monkeypatch: p
         ({"zfs list": ""}, 1, "its datasets could not be listed"),
     ],
 )
-def test_an_import_that_fails_is_not_forced(node: Node, errors: dict[str, str], imports: int, problem: str) -> None:
+def test_node_restore_does_not_force_a_pool_import_that_has_failed(
+    node: Node, errors: dict[str, str], imports: int, problem: str
+) -> None:
     node.stage(pools=["tank"])
     node.errors = {"zpool list": "no such pool", **errors}
 
@@ -287,11 +289,13 @@ def test_a_pool_is_mounted_if_the_program_died_after_importing_it(node: Node, is
     assert node.program.state["stages"] == ["storage"]
 
 
-def test_a_failed_command_returns_its_status_and_error() -> None:
+def test_node_restore_program_returns_the_status_and_error_of_a_failed_command() -> None:
     assert run_program("sh", "-c", "echo error >&2; exit 3") == (3, "error")
 
 
-def test_a_stage_runs_under_the_lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_restore_program_holds_its_lock_file_while_a_stage_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     directory, calls = tmp_path / DIRECTORY, []
 
     def stage(*arguments: bytes) -> None:

@@ -158,7 +158,9 @@ def test_a_response_at_an_old_address_outweighs_the_operator_statement(world: Re
     assert refusals(world, procedure) == [f"EVD-E-0001:{NODE}"]
 
 
-def test_other_hardware_needs_the_nics_and_the_statement_that_the_old_server_is_off(world: RebuildWorld) -> None:
+def test_restore_to_other_hardware_needs_the_nics_and_a_statement_that_the_old_server_is_off(
+    world: RebuildWorld,
+) -> None:
     backup, nics = backup_of(world, hosts={NODE: host_files({}, nodeid=9)}), {"eno0": "eth0", "eno1": "eth1"}
 
     assert refusals(world, restoring(backup)) == [f"NRS-E-0004:{NODE}", f"NRS-E-0007:{NODE}"]
@@ -259,7 +261,7 @@ def test_an_empty_standalone_node_that_made_the_backup_is_not_mistaken_for_a_fre
     assert f"NRS-E-0001:{NODE}" in refusals(world, restoring(backup))
 
 
-def test_a_fresh_host_needs_a_backup_and_an_unreachable_one_a_trusted_key(world: RebuildWorld) -> None:
+def test_node_restore_is_refused_without_a_backup_or_with_a_changed_host_key(world: RebuildWorld) -> None:
     with pytest.raises(UsageError, match="a backup is required"):
         planned(world, RestoreNode(NODE))
     world[NODE].unreachable = UnreachableReason.HOST_KEY_CHANGED

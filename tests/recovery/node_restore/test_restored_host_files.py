@@ -39,7 +39,7 @@ def test_only_data_mounts_with_a_stable_source_are_restored_and_they_cannot_stop
     assert "etc/fstab" in selection.review_files(host)
 
 
-def test_boot_settings_and_half_a_key_pair_are_never_applied() -> None:
+def test_node_restore_never_applies_boot_settings_or_an_incomplete_key_pair() -> None:
     unsafe = ("etc/hostid", "etc/fstab", "etc/kernel/cmdline", "etc/kernel/proxmox-boot-uuids", "etc/default/grub")
     unsafe += ("etc/modprobe.d/vfio.conf", "etc/ssh/sshd_config", "etc/ssh/ssh_host_rsa_key.pub")
     safe = ("etc/vzdump.conf", "etc/ssh/ssh_host_ed25519_key", "etc/ssh/ssh_host_ed25519_key.pub")

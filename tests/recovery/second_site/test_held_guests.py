@@ -18,7 +18,7 @@ from tests.support.standby import OFF, OTHER_UUID, codes, restored_without_start
 from tests.support.world import NOW
 
 
-def test_a_later_start_needs_the_same_evidence() -> None:
+def test_starting_a_held_guest_later_needs_evidence_that_the_source_cluster_is_off() -> None:
     standby = restored_without_start()
     assert typed(standby, "guest.start 100").refusals == ("SBY-E-0005:prod",)
     standby.other.lose()
@@ -37,14 +37,14 @@ def test_a_start_is_refused_if_hosts_toml_lacks_the_other_cluster() -> None:
     assert typed(standby, "guest.start 100").refusals == ("SBY-E-0001:prod",)
 
 
-def test_a_start_is_refused_if_the_holds_are_unknown() -> None:
+def test_guest_start_is_refused_if_it_is_unknown_which_guests_are_held() -> None:
     standby = restored_without_start()
     standby.answer_all("held-guests", "", 124)
 
     assert typed(standby, "guest.start 100").refusals
 
 
-def test_the_standbys_own_guest_starts_while_the_source_is_silent() -> None:
+def test_standby_clusters_own_guest_starts_while_the_source_is_unresponsive() -> None:
     standby = restored_without_start()
     standby.add_guest(300, vm_of(300), status="stopped")
     standby.other.lose()
@@ -71,7 +71,7 @@ def test_an_original_is_outdated_once_the_standby_has_run_the_guest() -> None:
     assert typed(standby.other, "guest.start 100").refusals == ("SBY-W-0010:dr",)
 
 
-def test_an_unnamed_guest_with_the_same_vmid_is_not_the_counterpart() -> None:
+def test_unrelated_guest_with_the_same_vmid_on_the_other_cluster_does_not_block_a_start() -> None:
     standby = two_clusters()
     standby.add_guest(300, vm_of(300, uuid=OTHER_UUID))
     standby.other.add_guest(300, vm_of(300))

@@ -129,7 +129,7 @@ def test_a_template_never_runs_at_both_sites() -> None:
     assert findings(standby).keys() == {"SBY-I-0020"}
 
 
-def test_a_silent_cluster_points_to_its_standby() -> None:
+def test_status_of_an_unresponsive_cluster_suggests_a_takeover_by_its_standby() -> None:
     prod = two_clusters().other
     prod.lose()
     assert findings(prod)["SBY-W-0013"].commands[-1].endswith("-H @dr guest.restore @all --from prod")

@@ -28,7 +28,7 @@ config_backup = "backups/prod"
 """
 
 
-def test_the_table_declares_the_standby_and_its_mappings(tmp_path: Path) -> None:
+def test_standby_table_declares_the_standby_cluster_and_its_mappings(tmp_path: Path) -> None:
     (path := tmp_path / "hosts.toml").write_text(HOSTS)
 
     inventory = load_inventory(path)
@@ -52,7 +52,9 @@ def test_the_table_declares_the_standby_and_its_mappings(tmp_path: Path) -> None
         ("bridges =", "bridge =", "bridges"),
     ],
 )
-def test_a_mistake_in_the_table_is_named(tmp_path: Path, correct: str, mistake: str, error: str) -> None:
+def test_mistake_in_the_standby_table_is_named_in_the_error(
+    tmp_path: Path, correct: str, mistake: str, error: str
+) -> None:
     (path := tmp_path / "hosts.toml").write_text(HOSTS.replace(correct, mistake))
 
     with pytest.raises(InventoryError) as raised:
@@ -61,7 +63,7 @@ def test_a_mistake_in_the_table_is_named(tmp_path: Path, correct: str, mistake: 
     assert error in f"{raised.value.message} {raised.value.hint}"
 
 
-def test_the_source_tells_no_records_from_an_unmounted_file_system(tmp_path: Path) -> None:
+def test_takeover_source_distinguishes_no_records_from_an_unmounted_etc_pve(tmp_path: Path) -> None:
     def read() -> tuple[int, str]:
         script = f"read_them() {{\n{TAKEOVERS.sources[0].shell}\n}}; read_them".replace("/etc/pve", str(tmp_path))
         result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, text=True, timeout=HANGS, check=False)

@@ -84,14 +84,14 @@ def test_an_operator_without_a_standby_table_gives_the_mappings_as_options() -> 
     assert "local-lvm" in commands(report, "restore/102")
 
 
-def test_the_procedure_survives_the_journal() -> None:
+def test_takeover_procedure_is_unchanged_after_encoding_and_decoding_for_the_journal() -> None:
     procedure = procedure_of(site_lost(), f"{TAKEOVER} {OFF} --map-storage local-zfs=local-lvm")
 
     assert decode(RestoreGuests, json.loads(json.dumps(encode(procedure)))) == procedure
 
 
 @pytest.mark.parametrize(("held_since", "lost"), [(None, HOUR), (2 * HOUR, 0), (600, HOUR - 600)])
-def test_the_data_loss_ends_when_the_original_was_shut_down(held_since: int | None, lost: int) -> None:
+def test_takeover_counts_data_loss_only_until_the_original_was_shut_down(held_since: int | None, lost: int) -> None:
     standby = two_clusters() if held_since else site_lost()
     if held_since:
         standby.other.hold(100, site="dr", age=held_since)
@@ -114,7 +114,7 @@ def test_a_guest_without_a_backup_is_reported_and_a_deleted_guest_is_skipped() -
     assert starts(report) == {100: False, 101: False, 102: False}
 
 
-def test_the_standbys_own_backups_are_never_taken_for_the_sources() -> None:
+def test_standbys_own_backups_are_never_mistaken_for_those_of_the_source_cluster() -> None:
     standby = site_lost()
     standby.backup(100, vm_of(100, uuid=OTHER_UUID), age=60, node="pve01")
 
@@ -245,7 +245,7 @@ def test_a_guest_starts_only_if_the_source_cannot_run_it(state: str) -> None:
     assert not any(finding.acceptable for finding in report.blocking_findings)
 
 
-def test_a_statement_must_be_typed_again_as_the_confirmation() -> None:
+def test_takeover_confirmation_repeats_the_statements_that_the_source_nodes_are_off() -> None:
     assert typed(site_lost(), f"{ONE} {OFF}").confirmation == "prod-pve01 is off, prod-pve02 is off, prod-pve03 is off"
 
 
@@ -336,7 +336,7 @@ def test_unread_takeover_records_refuse_the_takeover() -> None:
         typed(standby, TAKEOVER)
 
 
-def test_all_bad_input_is_reported_together() -> None:
+def test_takeover_reports_all_bad_input_together() -> None:
     standby = two_clusters()
     standby.backup(100, CONFIGS[100].replace("local-zfs", "tank"), age=60)
     standby.backup(101, CONFIGS[101], age=60, encrypted="ab:cd")
@@ -379,7 +379,7 @@ def test_an_unknown_backup_storage_is_refused(options: str, expected: set[str], 
         ("guest.shutdown 100 --hold-for dr", "not another cluster"),
     ],
 )
-def test_an_invalid_option_is_a_usage_error(arguments: str, error: str) -> None:
+def test_invalid_takeover_option_is_a_usage_error(arguments: str, error: str) -> None:
     with pytest.raises(UsageError, match=error):
         typed(site_lost(), arguments)
 
@@ -396,21 +396,21 @@ def test_a_restore_test_needs_no_evidence_and_ignores_a_collision() -> None:
     assert "--storage local-lvm" in commands(report, "test/100")
 
 
-def test_without_from_a_backup_on_the_declared_storage_is_held() -> None:
+def test_restore_without_from_option_holds_a_guest_from_the_declared_backup_storage() -> None:
     report = typed(site_lost(), "guest.restore 100 --start all")
 
     assert (report.refusals, starts(report), report.steps[-1].id) == ((), {100: False}, "restore/100")
     assert "belongs to cluster prod" in report.guests[0].why
 
 
-def test_without_from_a_copy_of_another_clusters_guest_is_not_started() -> None:
+def test_restore_without_from_option_does_not_start_a_copy_of_another_clusters_guest() -> None:
     standby = two_clusters()
     standby.bridge = "vmbr1"
 
     assert starts(typed(standby, "guest.restore 100 --as 900 --start all")) == {900: False}
 
 
-def test_without_from_a_guest_that_another_cluster_has_is_held() -> None:
+def test_restore_without_from_option_holds_a_guest_that_another_cluster_has() -> None:
     standby = two_clusters()
     standby.standby, standby.bridge = (), "vmbr1"
 
@@ -447,7 +447,7 @@ def after_takeover(*, vmid: int = 100) -> SiteWorld:
 RETURN = "guest.restore @all --held --from dr --backups nas"
 
 
-def test_the_return_replaces_the_held_original_and_takes_its_bridge() -> None:
+def test_failback_replaces_the_held_original_and_takes_its_bridge() -> None:
     report = typed(after_takeover(), RETURN)
 
     assert (report.refusals, codes(report), starts(report), report.guests[0].lost) == ((), set(), {100: True}, 0)
@@ -456,14 +456,14 @@ def test_the_return_replaces_the_held_original_and_takes_its_bridge() -> None:
     assert report.confirmation
 
 
-def test_the_return_refuses_a_backup_from_before_the_standbys_shutdown() -> None:
+def test_failback_refuses_a_backup_from_before_the_standbys_shutdown() -> None:
     prod = after_takeover()
     prod.other.hold(100, site="prod", age=60)
 
     assert typed(prod, RETURN).refusals == ("SBY-W-0010:dr",)
 
 
-def test_the_return_leads_from_an_original_that_is_not_held_to_its_hold() -> None:
+def test_failback_advises_holding_an_original_guest_that_is_not_held() -> None:
     prod = after_takeover()
     prod.answer_all("held-guests", "")
 
@@ -472,7 +472,7 @@ def test_the_return_leads_from_an_original_that_is_not_held_to_its_hold() -> Non
     assert advice(report, "SBY-E-0004") == "-H @prod guest.shutdown 100 --hold-for dr"
 
 
-def test_the_return_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
+def test_failback_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
     prod = after_takeover(vmid=900)
     add_own_guest(prod.other, status="running")
 
@@ -484,7 +484,7 @@ def test_the_return_finds_a_guest_that_has_another_vmid_on_the_standby() -> None
     assert (renamed.refusals, starts(renamed)) == ((), {100: True})
 
 
-def test_a_template_is_released_at_once_and_is_left_alone_on_the_return() -> None:
+def test_template_is_released_at_once_by_a_takeover_and_left_alone_by_a_failback() -> None:
     standby, config = two_clusters(), vm_of(103, "template: 1\n")
     standby.other.add_guest(103, config, status="stopped")
     standby.backup(103, config)

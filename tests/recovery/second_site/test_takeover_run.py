@@ -1,4 +1,4 @@
-"""Takeovers and returns on a stage, where the restore scripts and the hold program run for real."""
+"""Takeovers and failbacks on an in-memory cluster, with the real restore scripts and the real hold program."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def ready_to_return(directory: Path) -> tuple[RestoreStage, str]:
     return home, back_up(there, home)
 
 
-def test_the_return_keeps_the_standbys_writes_and_the_old_disks(tmp_path: Path) -> None:
+def test_failback_keeps_the_standbys_writes_and_the_old_disks(tmp_path: Path) -> None:
     home, backup = ready_to_return(tmp_path)
     prod = world_of(home)
 
@@ -128,7 +128,7 @@ def test_the_return_keeps_the_standbys_writes_and_the_old_disks(tmp_path: Path) 
     assert typed(prod.other, "guest.start 100").refusals == ("SBY-E-0005:prod",)
 
 
-def test_a_return_without_a_start_is_completed_by_guest_start(tmp_path: Path) -> None:
+def test_failback_without_a_start_is_completed_by_guest_start(tmp_path: Path) -> None:
     home, _ = ready_to_return(tmp_path)
 
     complete(home, f"{RETURN} --start none")
@@ -136,7 +136,7 @@ def test_a_return_without_a_start_is_completed_by_guest_start(tmp_path: Path) ->
     assert typed(world_of(home), "guest.start 100").refusals == ()
 
 
-def test_the_original_stays_outdated_after_a_failed_return(tmp_path: Path) -> None:
+def test_original_guest_stays_outdated_after_a_failed_failback(tmp_path: Path) -> None:
     home, backup = ready_to_return(tmp_path)
     home.truncate(backup)
 
