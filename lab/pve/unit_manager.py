@@ -267,6 +267,7 @@ def _is_part_of(file: unitfiles.UnitFile, target: str) -> bool:
 
 
 def link_invocation(unit: str, active: str) -> None:
+    """Create or remove the link by which tools recognize that a unit is running."""
     link = INVOCATIONS / f"invocation:{unit}"
     # The real pve-guests.service remains active after its process has exited.
     if active in ("inactive", "failed") and unit != "pve-guests.service":
