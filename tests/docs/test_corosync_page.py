@@ -1,4 +1,4 @@
-"""docs/corosync.md lists each totem setting, and each action that a configuration difference can need."""
+"""Check that docs/corosync.md lists each totem setting and each action that resolves a configuration difference."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ def section(title: str) -> str:
     return PAGE.partition(f"## {title}\n")[2].partition("\n## ")[0]
 
 
-def test_page_lists_every_totem_setting() -> None:
+def test_corosync_page_lists_every_totem_setting_with_its_values_and_effect() -> None:
     keys = {**TOTEM_KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
-    wanted = [
+    expected = [
         f"| `{name}` | {key.meaning} | {key.valid_values} | {EFFECT[key.applies]} |" for name, key in keys.items()
     ]
-    assert [line for line in section("Change totem settings").splitlines() if line.startswith("| `")] == wanted
+    assert [line for line in section("Change totem settings").splitlines() if line.startswith("| `")] == expected
 
 
-def test_page_explains_everything_that_a_difference_can_need() -> None:
+def test_corosync_page_has_a_row_for_each_action_that_resolves_a_config_difference() -> None:
     assert section("Compare configurations").count("\n| ") == len(Waits) + 1

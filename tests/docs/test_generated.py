@@ -27,7 +27,7 @@ from tests.support.world import World
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
-def generate() -> ModuleType:
+def load_docs_generator() -> ModuleType:
     spec = importlib.util.spec_from_file_location("docs_generate", DOCS / "generate.py")
     assert spec
     assert spec.loader
@@ -38,35 +38,35 @@ def generate() -> ModuleType:
 
 
 @pytest.mark.slow
-def test_every_generated_file_is_up_to_date() -> None:
+def test_every_generated_documentation_file_is_up_to_date() -> None:
     # The program is called fab inside pytest, and pvefleet in a separate process.
     command = [sys.executable, "-m", "docs.generate", "--check"]
-    done = subprocess.run(command, cwd=DOCS.parent, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, cwd=DOCS.parent, capture_output=True, text=True, check=False)
 
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines() == [], "run: .venv/bin/inv docs"
+    assert result.returncode == 0, result.stderr
+    assert result.stdout.splitlines() == [], "run: .venv/bin/inv docs"
 
 
-def test_codes_are_unique_and_well_formed() -> None:
+def test_finding_codes_are_unique_and_well_formed() -> None:
     codes = list(CATALOGUE)
     assert len(set(codes)) == len(codes)
     for code in codes:
         area, letter, number = code.split("-")
         assert (len(area), letter in "EWI", len(number)) == (3, True, 4)
     numbers = [code.replace("-E-", "-").replace("-W-", "-").replace("-I-", "-") for code in codes]
-    assert len(set(numbers)) == len(numbers), "a code that changes its severity would look like another one"
+    assert len(set(numbers)) == len(numbers), "codes must differ in more than the severity letter"
 
 
-def test_every_report_has_a_schema_and_every_document_the_same_outer_keys() -> None:
-    reports = generate().REPORTS
+def test_every_json_report_has_a_schema_that_requires_the_common_top_level_keys() -> None:
+    reports = load_docs_generator().REPORTS
     # These reports have no JSON form.
-    text = {"NagiosReport", "OverviewReport", "TaskHelpReport", "TaskListReport", "TextReport"}
-    assert {report.__name__ for report in reports.values()} == set(VIEWS) - text
+    text_only = {"NagiosReport", "OverviewReport", "TaskHelpReport", "TaskListReport", "TextReport"}
+    assert {report.__name__ for report in reports.values()} == set(VIEWS) - text_only
     for command in reports:
         schema = json.loads((DOCS / "schemas" / f"{command}.json").read_text())
         if schema["type"] == "object":
-            outer = {"kind", "version", "cluster", "taken_at", "findings", "exit_code"}
-            assert outer <= set(schema["required"]) <= set(schema["properties"]), command
+            common_keys = {"kind", "version", "cluster", "taken_at", "findings", "exit_code"}
+            assert common_keys <= set(schema["required"]) <= set(schema["properties"]), command
 
 
 @pytest.mark.parametrize(
@@ -80,14 +80,16 @@ def test_every_report_has_a_schema_and_every_document_the_same_outer_keys() -> N
         ("plan", PlanReport("lab", "p", (), (), (), (), "")),
     ],
 )
-def test_what_a_report_does_not_say_is_said_for_it(command: str, report: object) -> None:
+def test_json_output_fills_in_cluster_time_and_findings_when_the_report_lacks_them(
+    command: str, report: object
+) -> None:
     out = io.StringIO()
     present(report, as_json=True, out=out, cluster="lab", taken_at="then")
 
-    said = json.loads(out.getvalue())
-    assert (said["cluster"], said["taken_at"], said["findings"]) == ("lab", "then", [])
+    document = json.loads(out.getvalue())
+    assert (document["cluster"], document["taken_at"], document["findings"]) == ("lab", "then", [])
     schema = json.loads((DOCS / "schemas" / f"{command}.json").read_text())
-    jsonschema.Draft202012Validator(schema).validate(said)
+    jsonschema.Draft202012Validator(schema).validate(document)
 
 
 @pytest.mark.parametrize(
@@ -95,7 +97,9 @@ def test_what_a_report_does_not_say_is_said_for_it(command: str, report: object)
     [("cluster.status", status_report), ("cluster.nodes", nodes_report), ("cluster.links", links_report)],
 )
 @pytest.mark.parametrize("dead", [(), ("pve02",), ("pve01", "pve02", "pve03")])
-def test_documents_fit_their_schema(command: str, build: object, dead: tuple[str, ...]) -> None:
+def test_status_nodes_and_links_json_match_their_schemas_with_any_number_of_dead_nodes(
+    command: str, build: object, dead: tuple[str, ...]
+) -> None:
     world = World(3)
     world["pve01"].vms = {100: "running"}
     for name in dead:

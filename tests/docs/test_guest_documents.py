@@ -1,4 +1,4 @@
-"""What guest.list and snapshot.list print with --json fits the committed schema, whatever is wrong."""
+"""Check the JSON output of guest.list and snapshot.list against their schemas, and the selectors in the manual."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 @pytest.mark.parametrize(("command", "build"), [("guest.list", guest_list), ("snapshot.list", snapshot_list)])
 @pytest.mark.parametrize("dead", [(), ("pve02",), ("pve01", "pve02", "pve03")])
-def test_documents_fit_their_schema(command: str, build: object, dead: tuple[str, ...]) -> None:
+def test_guest_and_snapshot_list_json_match_their_schemas_with_any_number_of_dead_nodes(
+    command: str, build: object, dead: tuple[str, ...]
+) -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", "tags: a\nparent: s1\n\n[s1]\n#why\nsnaptime: 5\n\n[s2]\nparent: s1\nsnapstate: prepare\n")
     world.ct(101, "pve02", "lock: backup\n")
@@ -37,10 +39,10 @@ def test_documents_fit_their_schema(command: str, build: object, dead: tuple[str
     assert len(document["guests"]) == (0 if len(dead) == 3 else 3)
 
 
-def test_every_selector_that_the_page_shows_is_well_formed() -> None:
+def test_every_guest_selector_in_the_manual_can_be_parsed() -> None:
     page = (DOCS / "guests.md").read_text()
-    shown = re.findall(r"^pvefleet guest\.(?:list|migrate|switchover) (\S+)", page, re.MULTILINE)
+    selectors = re.findall(r"^pvefleet guest\.(?:list|migrate|switchover) (\S+)", page, re.MULTILINE)
 
-    assert len(shown) == 5
-    for selector in shown:
+    assert len(selectors) == 5
+    for selector in selectors:
         assert parse(selector).text == selector

@@ -1,4 +1,4 @@
-"""The JSON documents about HA fit their schemas, whatever was seen of the cluster."""
+"""Check that the JSON output of the HA reports matches the schemas, also if HA is unused or no node responds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.presented import present
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
-def used() -> HaWorld:
+def cluster_with_ha() -> HaWorld:
     world = HaWorld(3)
     world.add("vm:100", "pve01", group="g")
     world.add("vm:101", "pve02", state="migrate", service={"target": "pve03"})
@@ -30,8 +30,8 @@ def used() -> HaWorld:
     return world
 
 
-def unread() -> HaWorld:
-    world = used()
+def unreachable_cluster() -> HaWorld:
+    world = cluster_with_ha()
     for name in world.nodes:
         world.kill(name)
     return world
@@ -40,8 +40,10 @@ def unread() -> HaWorld:
 @pytest.mark.parametrize(
     ("command", "build"), [("ha.status", ha_report), ("ha.rules", ha_rules_report), ("ha.groups", ha_groups_report)]
 )
-@pytest.mark.parametrize("world", [used, unread, HaWorld], ids=["used", "unread", "never-used"])
-def test_documents_fit_their_schema(command: str, build: Callable[[Any], Any], world: Callable[[], HaWorld]) -> None:
+@pytest.mark.parametrize("world", [cluster_with_ha, unreachable_cluster, HaWorld], ids=["used", "unread", "never-used"])
+def test_ha_report_json_matches_its_schema_when_ha_is_in_use_unreadable_or_unused(
+    command: str, build: Callable[[Any], Any], world: Callable[[], HaWorld]
+) -> None:
     out = io.StringIO()
     present(build(world().ha_facts()), as_json=True, out=out)
 

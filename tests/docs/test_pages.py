@@ -1,4 +1,4 @@
-"""The commands and links of README.md and the pages under docs/."""
+"""Check the commands, links and code examples in README.md and in the pages under docs/."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def _restore_bytecode_setting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES, ids=page_name)
-def test_parser_accepts_every_command_on_page(page: Path) -> None:
+def test_cli_parser_accepts_every_command_shown_in_the_documentation(page: Path) -> None:
     assert [shlex.join(arguments) for arguments in commands(page.read_text()) if not parses(arguments)] == []
 
 
@@ -114,11 +114,11 @@ def test_parser_accepts_every_command_on_page(page: Path) -> None:
     "line",
     ["cluster.statsu", "cluster.status --jsno", "snapshot.create 100", "ha.status 100 extra", "--hots pve01 status"],
 )
-def test_parser_rejects_a_wrong_command(line: str) -> None:
+def test_documentation_check_rejects_a_command_with_a_typo_or_wrong_arguments(line: str) -> None:
     assert not parses(line.split())
 
 
-def test_commands_are_found_in_sentences_tables_and_blocks() -> None:
+def test_commands_are_extracted_from_markdown_sentences_tables_and_code_blocks() -> None:
     text = (
         "Run `pvefleet run.list`.\n\n| a |\n|---|\n| `fab -H pve01 cluster.join` |\n\n"
         "```sh\nssh pve01 pvefleet cluster.logs \\\n --grep 'a|b' | less  # pvefleet is quoted\n```\n\n"
@@ -133,7 +133,7 @@ def test_commands_are_found_in_sentences_tables_and_blocks() -> None:
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=page_name)
-def test_tasks_and_findings_named_on_page_exist(page: Path) -> None:
+def test_every_task_and_finding_code_named_in_the_manual_exists(page: Path) -> None:
     text = page.read_text()
     tasks = re.findall(rf"`((?:{'|'.join(ns.collections)})\.[a-z-]+)[` ]", text)
     codes = re.findall(r"\b[A-Z]{3}-[EWI]-\d{4}\b", text)
@@ -144,7 +144,7 @@ def test_tasks_and_findings_named_on_page_exist(page: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md", ROOT / "benchmarks/results.md"], ids=page_name)
-def test_links_on_page_resolve(page: Path) -> None:
+def test_every_relative_link_in_the_documentation_points_to_an_existing_file_and_anchor(page: Path) -> None:
     targets = [token.attrGet("href") or token.attrGet("src") for token in tokens(page.read_text())]
     broken = []
     for url in {urlsplit(str(target)) for target in targets if target}:
@@ -154,17 +154,17 @@ def test_links_on_page_resolve(page: Path) -> None:
     assert broken == []
 
 
-def test_readme_links_to_every_page() -> None:
+def test_readme_links_to_every_documentation_page() -> None:
     readme = (ROOT / "README.md").read_text()
     assert [page.name for page in DOCS if f"(docs/{page.name})" not in readme] == []
 
 
 @pytest.mark.parametrize("page", [page for page in DOCS if page.name not in DEVELOPER_PAGES], ids=page_name)
-def test_manual_calls_the_program_pvefleet(page: Path) -> None:
+def test_manual_calls_the_program_pvefleet_instead_of_fab_or_inv(page: Path) -> None:
     assert re.findall(r"(?:`|^|\$ |/)(?:fab|inv) [^`\n]*", re.sub(r"<!--.*?-->", "", page.read_text()), re.M) == []
 
 
-def test_example_procedure_builds_its_steps() -> None:
+def test_example_in_the_procedures_guide_builds_a_corosync_restart_step() -> None:
     (example,) = [
         token.content for token in tokens((ROOT / "docs/procedures.md").read_text()) if token.info == "python"
     ]
@@ -177,7 +177,7 @@ def test_example_procedure_builds_its_steps() -> None:
     assert [step.id for step in lane.steps] == ["restart/pve01"]
 
 
-def test_procedure_in_the_contributing_guide_plans_a_start() -> None:
+def test_example_procedure_in_the_contributing_guide_plans_qm_start() -> None:
     *_, example = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
     names: dict[str, Any] = {"__name__": __name__}
     exec(compile(example, "example", "exec", dont_inherit=True), names)

@@ -1,4 +1,4 @@
-"""Whatever refuses a change of who is in the cluster stands in its page, with what to do."""
+"""Check that docs/cluster.md lists every finding that can block a change of the cluster's membership."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
 @pytest.mark.parametrize("family", ["JOI", "QNT", "REM", "SEP"])
-def test_every_refusal_of_membership_is_explained(family: str) -> None:
+def test_cluster_page_lists_every_finding_that_blocks_a_membership_change(family: str) -> None:
     text = (DOCS / "cluster.md").read_text()
-    refusing = [one for one in CATALOGUE if one.code.startswith(family)]
-    refusing = [one for one in refusing if one.severity is Severity.CRITICAL or one.acceptable]
-    assert refusing
-    assert [one.code for one in refusing if one.code not in text] == []
+    blocking = [kind for kind in CATALOGUE if kind.code.startswith(family)]
+    blocking = [kind for kind in blocking if kind.severity is Severity.CRITICAL or kind.acceptable]
+    assert blocking
+    assert [kind.code for kind in blocking if kind.code not in text] == []

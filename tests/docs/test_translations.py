@@ -1,4 +1,4 @@
-"""Every text that is marked for translation has a French one, and no French text has lost its English one."""
+"""Check that every translatable message has a French translation, and that no French translation is obsolete."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from pvefleet.views.translation import LOCALE, translator
 from pvefleet.wizards import cluster_plan, ha_checks
 
 
-def marked() -> set[str]:
+def marked_messages() -> set[str]:
     return {str(found[2]) for found in extract_from_dir(LOCALE.parents[1], method_map=[("**.py", "python")])}
 
 
-def told_by_wizards() -> set[str]:
-    """What they find, and what to do about it: of the preflight, of the QDevice, and what else is on a checklist."""
+def wizard_finding_messages() -> set[str]:
+    """Return the names and fixes of the findings that the wizards show: preflight, QDevice and checklist findings."""
     listed = (
         kind_by_code(code) for codes in (*cluster_plan.CODES.values(), *ha_checks.CODES.values()) for code in codes
     )
@@ -29,17 +29,17 @@ def told_by_wizards() -> set[str]:
 
 
 @pytest.mark.slow
-def test_the_french_texts_are_complete() -> None:
+def test_french_catalogue_translates_exactly_the_messages_in_use_with_the_same_placeholders() -> None:
     with (LOCALE / "fr/LC_MESSAGES/pvefleet.po").open("rb") as file:
         texts = {message.id: message.string for message in read_po(file) if message.id}
 
-    assert set(texts) == marked() | told_by_wizards()
+    assert set(texts) == marked_messages() | wizard_finding_messages()
     assert all(texts.values())
     fields = string.Formatter().parse
     assert all([f[1] for f in fields(english)] == [f[1] for f in fields(french)] for english, french in texts.items())
 
 
-def test_a_translation_keeps_the_commands_of_its_text() -> None:
+def test_french_translation_keeps_the_backquoted_commands_of_the_english_message() -> None:
     with (LOCALE / "fr/LC_MESSAGES/pvefleet.po").open("rb") as file:
         texts = {str(message.id): str(message.string) for message in read_po(file) if message.id}
 
@@ -47,6 +47,6 @@ def test_a_translation_keeps_the_commands_of_its_text() -> None:
     assert [english for english, french in texts.items() if commands(english) != commands(french)] == []
 
 
-def test_a_text_is_found_in_its_language() -> None:
+def test_translator_returns_the_message_in_the_requested_language() -> None:
     assert translator("fr")("Cluster: {name}") == "Cluster : {name}"
     assert translator("en")("Cluster: {name}") == "Cluster: {name}"

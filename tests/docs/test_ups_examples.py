@@ -21,7 +21,7 @@ def run_example(text: str, directory: Path, pvefleet_status: int) -> tuple[int, 
         (directory / name).chmod(0o755)
     text = text.replace(PROGRAM, "pvefleet").replace("/sbin/shutdown", "shutdown")
     assert "/" not in text.removeprefix("#!/bin/sh"), "a real program could shut this host down"
-    done = subprocess.run(
+    result = subprocess.run(
         ["/bin/sh", "-c", text],
         env={"PATH": str(directory)},
         capture_output=True,
@@ -29,14 +29,18 @@ def run_example(text: str, directory: Path, pvefleet_status: int) -> tuple[int, 
         timeout=HANGS,
         check=False,
     )
-    return done.returncode, done.stdout.splitlines()
+    return result.returncode, result.stdout.splitlines()
 
 
 @pytest.mark.parametrize(("status", "fallback"), [(0, []), (3, ["shutdown -h +0"])])
-def test_nut_shuts_its_node_down_only_if_pvefleet_fails(tmp_path: Path, status: int, fallback: list[str]) -> None:
+def test_nut_example_shuts_down_the_local_node_only_if_the_emergency_shutdown_fails(
+    tmp_path: Path, status: int, fallback: list[str]
+) -> None:
     assert run_example(nut_command("lab"), tmp_path, status) == (0, [EMERGENCY, *fallback])
 
 
 @pytest.mark.parametrize(("status", "expected"), [(0, 99), (3, 3)])
-def test_apcupsd_shuts_its_node_down_only_if_pvefleet_fails(tmp_path: Path, status: int, expected: int) -> None:
+def test_apcupsd_example_leaves_the_shutdown_to_apcupsd_only_if_the_emergency_shutdown_fails(
+    tmp_path: Path, status: int, expected: int
+) -> None:
     assert run_example(apcupsd_script("lab"), tmp_path, status) == (expected, [EMERGENCY])
