@@ -1,7 +1,8 @@
-"""Every procedure once: on which cluster it runs, with which options and risks, and in which step it is killed.
+"""One scenario for each procedure: its in-memory cluster, its options, and the step in which it is killed.
 
-The journals of a release are written by this table, and every later version takes them up again on the same clusters.
-So a cluster, and what is typed there, stay as they are; options, risks and step of an old journal stand in it.
+The journals of each release are written from this table, and every later version resumes them on the same clusters.
+Never change the cluster or the typed input of an entry. The options, accepted risks and interrupted step of an old run
+are read from its stored journal.
 """
 
 from __future__ import annotations
@@ -90,13 +91,13 @@ from tests.support.world import NOW
 
 @dataclass(frozen=True)
 class Change:
-    """One procedure.
+    """The scenario for one procedure.
 
     Attributes:
-        procedure: with its options.
-        stage: makes the cluster in a folder.
-        at: how the id of the step begins that has begun to act when the process is killed.
-        typed: what an operator types for one of its commands.
+        procedure: the procedure with its options.
+        stage: builds the in-memory cluster in a directory.
+        at: the prefix of the ID of the step that has started to act when the process is killed.
+        typed: the secret that the operator enters for one of the procedure's commands.
     """
 
     procedure: Any

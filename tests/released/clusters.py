@@ -1,4 +1,4 @@
-"""The clusters of the table of changes. Journals were written on them: what is in them stays as it is."""
+"""The in-memory clusters for changes.py. Never change them, because released journals were written on them."""
 
 from __future__ import annotations
 
@@ -33,82 +33,88 @@ echo "task $*" >>"$STAGE_ASKED"
 """
 
 
-def _nothing(_stage: Stage, _name: str, _argv: list[str]) -> None:
-    """Native commands do nothing beyond what the files show."""
+def _no_effects(_stage: Stage, _name: str, _argv: list[str]) -> None:
+    """Ignore a native command. Only the changes that the command makes to files are visible."""
 
 
-def one_link(folder: Path) -> Stage:
-    """Three nodes with a corosync.conf each."""
-    return ConfStage(folder, World(3, links=1), _nothing)
+def one_link(directory: Path) -> Stage:
+    """Return three nodes with one corosync link. Each node has its own corosync.conf."""
+    return ConfStage(directory, World(3, links=1), _no_effects)
 
 
-def two_links(folder: Path) -> Stage:
-    """The same with a second link."""
-    return ConfStage(folder, World(3), _nothing)
+def two_links(directory: Path) -> Stage:
+    """Return three nodes with two corosync links. Each node has its own corosync.conf."""
+    return ConfStage(directory, World(3), _no_effects)
 
 
-def members(folder: Path) -> Stage:
-    """Three nodes whose corosync can be restarted."""
-    return Stage(folder, World(3), restarts)
+def members(directory: Path) -> Stage:
+    """Return three nodes on which corosync can be restarted."""
+    return Stage(directory, World(3), restarts)
 
 
-def leaving(folder: Path) -> Stage:
-    """Four nodes that can be shut down and removed."""
-    return MemberStage(folder, World(4), powers_off)
+def leaving(directory: Path) -> Stage:
+    """Return four nodes that can be shut down and removed."""
+    return MemberStage(directory, World(4), powers_off)
 
 
-def joining(folder: Path) -> Stage:
-    """Two members, and pve03 that is to be one."""
-    return join_stage.staged(folder, 2, "pve03")
+def joining(directory: Path) -> Stage:
+    """Return a two-node cluster and the standalone node pve03, which can join it."""
+    return join_stage.staged(directory, 2, "pve03")
 
 
-def without_device(folder: Path) -> Stage:
-    """Two members, and a machine with a QNetd server."""
-    return qdevice_stage.staged(folder)
+def without_device(directory: Path) -> Stage:
+    """Return a two-node cluster without a QDevice, and a host with a QNetd server."""
+    return qdevice_stage.staged(directory)
 
 
-def with_device(folder: Path) -> Stage:
-    """The same with a QDevice that works."""
-    return qdevice_stage.staged(folder, device=True)
+def with_device(directory: Path) -> Stage:
+    """Return a two-node cluster with a working QDevice."""
+    return qdevice_stage.staged(directory, device=True)
 
 
-def one_left(folder: Path) -> Stage:
-    """One of three is left, and has no quorum."""
-    stage = Stage(folder, World(3), votequorum, proofs=(proof("pve02"), proof("pve03")))
+def one_left(directory: Path) -> Stage:
+    """Return a three-node cluster in which only pve01 is running, without quorum."""
+    stage = Stage(directory, World(3), votequorum, proofs=(proof("pve02"), proof("pve03")))
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     return stage
 
 
-def votes_forced(folder: Path) -> Stage:
-    """Everybody is back, and still only one vote is expected."""
-    stage = Stage(folder, World(3), votequorum)
+def votes_forced(directory: Path) -> Stage:
+    """Return a three-node cluster in which all nodes are online again, but expected votes are still 1."""
+    stage = Stage(directory, World(3), votequorum)
     stage.world.expected = 1
     return stage
 
 
-def dead(folder: Path) -> Stage:
-    """pve02 is dead. Of its guests 100 has a copy on pve03, 101 one there and an older one on pve01, 102 none."""
+def dead(directory: Path) -> Stage:
+    """Return a cluster in which pve02 is dead.
+
+    Of its guests, 100 has a replica on pve03, 101 has a replica on pve03 and an older one on pve01, and 102 has none.
+    """
     world = FailoverWorld()
     world.guest(100, {"pve03": 120}, disks=2)
     world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
     world.guest(102, {})
-    return FailoverStage(folder, world, failover_stage.does)
+    return FailoverStage(directory, world, failover_stage.does)
 
 
-def replicated(folder: Path) -> Stage:
-    """Guest 100 is copied to pve02; so was 101, whose job is disabled; 102 never was."""
+def replicated(directory: Path) -> Stage:
+    """Return a cluster in which guests 100 and 101 have replicas on pve02.
+
+    Job 101-0 is disabled, and guest 102 has no replication job.
+    """
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", disable=True)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     for vmid, nodes in {100: ("pve01", "pve02"), 101: ("pve01", "pve02"), 102: ("pve01",)}.items():
         copied(world, vmid, *nodes)
-    return replication_stage.cluster(folder, world)
+    return replication_stage.cluster(directory, world)
 
 
-def snapshots(folder: Path, *, lock: str = "") -> SnapshotStage:
-    """Three guests under HA, each with a daily snapshot of the last three days on its disk."""
+def snapshots(directory: Path, *, lock: str = "") -> SnapshotStage:
+    """Return a cluster with three HA guests, each with one snapshot for each of the last three days."""
     world = SnapshotWorld()
     for vmid, node in ((100, "pve01"), (101, "pve02"), (102, "pve03")):
         disk = f"local-zfs:vm-{vmid}-disk-0,size=4G"
@@ -122,31 +128,34 @@ def snapshots(folder: Path, *, lock: str = "") -> SnapshotStage:
             conf.options["parent"] = name
             world.pools.snapshot(f"vm-{vmid}-disk-0", name, age, node)
         world.write(vmid, conf)
-    return staged(folder, world)
+    return staged(directory, world)
 
 
-def locked(folder: Path) -> Stage:
-    """The same, with a lock that a deletion has left."""
-    return snapshots(folder, lock="snapshot-delete")
+def locked(directory: Path) -> Stage:
+    """Return the cluster of :func:`snapshots`, with the lock of an interrupted snapshot deletion on each guest."""
+    return snapshots(directory, lock="snapshot-delete")
 
 
-def under_ha(folder: Path) -> Stage:
-    """Guests 100 and 101 are under HA, 102 is not; 100 is ignored. A rule prefers pve01 and pve02 for 100 and 101."""
-    world = _guests(HaCluster(3))
+def under_ha(directory: Path) -> Stage:
+    """Return a cluster with the HA guests 100 (ignored) and 101, and the non-HA guest 102.
+
+    A node affinity rule prefers pve01 and pve02 for both HA guests.
+    """
+    world = _add_guests(HaCluster(3))
     world.node_affinity("web", "vm:100,vm:101", "pve01,pve02")
-    return ha_stage.staged(folder, world)
+    return ha_stage.staged(directory, world)
 
 
-def with_groups(folder: Path) -> Stage:
-    """The same on Proxmox VE 8, with a group that nobody is in."""
-    world = _guests(HaCluster(3))
+def with_groups(directory: Path) -> Stage:
+    """Return a Proxmox VE 8 cluster with the guests of :func:`under_ha` and an HA group without resources."""
+    world = _add_guests(HaCluster(3))
     for node in world.nodes.values():
         node.version = "8.4.14"
     world.group("web", "pve01")
-    return ha_stage.staged(folder, world)
+    return ha_stage.staged(directory, world)
 
 
-def _guests(world: HaCluster) -> HaCluster:
+def _add_guests(world: HaCluster) -> HaCluster:
     for vmid, node in ((100, "pve01"), (101, "pve02"), (102, "pve03")):
         world.vm(vmid, node, "memory: 512\n", status="running")
     world.add("vm:100", "pve01", state=None, wanted="ignored")
@@ -154,18 +163,18 @@ def _guests(world: HaCluster) -> HaCluster:
     return world
 
 
-def with_own_certificate(folder: Path) -> Stage:
-    """pve02 has a certificate of its own."""
-    stage = certificate_stage.staged(folder)
+def with_own_certificate(directory: Path) -> Stage:
+    """Return a cluster in which pve02 has a custom certificate."""
+    stage = certificate_stage.staged(directory)
     stage.file("pve02", CUSTOM).write_text(certificate()[0])
     stage.reload("pve02")
     stage.mirror()
     return stage
 
 
-def ordering(folder: Path) -> Stage:
-    """An authority signs what pve01 orders, some seconds later."""
-    stage = CertificateStage(folder, World(3), _orders)
+def ordering(directory: Path) -> Stage:
+    """Return a cluster in which the ACME CA issues an ordered certificate after five seconds."""
+    stage = CertificateStage(directory, World(3), _emulate_acme_order)
     (stage.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
     (stage.root / "shims" / "systemd-run").chmod(0o755)
     (stage.pve / "priv" / "account-staging").write_text(
@@ -175,12 +184,14 @@ def ordering(folder: Path) -> Stage:
     return stage
 
 
-def _orders(stage: Stage, name: str, argv: list[str]) -> None:
+def _emulate_acme_order(stage: Stage, name: str, argv: list[str]) -> None:
     assert isinstance(stage, CertificateStage)
     if argv[:3] == ["pvenode", "config", "set"]:
-        words = [word.removeprefix("--") for word in argv[3:]]
-        settings = "".join(f"setting {key}: {value}\n" for key, value in zip(words[::2], words[1::2], strict=True))
-        # What stands in the cluster's files is shown as it is there.
+        arguments = [argument.removeprefix("--") for argument in argv[3:]]
+        settings = "".join(
+            f"setting {key}: {value}\n" for key, value in zip(arguments[::2], arguments[1::2], strict=True)
+        )
+        # The fact source prints the account files verbatim, so the settings are stored as one of them.
         (stage.pve / "priv" / "account-").write_text(settings)
     if argv[:4] == ["task", "pvenode", "acme", "cert"]:
         stage.world[name].overrides["detached-tasks"] = (
@@ -189,7 +200,7 @@ def _orders(stage: Stage, name: str, argv: list[str]) -> None:
             "",
         )
 
-        def signed() -> None:
+        def issue_certificate() -> None:
             stage.file(name, CUSTOM).write_text("FE")
             stage.reload(name)
             stage.world[name].overrides["detached-tasks"] = (
@@ -199,15 +210,15 @@ def _orders(stage: Stage, name: str, argv: list[str]) -> None:
             )
             stage.mirror()
 
-        stage.later(5.0, signed)
+        stage.later(5.0, issue_certificate)
     certificate_stage.effects(stage, name, argv)
 
 
 def certificate() -> tuple[str, str]:
-    """Return a certificate and its private key, which are the same every time: a journal has the one in it."""
+    """Return a certificate and its private key. Both are deterministic, because a journal contains the certificate."""
     key = ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32))
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "pve02.example.com")])
-    made = (
+    signed = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -219,4 +230,4 @@ def certificate() -> tuple[str, str]:
     )
     pem = serialization.Encoding.PEM
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    return made.public_bytes(pem).decode(), private.decode()
+    return signed.public_bytes(pem).decode(), private.decode()

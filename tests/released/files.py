@@ -1,4 +1,4 @@
-"""The files that operators have, read by what the commands read them with."""
+"""Read the files that operators stored with a release, using the same code as the commands."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.support.world import World
 ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "tests/fixtures/released"
 KEPT = sorted(RELEASES.iterdir())
-"""What is kept of each release."""
+"""The fixture directory of each release."""
 REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
 
 
@@ -52,7 +52,7 @@ def _hosts(path: Path) -> Any:
 
 
 def _waivers(path: Path) -> Any:
-    return [asdict(one) for one in load_waivers(path, required=True)]
+    return [asdict(waiver) for waiver in load_waivers(path, required=True)]
 
 
 def _jobs(path: Path) -> Any:
@@ -111,11 +111,11 @@ def state_in(directory: Path) -> Any:
 def _replayed(*task: str) -> Callable[[Path], Any]:
     def read(path: Path) -> Any:
         fab = Path(sys.executable).with_name("fab")
-        done = subprocess.run([fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=HANGS)
-        said = json.loads(done.stdout or "{}")
-        # What is said of it may be said better.
-        said.pop("findings", None)
-        return {"exit code": done.returncode, "report": said}
+        result = subprocess.run([fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=HANGS)
+        document = json.loads(result.stdout or "{}")
+        # Findings are not compared, because later versions may improve them.
+        document.pop("findings", None)
+        return {"exit code": result.returncode, "report": document}
 
     return read
 
@@ -133,10 +133,10 @@ READERS: dict[str, Callable[[Path], Any]] = {
     "recording": _replayed("cluster.status"),
     "recorded-logs": _replayed("cluster.logs", "--since", "1h"),
 }
-"""By the name that each has among what is kept of a release."""
+"""The reader for each file, keyed by the file's name in the fixture directory of a release."""
 
 
 def meaning(path: Path) -> Any:
-    """Return what a file says, as plain data that does not depend on where it is and whose home this is."""
+    """Return the parsed file as plain data that does not depend on the file's location or on the home directory."""
     text = json.dumps(READERS[path.name](path), default=str)
     return json.loads(text.replace(str(path.parent.absolute()), "HERE").replace(str(Path.home() / ".ssh"), "~/.ssh"))

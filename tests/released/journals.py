@@ -1,4 +1,4 @@
-"""Runs that were killed in the middle: what they leave on the nodes, and how another version goes on with it."""
+"""Kill a run, capture the files that it leaves on the nodes, and install such files for a later version to resume."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ RUN = "20261121-032104-0001"
 
 @dataclass(frozen=True)
 class Left:
-    """What a killed run has left on its nodes.
+    """The files that a killed run has left on its nodes.
 
     Attributes:
-        step: the step that had started to act.
-        nodes: text by node and by path below ``/var/lib/pvefleet``: the lease, and the folders of runs.
+        step: the ID of the step that had started to act.
+        nodes: file contents by node and by path below ``/var/lib/pvefleet``: the lease and the run directories.
     """
 
     step: str
@@ -36,68 +36,76 @@ class Left:
 
     @classmethod
     def read(cls, path: Path) -> Left:
-        """Return what a file holds that was written as :attr:`text`."""
+        """Load an interrupted run from a file that contains its :attr:`text`."""
         return cls(**json.loads(path.read_text()))
 
     @property
     def text(self) -> str:
-        """All of it, to be kept."""
+        """The JSON text that is stored as a fixture."""
         return json.dumps(asdict(self), indent=1) + "\n"
 
     @property
     def header(self) -> str:
-        """The run's header, as each of its nodes has it."""
+        """The run's header, which is the same on all of its nodes."""
         return next(text for files in self.nodes.values() for name, text in files.items() if name.endswith("/header"))
 
     @property
     def change(self) -> Change:
-        """The change that was killed, with the options that it was begun with."""
+        """The scenario that was killed, with the options that the run was started with."""
         header = read_header(self.header)
         procedure = runs.procedure_of(header, procedure_class(header.procedure))
         return replace(CHANGES[header.procedure], procedure=procedure, at=self.step)
 
 
 def begin(process: Process, change: Change) -> RunReport:
-    """Plan a change, take the risks that it asks for, and run it."""
+    """Plan a change, accept the risks that block it, and run it."""
     site = replace(process.site(), read_secret=lambda _name: change.typed.encode())
     facts = site.observe(change.procedure.reads)
-    asked = planning.plan(change.procedure, facts, ()).report
-    risks = [one for one in asked.findings if one.acceptable and f"{one.code}:{one.subject}" in asked.refusals]
-    plan = planning.plan(change.procedure, facts, [Accept(one.code, one.subject, "it may be") for one in risks])
+    first_plan = planning.plan(change.procedure, facts, ()).report
+    risks = [
+        finding
+        for finding in first_plan.findings
+        if finding.acceptable and f"{finding.code}:{finding.subject}" in first_plan.refusals
+    ]
+    plan = planning.plan(
+        change.procedure, facts, [Accept(finding.code, finding.subject, "it may be") for finding in risks]
+    )
     assert plan.report.refusals == ()
     return runs.start(plan, site, RUN, confirmed=plan.report.confirmation)
 
 
 def killed(stage: Stage, change: Change) -> Left:
-    """Start a change, kill its process as soon as the named step has acted, and return what is left."""
+    """Start a change, kill its process as soon as the step ``change.at`` has acted, and return the files it left."""
     started: list[str] = []
 
-    def look(_moment: int) -> None:
+    def kill_if_step_acted(_kill_point: int) -> None:
         for journal in stage.root.glob("nodes/*/pvefleet/runs/*/journal"):
             entries = [json.loads(line) for line in journal.read_text().splitlines() if line]
             # Other nodes may store the intent before the step acts. Only the acting node stores a result.
-            started.extend(one["step"] for one in entries if one["phase"] == "result")
+            started.extend(entry["step"] for entry in entries if entry["phase"] == "result")
         started[:] = [step for step in started if step.startswith(change.at)]
         if started:
             process.die()
 
-    process = stage.process("one", at_moment=look)
+    process = stage.process("one", at_moment=kill_if_step_acted)
     with suppress(Killed):
         begin(process, change)
     assert started, f"no step {change.at} has started to act"
     nodes = {}
-    for place in sorted(stage.root.glob("nodes/*/pvefleet")):
-        files = [place / "lease", *sorted((place / "runs").rglob("*"))]
-        nodes[place.parent.name] = {str(one.relative_to(place)): one.read_text() for one in files if one.is_file()}
+    for directory in sorted(stage.root.glob("nodes/*/pvefleet")):
+        files = [directory / "lease", *sorted((directory / "runs").rglob("*"))]
+        nodes[directory.parent.name] = {
+            str(file.relative_to(directory)): file.read_text() for file in files if file.is_file()
+        }
     return Left(started[0], nodes)
 
 
-def put(stage: Stage, left: Left) -> None:
-    """Lay what another version has left in the place of what today's has."""
-    for place in stage.root.glob("nodes/*/pvefleet"):
-        shutil.rmtree(place / "runs", ignore_errors=True)
-        (place / "lease").unlink(missing_ok=True)
-    for node, files in left.nodes.items():
+def put(stage: Stage, interrupted: Left) -> None:
+    """Replace the leases and run directories on the nodes with those of *interrupted*."""
+    for directory in stage.root.glob("nodes/*/pvefleet"):
+        shutil.rmtree(directory / "runs", ignore_errors=True)
+        (directory / "lease").unlink(missing_ok=True)
+    for node, files in interrupted.nodes.items():
         for name, text in files.items():
             path = stage.root / "nodes" / node / "pvefleet" / name
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -105,17 +113,17 @@ def put(stage: Stage, left: Left) -> None:
 
 
 def commands(stage: Stage) -> Counter[str]:
-    """Return the native commands that were run, with how often. A run of an older release lacks the newer option."""
+    """Count the native commands that were run. Ignore --with-conntrack-state, which older releases did not pass."""
     lines = (f"{node}: {line}".removesuffix(" --with-conntrack-state 1") for node, line in stage.asked)
-    return Counter(_same(stage, line) for line in lines)
+    return Counter(_normalize(stage, line) for line in lines)
 
 
 def world(stage: Stage) -> str:
-    """Return what is true of the cluster now."""
-    return _same(stage, stage.world.fingerprint)
+    """Return the current state of the cluster model as comparable text."""
+    return _normalize(stage, stage.world.fingerprint)
 
 
-def _same(stage: Stage, text: str) -> str:
-    """Return a text without what may differ: moments, folders, names of temporary files, addresses in memory."""
-    moment = rf"(?<!\d){str(NOW)[:5]}\d{{5}}(?!\d)"
-    return re.sub(rf"{moment}| at 0x[0-9a-f]+|\.\w{{6}}(?=[ /]|$)", "", text.replace(str(stage.root), ""))
+def _normalize(stage: Stage, text: str) -> str:
+    """Remove the parts of *text* that vary: timestamps, directories, temporary file names and memory addresses."""
+    timestamp = rf"(?<!\d){str(NOW)[:5]}\d{{5}}(?!\d)"
+    return re.sub(rf"{timestamp}| at 0x[0-9a-f]+|\.\w{{6}}(?=[ /]|$)", "", text.replace(str(stage.root), ""))

@@ -1,4 +1,4 @@
-"""What monitoring systems depend on, one line each: metrics, alert rules, the webhook body and the alert command."""
+"""List the monitoring interface, one line per item: metrics, alert rules, the webhook body and the alert command."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def metrics() -> Iterator[str]:
 
 
 def alert_fields() -> Iterator[str]:
-    """Yield the values of the webhook body and of the command's environment. Of a sentence, only the type is stable."""
+    """Yield the values of the webhook body and of the command's environment. For prose, yield only the type."""
     finding = NODE_DOWN.finding("pve02", "pve02 is down", ("no route to host",))
     related = (LINK_DOWN.finding("pve02", "link 0 is down"),)
     for state in EventState:

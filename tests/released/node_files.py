@@ -48,9 +48,9 @@ def _poll(root: Path, section: ParsedSection[Any], *omitted: str) -> Any:
         for directory in _DIRECTORIES:
             shell = shell.replace(directory, f"{root}{directory}")
         rebased.append(replace(source, shell=shell, seconds=HANGS))
-    seen = section.parse(PollAnswers.from_answers(sources.run(*rebased), frozenset({section}), ParseCache()))
-    assert seen.value, seen
-    return {key: value for key, value in encode(seen.value).items() if key not in omitted}
+    parsed = section.parse(PollAnswers.from_answers(sources.run(*rebased), frozenset({section}), ParseCache()))
+    assert parsed.value, parsed
+    return {key: value for key, value in encode(parsed.value).items() if key not in omitted}
 
 
 def _alert_state(root: Path) -> Any:

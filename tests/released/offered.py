@@ -1,4 +1,4 @@
-"""What the tool offers to those who use it, a line for each promise: a version that lacks a line has broken it."""
+"""List the public interface, one line per guarantee. A version that lacks a line of a release is incompatible."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ Schema = dict[str, Any]
 
 def schemas() -> dict[str, str]:
     """Return the schema of each JSON document, as docs/schemas has it."""
-    # Runs are taken up with the oldest libraries too, and those that write the documents are not among them.
+    # The resume tests also run with the oldest supported libraries, where the generator's dependencies are missing.
     from docs.generate import REPORTS, schema
 
     return {name: schema(name) for name in REPORTS}
 
 
 def names() -> Iterator[str]:
-    """Yield what scripts, waivers, recordings and journals hold."""
-    yield from (f"exit code {one.value}: {one.name}" for one in ExitCode)
-    yield from (f"finding {one.code}" for one in CATALOGUE)
+    """Yield the exit codes and names that scripts, waivers, recordings and journals contain."""
+    yield from (f"exit code {code.value}: {code.name}" for code in ExitCode)
+    yield from (f"finding {kind.code}" for kind in CATALOGUE)
     yield from (f"procedure {name}" for name in PROCEDURES)
     yield from (f"section {name}" for name in all_sections().values())
     yield from (f"state of a run {name}" for name in RunState)
@@ -42,66 +42,70 @@ def names() -> Iterator[str]:
 
 
 def tasks() -> Iterator[str]:
-    """Yield every task with the arguments that are given by their place, and each of its options with its type."""
+    """Yield every task with its positional arguments, and each of its options with its type."""
     for program, collection in {"fab": from_a_workstation, "inv": on_a_node.ns}.items():
-        for task, also in collection.task_names.items():
+        for task, aliases in collection.task_names.items():
             arguments = collection[task].get_arguments()
-            places = [one for one in arguments if one.positional]
-            # A word that may be left out was perhaps none before.
-            for some in (places, [one for one in places if one.value is None]):
-                typed = "".join(f" {one.name.upper()}" for one in some)
-                yield from (f"{program} {name}{typed}" for name in (task, *also))
-            yield from (f"{task} --{name}: {one.kind.__name__}" for one in arguments for name in _names(one))
+            positional = [argument for argument in arguments if argument.positional]
+            # Also list the task without its optional positional arguments, which an older release may not have had.
+            for variant in (positional, [argument for argument in positional if argument.value is None]):
+                usage = "".join(f" {argument.name.upper()}" for argument in variant)
+                yield from (f"{program} {name}{usage}" for name in (task, *aliases))
+            yield from (
+                f"{task} --{name}: {argument.kind.__name__}"
+                for argument in arguments
+                for name in _option_names(argument)
+            )
 
 
-def _names(argument: Argument) -> tuple[str, ...]:
-    # Invoke knows --no-NAME for what is on unless it is said.
+def _option_names(argument: Argument) -> tuple[str, ...]:
+    # Invoke adds --no-NAME for a flag that defaults to true.
     off = (f"no-{argument.name}",) if argument.kind is bool and argument.default is True else ()
     return (*argument.names, *off)
 
 
 def parser_keys() -> Iterator[str]:
-    """Yield every parser that can ``read`` and ``parse``, and the keys that the latter gives for all golden outputs."""
+    """Yield the name of every parser, and the keys that its ``parse`` function returns for the golden outputs."""
     yield from (name for name in parsers.names() if callable(parsers.get(name).read))
     for case in understood():
         yield from _keys(case.module.parse(case.text, quiet=True), case.parser)
 
 
-def _keys(value: Any, where: str) -> Iterator[str]:
+def _keys(value: Any, path: str) -> Iterator[str]:
     for item in value if isinstance(value, list) else ():
-        yield from _keys(item, where)
+        yield from _keys(item, path)
     for key, item in value.items() if isinstance(value, dict) else ():
-        yield f"{where}.{key}"
-        yield from _keys(item, f"{where}.{key}")
+        yield f"{path}.{key}"
+        yield from _keys(item, f"{path}.{key}")
 
 
 def document_keys(document: Schema) -> Iterator[str]:
-    """Yield what the schema of a document promises: its keys, which are always there, their types and values."""
+    """Yield the guarantees of a JSON schema: its keys, their types and values, and which keys are required."""
 
-    def look(part: Schema, where: str, inside: tuple[str, ...]) -> Iterator[str]:
+    def walk(part: Schema, path: str, visited_refs: tuple[str, ...]) -> Iterator[str]:
         if name := part.get("$ref", ""):
-            if name not in inside:
-                yield from look(document["$defs"][name.rpartition("/")[2]], where, (*inside, name))
+            if name not in visited_refs:
+                yield from walk(document["$defs"][name.rpartition("/")[2]], path, (*visited_refs, name))
             return
-        for one in part.get("anyOf", ()):
-            yield from look(one, where, inside)
+        for subschema in part.get("anyOf", ()):
+            yield from walk(subschema, path, visited_refs)
         if kind := part.get("type"):
-            yield f"{where}: {kind}"
+            yield f"{path}: {kind}"
         if kind == "number":
-            # Whoever expects a whole number can take it as before.
-            yield f"{where}: integer"
+            # An integer is also a number, so widening the type to number is compatible.
+            yield f"{path}: integer"
         for value in (*part.get("enum", ()), *([part["const"]] if "const" in part else [])):
-            yield f"{where} = {value}"
-        yield from (f"{where}.{key} is always there" for key in part.get("required", ()))
-        for key, one in part.get("properties", {}).items():
-            yield from look(one, f"{where}.{key}", inside)
-        for at, one in enumerate(part.get("prefixItems", ())):
-            yield from look(one, f"{where}[{at}]", inside)
+            yield f"{path} = {value}"
+        yield from (f"{path}.{key} is always there" for key in part.get("required", ()))
+        for key, subschema in part.get("properties", {}).items():
+            yield from walk(subschema, f"{path}.{key}", visited_refs)
+        for index, subschema in enumerate(part.get("prefixItems", ())):
+            yield from walk(subschema, f"{path}[{index}]", visited_refs)
         for key in ("items", "additionalProperties"):
             if isinstance(part.get(key), dict):
-                yield from look(part[key], f"{where}[]", inside)
+                yield from walk(part[key], f"{path}[]", visited_refs)
 
-    return look(document, "", ())
+    return walk(document, "", ())
 
 
 LINES = {
@@ -112,4 +116,4 @@ LINES = {
     "metrics": metrics,
     "webhook": alert_fields,
 }
-"""By the file that keeps them."""
+"""The function that generates each list, keyed by the stem of the file that stores the list."""

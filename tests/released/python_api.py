@@ -1,4 +1,4 @@
-"""The names and signatures of ``pvefleet.api`` and ``pvefleet.parsers``, one line for each fact that callers need."""
+"""List the names and signatures of ``pvefleet.api`` and ``pvefleet.parsers``, one line per guarantee to callers."""
 
 from __future__ import annotations
 

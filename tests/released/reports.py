@@ -1,4 +1,4 @@
-"""The recording of every report that a release made on a lab, with the result that the release printed for it."""
+"""Unpack and replay the recordings that a release made on a lab, each stored with the result that it printed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import Any
 from tests.released.files import ROOT
 
 ARCHIVE = "reports.tar.xz"
-"""Holds a directory TASK with the recording, and a file TASK.json with the result, for each report."""
+"""For each report, the archive has the recording in a directory TASK and the result in a file TASK.json."""
 OWN_RUNBOOK = "every-value"
 
 
@@ -41,9 +41,9 @@ def run_fab(
 
 def replay(argv: list[str], *source: str | Path, checkout: Path = ROOT) -> Result:
     """Run a report on a file; *source* is ``--replay`` or ``--offline`` with a path."""
-    ran = run_fab(checkout, *argv, *source, "--json")
-    assert ran.stdout, ran.stderr
-    return Result(argv, ran.returncode, json.loads(ran.stdout))
+    completed = run_fab(checkout, *argv, *source, "--json")
+    assert completed.stdout, completed.stderr
+    return Result(argv, completed.returncode, json.loads(completed.stdout))
 
 
 def recorded_reports(release: Path) -> list[str]:

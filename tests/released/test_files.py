@@ -1,4 +1,4 @@
-"""What operators have stored still opens, and means what it meant."""
+"""Check that the files that operators stored with a release can still be read and have the same content."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from tests.support.scenarios.released_files import lost
 STORED = [(release, name) for release in KEPT for name in READERS if (release / name).exists()]
 
 
-def test_the_releases_have_a_file_of_every_format() -> None:
+def test_every_operator_file_format_has_a_fixture_from_a_release() -> None:
     assert {name for _, name in STORED} == set(READERS)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "name"), STORED, ids=lambda value: getattr(value, "name", value))
-def test_a_file_means_what_it_meant(release: Path, name: str) -> None:
+def test_operator_file_from_an_earlier_release_is_parsed_to_the_same_values(release: Path, name: str) -> None:
     before = json.loads((release / f"{name}.json").read_text())
 
     assert list(lost(before, meaning(release / name))) == []

@@ -1,4 +1,4 @@
-"""The files that a release stored on nodes keep their locations and meanings, and its unfinished work continues."""
+"""Check that a release's node files keep their locations and content, and that its unfinished work is resumed."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ from tests.support.scenarios.released_files import lost
 STORED = [(release, path.stem) for release in KEPT for path in sorted(release.glob("node-meanings/*.json"))]
 
 
-def test_every_reader_has_a_released_file() -> None:
+def test_every_node_file_reader_has_a_fixture_from_a_release() -> None:
     assert {name for _, name in STORED} == set(NODE_READERS)
 
 
 @pytest.mark.parametrize(("release", "name"), STORED, ids=lambda value: getattr(value, "name", value))
-def test_a_node_file_keeps_its_meaning(release: Path, name: str, tmp_path: Path) -> None:
+def test_node_file_from_an_earlier_release_is_parsed_to_the_same_values(
+    release: Path, name: str, tmp_path: Path
+) -> None:
     before = json.loads((release / f"node-meanings/{name}.json").read_text())
 
     assert before
@@ -39,7 +41,9 @@ def test_a_node_file_keeps_its_meaning(release: Path, name: str, tmp_path: Path)
 
 
 @releases_with("node")
-def test_queued_alerts_are_delivered_unchanged(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alerts_queued_by_an_earlier_release_are_delivered_unchanged(
+    release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     root, sent = copy_node(release, tmp_path), []
     queued = [json.loads(path.read_text()) for path in sorted(root.glob("var/lib/pvefleet/alerts/webhook/*.json"))]
     outbox = Outbox(load_settings(below(root, SETTINGS_FILE)), time.time, below(root, ALERTS_DIRECTORY))
@@ -52,7 +56,9 @@ def test_queued_alerts_are_delivered_unchanged(release: Path, tmp_path: Path, mo
 
 
 @releases_with("downloads")
-def test_a_download_counts_toward_keep(release: Path, tmp_path: Path) -> None:
+def test_backup_downloaded_by_an_earlier_release_counts_toward_the_retention_limit(
+    release: Path, tmp_path: Path
+) -> None:
     (old,) = shutil.copytree(release / "downloads", tmp_path / "downloads").iterdir()
     new = replace(read_index((old / INDEX).read_bytes()), name="20990101-000000-0001")
 
@@ -62,7 +68,9 @@ def test_a_download_counts_toward_keep(release: Path, tmp_path: Path) -> None:
 
 
 @releases_with(SWAP)
-def test_an_interrupted_database_swap_resumes(release: Path, tmp_path: Path) -> None:
+def test_database_repair_interrupted_in_an_earlier_release_resumes_and_restores_config_db(
+    release: Path, tmp_path: Path
+) -> None:
     host = load_swap(release, tmp_path / "node")
     original = (host.work / "original/config.db").read_bytes()
     (finished_state,) = release.glob("node/var/lib/pvefleet/database-repairs/*/state")

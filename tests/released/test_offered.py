@@ -1,4 +1,4 @@
-"""Nothing that a release offers is lost: tasks, options, exit codes, findings, keys of documents and of parsers."""
+"""Check that no released task, option, exit code, finding code, JSON key or parser key has been removed."""
 
 from __future__ import annotations
 
@@ -17,30 +17,30 @@ LISTS = [
 ]
 
 
-def gone(before: set[str], now: set[str]) -> list[str]:
+def removed(before: set[str], now: set[str]) -> list[str]:
     return sorted(before - now)
 
 
 @pytest.mark.parametrize(("release", "name"), LISTS, ids=lambda value: getattr(value, "name", value))
-def test_no_task_option_name_or_key_is_lost(release: Path, name: str) -> None:
+def test_no_task_option_name_or_key_of_an_earlier_release_is_removed(release: Path, name: str) -> None:
     before = set((release / f"{name}.txt").read_text().splitlines())
 
-    assert gone(before, set(offered.LINES[name]())) == []
+    assert removed(before, set(offered.LINES[name]())) == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
-def test_documents_have_all_their_keys_types_and_values(release: Path) -> None:
+def test_json_schemas_keep_all_keys_types_and_values_of_earlier_releases(release: Path) -> None:
     now = offered.schemas()
     before = {path.stem: path.read_text() for path in (release / "schemas").iterdir()}
-    assert gone(set(before), set(now)) == []
+    assert removed(set(before), set(now)) == []
 
     for name, text in before.items():
-        keys, wanted = (set(offered.document_keys(json.loads(one))) for one in (now[name], text))
-        assert gone(wanted, keys) == [], name
+        keys, expected = (set(offered.document_keys(json.loads(schema))) for schema in (now[name], text))
+        assert removed(expected, keys) == [], name
 
 
-def test_only_a_breaking_change_of_a_signature_removes_a_line() -> None:
+def test_api_compatibility_check_detects_breaking_signature_changes_but_allows_new_options() -> None:
     before = set(signature_lines("read", lambda text, raw=False: (text, raw)))
     breaking = (
         lambda data, raw=False: (data, raw),
@@ -50,19 +50,19 @@ def test_only_a_breaking_change_of_a_signature_removes_a_line() -> None:
     )
 
     assert before <= set(signature_lines("read", lambda text, raw=False, node="": (text, raw, node)))
-    assert all(gone(before, set(signature_lines("read", function))) for function in breaking)
+    assert all(removed(before, set(signature_lines("read", function))) for function in breaking)
 
 
-def test_what_is_lost_of_a_document_is_seen_and_what_is_new_is_no_loss() -> None:
-    one = {"type": "object", "required": ["a"], "properties": {"a": {"$ref": "#/$defs/A"}, "b": {"type": "integer"}}}
-    before = {**one, "$defs": {"A": {"type": "string", "enum": ["x", "y"]}}}
+def test_schema_compatibility_check_detects_removed_keys_and_values_but_allows_additions() -> None:
+    base = {"type": "object", "required": ["a"], "properties": {"a": {"$ref": "#/$defs/A"}, "b": {"type": "integer"}}}
+    before = {**base, "$defs": {"A": {"type": "string", "enum": ["x", "y"]}}}
     wider = {"a": {"enum": ["x", "y", "z"], "type": "string"}, "b": {"type": "number"}, "c": {"type": "null"}}
     narrower = {"a": {"enum": ["x"], "type": "string"}}
 
-    wanted = set(offered.document_keys(before))
+    expected = set(offered.document_keys(before))
 
-    assert gone(wanted, set(offered.document_keys({**one, "properties": wider}))) == []
-    assert gone(wanted, set(offered.document_keys({"type": "object", "properties": narrower}))) == [
+    assert removed(expected, set(offered.document_keys({**base, "properties": wider}))) == []
+    assert removed(expected, set(offered.document_keys({"type": "object", "properties": narrower}))) == [
         ".a = y",
         ".a is always there",
         ".b: integer",

@@ -1,4 +1,4 @@
-"""The recordings, the black box and the runbook of a user that each release stored still open with the same content."""
+"""Check that each release's recordings, black box and user runbook still open with the same content."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def is_prose(value: Any) -> bool:
 
 
 def assert_same_content(before: Result, now: Result) -> None:
-    """A later version may add keys and findings. The facts, and the faults that were found, stay."""
+    """Assert that all facts and finding codes of *before* remain. A later version may add keys and findings."""
     facts = {key: value for key, value in without_prose(before.document).items() if key not in VERDICT_KEYS}
     assert list(lost(facts, without_prose(now.document))) == []
     codes_before, codes_now = (
@@ -48,7 +48,7 @@ def assert_same_content(before: Result, now: Result) -> None:
 
 
 @pytest.mark.parametrize("release", KEPT, ids=lambda release: release.name)
-def test_every_report_of_a_release_has_a_recording(release: Path) -> None:
+def test_every_recordable_task_of_a_release_has_a_stored_recording(release: Path) -> None:
     tasks = (release / "tasks.txt").read_text().splitlines()
 
     assert {line.split()[0] for line in tasks if " --record:" in line} <= set(recorded_reports(release))
@@ -56,7 +56,9 @@ def test_every_report_of_a_release_has_a_recording(release: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "name"), RECORDED, ids=lambda value: getattr(value, "name", value))
-def test_a_recording_replays_with_the_same_content(release: Path, name: str, tmp_path: Path) -> None:
+def test_recording_from_an_earlier_release_replays_with_the_same_content(
+    release: Path, name: str, tmp_path: Path
+) -> None:
     before = unpack(release, name, tmp_path)
 
     now = replay(before.argv, "--replay", tmp_path / name)
@@ -69,7 +71,7 @@ def test_a_recording_replays_with_the_same_content(release: Path, name: str, tmp
 
 @pytest.mark.slow
 @releases_with(f"{OWN_RUNBOOK}.md")
-def test_every_template_value_renders_as_in_the_release(release: Path, tmp_path: Path) -> None:
+def test_every_runbook_template_value_renders_as_it_did_in_earlier_releases(release: Path, tmp_path: Path) -> None:
     before = unpack(release, OWN_RUNBOOK, tmp_path)
 
     now = replay(before.argv, "--replay", tmp_path / OWN_RUNBOOK)
@@ -86,20 +88,20 @@ def native_commands(result: Result) -> list[str]:
 
 @pytest.mark.slow
 @releases_with("black-box")
-def test_a_black_box_opens_with_the_same_content(release: Path) -> None:
+def test_black_box_from_an_earlier_release_opens_with_the_same_content(release: Path) -> None:
     before = Result(**json.loads((release / "black-box.json").read_text()))
 
     assert_same_content(before, replay(before.argv, "--offline", release / "black-box/blackbox.zip"))
 
 
 @releases_with("runbook-run")
-def test_a_paused_runbook_resumes_after_its_completed_steps(release: Path) -> None:
+def test_runbook_paused_by_an_earlier_release_resumes_after_its_completed_steps(release: Path) -> None:
     header = read_header((release / "runbook-run/header").read_text())
     entries = read_entries((release / "runbook-run/journal").read_text())
     (confirmation,) = filter(None, map(awaited_confirmation, run_report(KnownRun(header, tuple(entries))).steps))
-    surroundings = Room(person=False)
+    environment = Room(person=False)
 
-    state = RunbookExecutor(journaled_runbook(header).steps, entries, surroundings, confirmation).execute()
+    state = RunbookExecutor(journaled_runbook(header).steps, entries, environment, confirmation).execute()
 
     assert (confirmation, state) == ("4 done", RunState.DONE)
-    assert surroundings.given == ["uptime", "uptime"]
+    assert environment.given == ["uptime", "uptime"]

@@ -1,4 +1,4 @@
-"""Runs that an older version has left in the middle, and its backups, serve today's as they would have served it."""
+"""Check that the current version can resume and undo the interrupted runs of each release, and use its backups."""
 
 from __future__ import annotations
 
@@ -25,16 +25,18 @@ from tests.support.disk import fill
 from tests.support.stage import Stage
 from tests.support.takeover import take_up
 
-LEFT = sorted((path for release in KEPT for path in (release / "runs").iterdir()), key=lambda path: path.name)
+INTERRUPTED_RUN_FILES = sorted(
+    (path for release in KEPT for path in (release / "runs").iterdir()), key=lambda path: path.name
+)
 _UNINTERRUPTED: dict[tuple[str, str], tuple[str, Counter[str]]] = {}
-of_each_release = pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
+for_each_release = pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
 
 
-def as_left(folder: Path, left: Left) -> Stage:
-    """Bring a cluster to where the run was killed, with what that version had written by then."""
-    stage = left.change.stage(folder)
-    killed(stage, left.change)
-    put(stage, left)
+def cluster_with_interrupted_run(directory: Path, interrupted: Left) -> Stage:
+    """Return a cluster in the state in which the run was killed, with the files that the release had written."""
+    stage = interrupted.change.stage(directory)
+    killed(stage, interrupted.change)
+    put(stage, interrupted)
     return stage
 
 
@@ -49,66 +51,74 @@ def uninterrupted_result(directory: Path, change: Change) -> tuple[str, Counter[
     return _UNINTERRUPTED[key]
 
 
-def test_every_procedure_is_in_the_table() -> None:
+def test_every_procedure_has_a_scenario_in_the_release_compatibility_table() -> None:
     # The nodes carry out an emergency shutdown, so there is no process of the engine to kill.
     assert {*CHANGES, "cluster.shutdown --emergency"} == set(PROCEDURES)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", LEFT, ids=lambda path: f"{path.parent.parent.name} {path.stem}")
-def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) -> None:
-    left = Left.read(path)
-    expected_world, expected_commands = uninterrupted_result(tmp_path / "calm", left.change)
-    stage = as_left(tmp_path / "killed", left)
+@pytest.mark.parametrize("path", INTERRUPTED_RUN_FILES, ids=lambda path: f"{path.parent.parent.name} {path.stem}")
+def test_resuming_a_run_of_an_earlier_release_gives_the_same_state_as_an_uninterrupted_run(
+    path: Path, tmp_path: Path
+) -> None:
+    interrupted = Left.read(path)
+    expected_world, expected_commands = uninterrupted_result(tmp_path / "calm", interrupted.change)
+    stage = cluster_with_interrupted_run(tmp_path / "killed", interrupted)
 
-    report = take_up(stage.process("two"), type(left.change.procedure))
+    report = take_up(stage.process("two"), type(interrupted.change.procedure))
 
     assert report is not None
     assert (report.id, report.procedure, report.state) == (RUN, path.stem, RunState.DONE), report.steps
-    assert [asdict(one) for one in report.accepted] == json.loads(left.header)["accepted"]
-    # An older run has no step that waits for the guests that HA moves.
+    assert [asdict(accepted) for accepted in report.accepted] == json.loads(interrupted.header)["accepted"]
+    # A run of an older release has no step that waits for HA to finish moving guests.
     stage.process("idle").pause(60)
     assert world(stage) == expected_world
-    assert commands(stage) <= expected_commands, "nothing is done twice"
+    assert commands(stage) <= expected_commands, "the resumed run must not repeat a command"
     assert not journal_copies.read_runs(stage.process("three").site()).leases
 
 
 @pytest.mark.slow
-@of_each_release
-def test_the_copy_of_the_machine_that_began_it_is_enough(release: Path, tmp_path: Path) -> None:
-    left = Left.read(release / f"runs/{LOCAL}.json")
-    leases = {node: {"lease": files["lease"]} for node, files in left.nodes.items()}
-    stage = as_left(tmp_path / "stage", left)
-    put(stage, Left(left.step, leases))
+@for_each_release
+def test_run_of_an_earlier_release_resumes_from_the_workstation_journal_if_nodes_have_none(
+    release: Path, tmp_path: Path
+) -> None:
+    interrupted = Left.read(release / f"runs/{LOCAL}.json")
+    leases = {node: {"lease": files["lease"]} for node, files in interrupted.nodes.items()}
+    stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
+    put(stage, Left(interrupted.step, leases))
     process = stage.process("two")
     shutil.copytree(release / "machine", process.folder)
 
-    report = take_up(process, type(left.change.procedure))
+    report = take_up(process, type(interrupted.change.procedure))
 
     assert report is not None
     assert (report.id, report.state) == (RUN, RunState.DONE), report.steps
 
 
 @pytest.mark.slow
-@of_each_release
-def test_a_certificate_comes_back_out_of_its_backup(release: Path, tmp_path: Path) -> None:
-    left = Left.read(release / "runs/cluster.cert-delete.json")
-    stage = as_left(tmp_path / "stage", left)
+@for_each_release
+def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_release(
+    release: Path, tmp_path: Path
+) -> None:
+    interrupted = Left.read(release / "runs/cluster.cert-delete.json")
+    stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
     assert isinstance(stage, CertificateStage)
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}"
     shutil.copytree(release / "backup", backup)
-    # The script asks the node for its name: here that is this machine's.
+    # The restore script uses the node's hostname, which in this test is the hostname of the test host.
     (backup / "etc/pve/nodes/pve02").rename(backup / "etc/pve/nodes" / os.uname().nodename)
 
-    report = take_up(stage.process("two"), type(left.change.procedure), runs.undo, sweep="undone")
+    report = take_up(stage.process("two"), type(interrupted.change.procedure), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
     assert stage.served["pve02"] == fingerprint(CHAIN)
 
 
-@of_each_release
-def test_a_backup_from_before_a_removal_outlives_later_ones(release: Path, tmp_path: Path) -> None:
+@for_each_release
+def test_backup_that_an_earlier_release_made_before_a_node_removal_survives_backup_rotation(
+    release: Path, tmp_path: Path
+) -> None:
     store = fill(tmp_path)
     backups = tmp_path / "var/lib/pvefleet/backups"
     shutil.copytree(release / "backup", backups / RUN)

@@ -1,8 +1,8 @@
-"""Keeps what a release offers and what its users have stored, for the tests of all later versions.
+"""Write the fixtures of a release: its public interface and the files that its users store.
 
-``python -m tests.released.write NAME`` writes tests/fixtures/released/NAME with the code as it is: run it in a checkout
-of the release itself. The files that operators write are not made: copy the ``.toml`` files of the release before into
-the new folder first, and add what is new. What is kept of a release is never written again.
+``python -m tests.released.write NAME`` writes tests/fixtures/released/NAME with the current code, so run it in a
+checkout of the release itself. It does not generate the files that operators write by hand. First copy the ``.toml``
+files of the previous release into the new directory, and add any new settings. Never regenerate existing fixtures.
 """
 
 from __future__ import annotations
@@ -34,32 +34,32 @@ from tests.released.journals import RUN, killed
 from tests.support.scenarios import logs as journals_of_nodes
 
 LOCAL = "cluster.restart-corosync"
-"""The run whose copy on the machine that began it is kept as well."""
+"""The procedure for which the workstation's copy of the journal is stored too."""
 
 
-def write(folder: Path) -> None:
-    """Write all that is kept of a release, beside the files that were written by hand."""
-    for name, promises in offered.LINES.items():
-        _write(folder / f"{name}.txt", "".join(f"{line}\n" for line in sorted(set(promises()))))
+def write(directory: Path) -> None:
+    """Write the generated fixtures of a release into *directory*, next to the handwritten files."""
+    for name, generate_lines in offered.LINES.items():
+        _write(directory / f"{name}.txt", "".join(f"{line}\n" for line in sorted(set(generate_lines()))))
     for name, text in offered.schemas().items():
-        _write(folder / f"schemas/{name}.json", text)
-    _record(folder)
+        _write(directory / f"schemas/{name}.json", text)
+    _record(directory)
     recovery_history_command.record_rehearsal(
-        state_in(folder), REHEARSED_CLUSTER, "lost-node", {105: PastRecovery("", 42)}
+        state_in(directory), REHEARSED_CLUSTER, "lost-node", {105: PastRecovery("", 42)}
     )
     rules = (SuspendedRule("spread", "resource-affinity", "keep [these] apart"), SuspendedRule("web", "group"))
-    _write(folder / "suspended-rules", "".join(f"{rule.marked_comment('pve02')}\n" for rule in rules))
+    _write(directory / "suspended-rules", "".join(f"{rule.marked_comment('pve02')}\n" for rule in rules))
     # The download is written on the lab.
     for name in READERS.keys() - {"downloads"}:
-        _write(folder / f"{name}.json", json.dumps(meaning(folder / name), indent=1) + "\n")
-    with tempfile.TemporaryDirectory() as place:
-        _back_up(Path(place) / "node", folder / "backup")
-        write_swap(folder, Path(place) / "swap")
+        _write(directory / f"{name}.json", json.dumps(meaning(directory / name), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as scratch:
+        _back_up(Path(scratch) / "node", directory / "backup")
+        write_swap(directory, Path(scratch) / "swap")
         for name, change in CHANGES.items():
-            stage = change.stage(Path(place) / name.replace(" ", ""))
-            _write(folder / f"runs/{name}.json", killed(stage, change).text)
+            stage = change.stage(Path(scratch) / name.replace(" ", ""))
+            _write(directory / f"runs/{name}.json", killed(stage, change).text)
             if name == LOCAL:
-                shutil.copytree(stage.root / "machine-one", folder / "machine")
+                shutil.copytree(stage.root / "machine-one", directory / "machine")
 
 
 def _write(path: Path, text: str) -> None:
@@ -67,22 +67,22 @@ def _write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-def _record(folder: Path) -> None:
-    """Record a genuine look at a cluster, and journals of which one node gave none."""
-    genuine = ROOT / "docs/recordings/pve02-dead"
-    recording.save(recording.load(genuine, frozenset({GUESTS})), folder / "recording")
+def _record(directory: Path) -> None:
+    """Store the recording that the manual uses, and a recording of cluster.logs in which one node is down."""
+    source = ROOT / "docs/recordings/pve02-dead"
+    recording.save(recording.load(source, frozenset({GUESTS})), directory / "recording")
     now = journals_of_nodes.NOW
     nodes = (
         journals_of_nodes.Journal("pve01", 0.0, [(now - 30, "first"), (now - 10, "third")]),
         journals_of_nodes.Journal("pve02", 300.0, [(now - 20, "second")]),
         journals_of_nodes.Journal("pve03", dead=True),
     )
-    asked = logs.parse_query(unit="", since="1h", grep="", lines="500")
-    logs.read_logs(replace(journals_of_nodes.fleet(*nodes), record=folder / "recorded-logs"), asked)
+    query = logs.parse_query(unit="", since="1h", grep="", lines="500")
+    logs.read_logs(replace(journals_of_nodes.fleet(*nodes), record=directory / "recorded-logs"), query)
 
 
-def _back_up(node: Path, made: Path) -> None:
-    """Have pve02, which has a certificate of its own, keep a backup before it is removed."""
+def _back_up(node: Path, destination: Path) -> None:
+    """Run the backup that precedes a node removal on pve02, which has a custom certificate, and copy the result."""
     files = {
         "storage.cfg": "dir: local\n",
         "nodes/pve02/pveproxy-ssl.pem": certificate()[0],
@@ -98,13 +98,13 @@ def _back_up(node: Path, made: Path) -> None:
     store.save(Put(put=tuple(tree.entries())))
     (node / "etc").mkdir()
     (node / "etc/hosts").write_text("127.0.0.1 localhost\n")
-    # As on the node, whose name is in it.
+    # Run the program with the hostname pve02, because the backup contains the node's name.
     text = backup_program().replace('Path("/")', f'Path("{node}")')
-    named = 'echo pve02 >/proc/sys/kernel/hostname && exec python3 -ISB - "$@"'
-    argv = ["unshare", "--map-root-user", "--uts", "/bin/sh", "-c", named, "sh", RUN, "cluster.remove"]
+    with_hostname = 'echo pve02 >/proc/sys/kernel/hostname && exec python3 -ISB - "$@"'
+    argv = ["unshare", "--map-root-user", "--uts", "/bin/sh", "-c", with_hostname, "sh", RUN, "cluster.remove"]
     subprocess.run(argv, input=text, text=True, stdout=subprocess.DEVNULL, check=True)
     store.close()
-    shutil.copytree(node / "var/lib/pvefleet/backups" / RUN, made)
+    shutil.copytree(node / "var/lib/pvefleet/backups" / RUN, destination)
 
 
 if __name__ == "__main__":

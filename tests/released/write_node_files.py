@@ -52,9 +52,9 @@ class Writer:
     lab: Lab
 
     def fab(self, *argv: str | Path) -> str:
-        ran = run_fab(self.checkout, *argv, env=self.env)
-        assert ran.returncode in (0, 4), ran.stdout + ran.stderr
-        return ran.stdout
+        completed = run_fab(self.checkout, *argv, env=self.env)
+        assert completed.returncode in (0, 4), completed.stdout + completed.stderr
+        return completed.stdout
 
     def change(self, *argv: str | Path) -> str:
         """Run a change, and return the ID of its run."""

@@ -1,7 +1,7 @@
-"""Stores what a release writes on a cluster: every report's recording, a black box, a runbook run and node files.
+"""Store what a release writes on a cluster: every report's recording, a black box, a runbook run and node files.
 
 ``python -m tests.released.write_on_lab NAME CHECKOUT`` starts a lab, runs the tasks of CHECKOUT on it, and adds the
-results to tests/fixtures/released/NAME. Run ``tests.released.write`` first: its list of tasks decides what is recorded.
+results to tests/fixtures/released/NAME. Run ``tests.released.write`` first: its task list decides what is recorded.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: l
     with tempfile.TemporaryDirectory() as temporary, tarfile.open(release / ARCHIVE, "w:xz") as archive:
         for name, argv in commands.items():
             recording, result = Path(temporary, name), Path(temporary, f"{name}.json")
-            ran = run_fab(checkout, *argv, "--record", recording, env=env)
-            assert ran.returncode in (0, 4, 5), ran
+            completed = run_fab(checkout, *argv, "--record", recording, env=env)
+            assert completed.returncode in (0, 4, 5), completed
             text = json.dumps(asdict(replay(argv, "--replay", recording, checkout=checkout)), indent=1)
             result.write_text(text.replace(str(release), "RELEASE").replace(str(checkout), "CHECKOUT"))
             archive.add(recording, recording.name)
@@ -85,8 +85,8 @@ def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: l
 
 def _pause_runbook(release: Path, checkout: Path, env: dict[str, str]) -> None:
     """Follow the user's runbook up to its first manual step."""
-    ran = run_fab(checkout, "runbook.run", release / f"{OWN_RUNBOOK}.md", "--yes", env=env)
-    assert "Inspect the rack" in ran.stdout + ran.stderr, ran
+    completed = run_fab(checkout, "runbook.run", release / f"{OWN_RUNBOOK}.md", "--yes", env=env)
+    assert "Inspect the rack" in completed.stdout + completed.stderr, completed
     (header,) = (path for path in Path(env["PVEFLEET_STATE"]).rglob("header") if "runbook.run" in path.read_text())
     (release / "runbook-run").mkdir()
     for name in ("header", "journal"):
@@ -95,8 +95,8 @@ def _pause_runbook(release: Path, checkout: Path, env: dict[str, str]) -> None:
 
 def _copy_black_box(release: Path, checkout: Path, env: dict[str, str], lab: Lab) -> None:
     for argv in (["node.install", "--yes"], ["node.record"]):
-        ran = run_fab(checkout, *argv, env=env)
-        assert ran.returncode == 0, ran
+        completed = run_fab(checkout, *argv, env=env)
+        assert completed.returncode == 0, completed
     for name in _BLACK_BOX:
         code, content, error = lab.exec("pve01", ("cat", f"{_AGENT}/{name}"))
         assert code == 0, error
