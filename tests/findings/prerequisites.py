@@ -22,7 +22,7 @@ from tests.support.world import World
 
 @dataclass(frozen=True)
 class Prerequisite:
-    """What must happen before a command is accepted, and a function that makes it happen in a world."""
+    """A condition for a command to be accepted, and a function that fulfils the condition in a cluster model."""
 
     reason: str
     fulfil: Fault
@@ -61,7 +61,7 @@ def _stop_crashed_vm(world: World) -> None:
 
 def _unlock_guests(world: DrainWorld) -> None:
     confs = world.shared.confs
-    confs |= {place: text.replace("lock: backup\n", "") for place, text in confs.items()}
+    confs |= {key: text.replace("lock: backup\n", "") for key, text in confs.items()}
 
 
 def _clear_drain_blockers(world: DrainWorld) -> None:
@@ -109,4 +109,4 @@ PREREQUISITES: Mapping[tuple[str, str], Prerequisite] = {
         "the staging account is registered", acme_accounts(default=PRODUCTION, staging=STAGING)
     ),
 }
-"""By the finding's code and a part of the advised command. The first entry that matches applies."""
+"""The keys are a finding code and a part of the advised command. The first entry that matches applies."""

@@ -66,7 +66,7 @@ def prerequisite_key(code: str, step: NextStep) -> tuple[str, str] | None:
 @pytest.mark.parametrize(
     "case", [*(pytest.param(case, marks=pytest.mark.slow) for case in CASES), *CHANGE_CASES], ids=lambda case: case.code
 )
-def test_advised_commands_are_accepted(case: Case) -> None:
+def test_commands_advised_by_a_finding_are_accepted_once_their_prerequisite_is_met(case: Case) -> None:
     for step, earlier, reasons in refused_steps(case):
         refused = f"{step.command} is refused: {'; '.join(reasons)}"
         assert may_have_to_wait(step, earlier), f"{refused}. The advice names nothing that comes first."
@@ -81,13 +81,13 @@ def test_advised_commands_are_accepted(case: Case) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("key", PREREQUISITES, ids=" ".join)
-def test_every_prerequisite_is_still_needed(key: tuple[str, str]) -> None:
+def test_every_declared_prerequisite_still_matches_a_refused_advised_command(key: tuple[str, str]) -> None:
     cases = (case for case in ALL_CASES if case.code == key[0])
 
     assert key in {prerequisite_key(case.code, step) for case in cases for step, _, _ in refused_steps(case)}
 
 
-def test_every_kind_that_advises_a_change_has_a_case() -> None:
+def test_every_finding_kind_that_advises_a_change_has_a_test_case() -> None:
     advise_a_change = {kind.code for kind in CATALOGUE if any(map(is_change, kind.generic_fix))}
 
     assert sorted(advise_a_change - {case.code for case in ALL_CASES}) == sorted(WITHOUT_CASE)
@@ -104,7 +104,7 @@ def test_every_kind_that_advises_a_change_has_a_case() -> None:
         ("When pve02 is online", remark("The node is down"), True),
     ],
 )
-def test_only_an_action_or_a_state_condition_excuses_a_refusal(
+def test_advised_command_may_be_refused_only_after_an_earlier_action_or_with_a_state_condition(
     condition: str, earlier: NextStep, expected: bool
 ) -> None:
     step = pvefleet_step("start the guest", "fab guest.start 100", condition=condition)

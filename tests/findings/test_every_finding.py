@@ -25,7 +25,7 @@ AREAS = frozenset(
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.code)
-def test_a_finding_is_there_with_its_cause_and_not_without(case: Case) -> None:
+def test_finding_is_reported_after_its_fault_is_injected_and_not_before(case: Case) -> None:
     world = case.build()
     before = case.report(world)
     case.fault(world)
@@ -39,7 +39,7 @@ def test_a_finding_is_there_with_its_cause_and_not_without(case: Case) -> None:
         assert objection(finding) == ""
 
 
-def test_every_finding_of_a_report_has_its_case() -> None:
+def test_every_finding_code_that_reports_can_contain_has_exactly_one_test_case() -> None:
     reported = {kind for kind in CATALOGUE if kind.partition("-")[0] in AREAS}
     cases = [case.code for case in CASES]
 

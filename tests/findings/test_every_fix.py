@@ -1,4 +1,4 @@
-"""Every fix ends in a command to paste, with real names in it, and the tool takes every command of ours."""
+"""Check that every fix ends in a command that can be pasted: it has real names, and pvefleet can parse it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pvefleet.findings.kind import Kind
 from pvefleet.views.translation import translator
 from tests.support.fixes import last_command, objection
 
-REAL = {
+EXAMPLE_VALUES = {
     "account": "staging",
     "address": "10.78.0.2",
     "arguments": ("100", "--storage", "pbs"),
@@ -75,7 +75,7 @@ REAL = {
     "vmids": "100,101",
     "votes": 2,
 }
-"""For each placeholder, beside ``{subject}``, what it may stand for."""
+"""An example value for each placeholder other than ``{subject}``."""
 PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
 STATUS = pvefleet_step("List the offline nodes", "pvefleet cluster.status")
 
@@ -93,7 +93,7 @@ def is_translated(kind: Kind) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("fix", "why"),
+    ("fix", "reason"),
     [
         ([manual_step("Check again in ten seconds")], "there is no command"),
         ([STATUS], ""),
@@ -113,21 +113,21 @@ def is_translated(kind: Kind) -> bool:
         ([manual_step("Correct hosts.toml"), STATUS], ""),
     ],
 )
-def test_what_a_fix_has_to_be(fix: list[NextStep], why: str) -> None:
-    found = objection(SERVICE_DOWN.finding("pve02", "a message", fix=tuple(fix)))
+def test_fix_validation_accepts_only_fixes_that_end_in_a_valid_command(fix: list[NextStep], reason: str) -> None:
+    problem = objection(SERVICE_DOWN.finding("pve02", "a message", fix=tuple(fix)))
 
-    assert (why in found) if why else found == ""
+    assert (reason in problem) if reason else problem == ""
 
 
 @pytest.mark.parametrize("kind", CATALOGUE, ids=str)
-def test_every_fix_ends_in_a_command_to_paste(kind: Kind) -> None:
-    assert placeholders_of(kind) <= {"subject", *REAL}
-    assert objection(kind.finding("pve02", "it is so", **REAL)) == ""
+def test_fix_of_every_finding_kind_ends_in_a_command_that_can_be_pasted(kind: Kind) -> None:
+    assert placeholders_of(kind) <= {"subject", *EXAMPLE_VALUES}
+    assert objection(kind.finding("pve02", "it is so", **EXAMPLE_VALUES)) == ""
 
 
 @pytest.mark.parametrize("kind", list(filter(is_translated, CATALOGUE)), ids=str)
-def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
-    english = kind.finding("pve02", "it is so", **REAL)
+def test_french_fix_of_a_finding_has_the_same_commands_as_the_english_fix(kind: Kind) -> None:
+    english = kind.finding("pve02", "it is so", **EXAMPLE_VALUES)
 
     french = kind.translate_fix(english, translator("fr"))
 
@@ -137,9 +137,9 @@ def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
     assert last_command(french)
 
 
-def test_a_fix_is_not_translated_in_part() -> None:
+def test_fix_of_a_finding_stays_in_english_unless_all_its_steps_are_translated() -> None:
     for kind in CATALOGUE:
-        english = kind.finding("pve02", "it is so", **REAL)
+        english = kind.finding("pve02", "it is so", **EXAMPLE_VALUES)
         assert is_translated(kind) or kind.translate_fix(english, translator("fr")) == english
 
 
@@ -160,7 +160,7 @@ def test_every_change_that_a_fix_advises_has_its_prerequisites_declared() -> Non
     assert set(ns.task_names) >= NEED_LEASE
 
 
-def test_a_fix_of_its_own_is_told_as_it_is() -> None:
+def test_finding_with_a_custom_fix_keeps_that_fix_untranslated() -> None:
     unlock = pvefleet_step("", "pvefleet snapshot.unlock {subject}", condition="When {node} is online")
     finding = STALE_GUEST_LOCK.finding("100", "m", fix=(unlock,), node="pve02")
 
@@ -168,18 +168,18 @@ def test_a_fix_of_its_own_is_told_as_it_is() -> None:
     assert finding.fix == "When pve02 is online: fab snapshot.unlock 100"
 
 
-def test_what_nobody_has_named_is_a_word_in_capitals() -> None:
+def test_generic_fix_shows_unfilled_placeholders_in_upper_case() -> None:
     assert fix_text(SERVICE_DOWN.generic_fix).endswith(" on SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50")
 
 
 @pytest.mark.slow
-def test_who_makes_a_finding_names_all_that_its_fix_has() -> None:
-    """A placeholder that nobody fills is a word in capitals on the operator's screen."""
+def test_every_call_that_creates_a_finding_passes_all_placeholders_of_its_fix() -> None:
+    """The operator would see an unfilled placeholder as an upper-case word instead of a real name."""
     missing = [
-        f"{path.name}:{call.lineno}: {kind.code} lacks {', '.join(sorted(lacks))}"
+        f"{path.name}:{call.lineno}: {kind.code} lacks {', '.join(sorted(unfilled))}"
         for path in sorted(Path(pvefleet.__file__).parent.rglob("*.py"))
-        for call, kind in _made(ast.parse(path.read_text(encoding="utf-8")))
-        if (lacks := _placeholders(call, kind) - {one.arg for one in call.keywords})
+        for call, kind in _finding_calls(ast.parse(path.read_text(encoding="utf-8")))
+        if (unfilled := _placeholders(call, kind) - {keyword.arg for keyword in call.keywords})
     ]
 
     assert missing == []
@@ -194,8 +194,8 @@ KINDS = {
 }
 
 
-def _made(tree: ast.Module) -> Iterator[tuple[ast.Call, Kind]]:
-    """Yield each call that makes a finding, with each kind that it may be of, as far as the call itself names them."""
+def _finding_calls(tree: ast.Module) -> Iterator[tuple[ast.Call, Kind]]:
+    """Yield each call of ``finding()`` once for every finding kind that the call expression names."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "finding":
             for name in ast.walk(node.func.value):
@@ -204,8 +204,8 @@ def _made(tree: ast.Module) -> Iterator[tuple[ast.Call, Kind]]:
 
 
 def _placeholders(call: ast.Call, kind: Kind) -> set[str]:
-    own = next((one.value for one in call.keywords if one.arg == "fix"), None)
-    if own is None:
+    custom_fix = next((keyword.value for keyword in call.keywords if keyword.arg == "fix"), None)
+    if custom_fix is None:
         return placeholders_of(kind) - {"subject"}
-    texts = (str(node.value) for node in ast.walk(own) if isinstance(node, ast.Constant))
+    texts = (str(node.value) for node in ast.walk(custom_fix) if isinstance(node, ast.Constant))
     return set(PLACEHOLDER.findall(" ".join(texts))) - {"subject"}

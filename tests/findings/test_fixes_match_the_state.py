@@ -28,7 +28,7 @@ Change = Callable[[DrainWorld], object]
 ZFS_DISK = "scsi0: local-zfs:vm-{}-disk-0\n"
 
 
-def untidy() -> PowerWorld:
+def cluster_with_minor_faults() -> PowerWorld:
     """Return a cluster with many small faults whose fixes are changes."""
     world = PowerWorld()
     world.job("100-0", "pve03", synced=None)
@@ -54,7 +54,7 @@ def open_run(world: DrainWorld) -> None:
         node.overrides["held-run"] = (0, lease, "")
 
 
-def reported(world: DrainWorld) -> list[Finding]:
+def all_findings(world: DrainWorld) -> list[Finding]:
     facts = world.facts(*STATUS_SECTIONS, *DRILL_SECTIONS, RUNS)
     return [
         *status_report(facts).findings,
@@ -74,13 +74,15 @@ def fix_of(findings: Sequence[Finding], code: str, subject: str = "") -> str:
     [kill(), kill("pve03"), kill("pve02", "pve03"), open_run],
     ids=["healthy", "node down", "no quorum", "open run"],
 )
-def test_the_first_command_of_every_fix_is_accepted(state: Change) -> None:
-    world = untidy()
+def test_first_command_of_every_fix_is_accepted_in_the_state_that_caused_the_finding(state: Change) -> None:
+    world = cluster_with_minor_faults()
     state(world)
-    findings = reported(world)
+    findings = all_findings(world)
 
     first_commands = {finding.commands[0]: finding.code for finding in findings}
-    refused = {(code, command): why for command, code in first_commands.items() if (why := refusals(world, command))}
+    refused = {
+        (code, command): reasons for command, code in first_commands.items() if (reasons := refusals(world, command))
+    }
 
     assert {"REP-W-0004", "REP-W-0005", "REP-E-0007", "REP-W-0008"} <= {finding.code for finding in findings}
     assert refused == {}
@@ -96,8 +98,8 @@ def test_the_first_command_of_every_fix_is_accepted(state: Change) -> None:
         (open_run, "fab replication.run 100-0"),
     ],
 )
-def test_the_pasting_helper_notices_a_refusal(state: Change, command: str) -> None:
-    world = untidy()
+def test_refusals_helper_detects_a_command_that_the_cluster_state_blocks(state: Change, command: str) -> None:
+    world = cluster_with_minor_faults()
     state(world)
 
     assert refusals(world, command)
@@ -124,17 +126,21 @@ def test_the_pasting_helper_notices_a_refusal(state: Change, command: str) -> No
         (kill(), "DRL-E-0001", "107", "Replication cannot protect"),
     ],
 )
-def test_the_fix_matches_the_cause(state: Change, code: str, subject: str, expected: str) -> None:
-    world = untidy()
+def test_fix_of_a_finding_depends_on_the_cause_and_the_cluster_state(
+    state: Change, code: str, subject: str, expected: str
+) -> None:
+    world = cluster_with_minor_faults()
     state(world)
 
-    assert expected in fix_of(reported(world), code, subject)
+    assert expected in fix_of(all_findings(world), code, subject)
 
 
 @pytest.mark.parametrize(
     ("lock", "first_command"), [("backup", "fab guest.unlock 105"), ("migrate", "fab cluster.nodes")]
 )
-def test_the_fix_in_a_refused_plan_is_accepted_while_a_node_is_down(lock: str, first_command: str) -> None:
+def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_node_is_down(
+    lock: str, first_command: str
+) -> None:
     world = inhabited()
     world.vm(105, "pve02", f"lock: {lock}\n", status="running")
     world.kill("pve03")
@@ -146,35 +152,37 @@ def test_the_fix_in_a_refused_plan_is_accepted_while_a_node_is_down(lock: str, f
     assert refusals(world, first_command) == ()
 
 
-def test_a_replicated_guest_that_misses_the_rto_is_not_advised_to_replicate() -> None:
+def test_fix_for_a_missed_rto_does_not_advise_replication_if_the_guest_has_a_replica() -> None:
     world = PowerWorld()
     world.guest(200, {"pve03": 60})
 
-    assert "already has a replica" in fix_of(reported(world), "DRL-W-0005")
+    assert "already has a replica" in fix_of(all_findings(world), "DRL-W-0005")
 
 
-def test_a_dead_node_with_only_ha_guests_is_left_to_ha() -> None:
+def test_fix_for_a_dead_node_advises_manual_failover_only_if_it_has_non_ha_guests() -> None:
     world = PowerWorld()
     world.vm(105, "pve03", ZFS_DISK.format(105))
     world.add("vm:105", "pve03")
     world.kill("pve03")
-    only_ha = fix_of(reported(world), "NOD-E-0001")
+    only_ha = fix_of(all_findings(world), "NOD-E-0001")
     world.vm(106, "pve03", ZFS_DISK.format(106))
 
     assert "fab ha.status" in only_ha
     assert "guest.failover" not in only_ha
-    assert "fab guest.failover pve03 --plan" in fix_of(reported(world), "NOD-E-0001")
+    assert "fab guest.failover pve03 --plan" in fix_of(all_findings(world), "NOD-E-0001")
 
 
 @pytest.mark.parametrize(("strict", "command"), [(True, "fab ha.rules"), (False, "fab ha.set 103 --failback=no")])
-def test_disabling_failback_is_not_advised_against_a_strict_rule(strict: bool, command: str) -> None:
+def test_migration_fix_advises_disabling_failback_only_for_a_non_strict_affinity_rule(
+    strict: bool, command: str
+) -> None:
     world, move = inhabited(), MigrateGuest("103", "pve01")
     world.node_affinity("home", "vm:103", "pve02", strict=strict)
 
     assert fix_of(tuple(move.findings(world.facts(*move.reads))), "DRN-W-0008").endswith(command)
 
 
-def test_a_stopped_sshd_is_not_tested_over_ssh() -> None:
+def test_fix_for_a_refused_ssh_connection_advises_starting_sshd_at_the_console() -> None:
     world = PowerWorld()
     world["pve03"].unreachable = UnreachableReason.REFUSED
 
@@ -185,7 +193,9 @@ def test_a_stopped_sshd_is_not_tested_over_ssh() -> None:
     ("device", "command"),
     [(None, "fab cluster.qdevice-setup IP --install"), (Device(states={"pve01": "stopped"}), "cluster.qdevice-status")],
 )
-def test_a_broken_qdevice_is_repaired_and_not_set_up_again(device: Device | None, command: str) -> None:
+def test_corosync_restart_advises_qdevice_setup_if_none_exists_and_a_status_check_if_it_is_broken(
+    device: Device | None, command: str
+) -> None:
     world = DrainWorld(2)
     world.device = device
     findings = tuple(RestartCorosync().findings(world.facts(*RestartCorosync.reads)))

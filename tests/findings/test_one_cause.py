@@ -1,4 +1,4 @@
-"""One cause is one finding: what only follows from it is told as a part of it, or not at all."""
+"""Check that one fault produces one finding. Its consequences appear as evidence of that finding, or not at all."""
 
 from __future__ import annotations
 
@@ -25,11 +25,13 @@ def dead(world: Cluster) -> None:
 
 
 def dead_with_a_device(world: Cluster) -> None:
+    """Kill pve02 in a cluster with a QDevice."""
     dead(world)
     world.device = Device(algorithm="lms", votes=2)
 
 
 def dead_while_copied_to(world: Cluster) -> None:
+    """Kill pve02, which is the target of a replication job."""
     world.job("303-0", "pve02", synced=3 * HOUR, tried=60, fails=1, error="no route to host")
     dead(world)
 
@@ -39,11 +41,12 @@ def not_reached(world: Cluster) -> None:
 
 
 def half_loaded(world: Cluster) -> None:
+    """Let corosync on pve02 run with an outdated configuration version."""
     world["pve02"].config_version = 2
 
 
 @pytest.mark.parametrize(
-    ("spoil", "code"),
+    ("inject_fault", "code"),
     [
         (dead, "NOD-E-0001"),
         (dead_with_a_device, "NOD-E-0001"),
@@ -56,16 +59,18 @@ def half_loaded(world: Cluster) -> None:
         (lambda world: setattr(world["pve02"], "corosync", "stopped"), "COR-E-0001"),
     ],
 )
-def test_one_fault_is_one_finding(spoil: Callable[[Cluster], None], code: str) -> None:
+def test_status_reports_a_single_node_fault_as_exactly_one_new_finding(
+    inject_fault: Callable[[Cluster], None], code: str
+) -> None:
     world = cluster()
-    before = {one.code for one in findings(world)}
-    spoil(world)
+    before = {finding.code for finding in findings(world)}
+    inject_fault(world)
 
-    assert [one.code for one in findings(world) if one.code not in before] == [code]
+    assert [finding.code for finding in findings(world) if finding.code not in before] == [code]
 
 
 @pytest.mark.parametrize(
-    ("spoil", "code", "said"),
+    ("inject_fault", "code", "evidence"),
     [
         (
             dead,
@@ -79,9 +84,11 @@ def test_one_fault_is_one_finding(spoil: Callable[[Cluster], None], code: str) -
         ),
     ],
 )
-def test_what_ha_says_of_it_stands_under_it(spoil: Callable[[Cluster], None], code: str, said: str) -> None:
+def test_ha_consequence_of_a_node_fault_is_listed_as_evidence_of_the_node_finding(
+    inject_fault: Callable[[Cluster], None], code: str, evidence: str
+) -> None:
     world = cluster()
-    spoil(world)
-    (node,) = (one for one in findings(world) if one.code == code)
+    inject_fault(world)
+    (node_finding,) = (finding for finding in findings(world) if finding.code == code)
 
-    assert node.evidence[-1] == said
+    assert node_finding.evidence[-1] == evidence

@@ -1,4 +1,4 @@
-"""A fix has the names and numbers of what was seen: the node that is behind, the votes that are left, a free target."""
+"""Check that a fix contains observed values, such as the outdated node, the remaining votes or a suitable target."""
 
 from __future__ import annotations
 
@@ -13,11 +13,13 @@ from tests.support.replication_world import ReplicationWorld
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
-def fix(world: Cluster, code: str) -> str:
-    (found,) = (one for one in check_report(world.facts(*all_sections().values())).findings if one.code == code)
+def fix_text_of(world: Cluster, code: str) -> str:
+    (found,) = (
+        finding for finding in check_report(world.facts(*all_sections().values())).findings if finding.code == code
+    )
     return found.fix
 
 
@@ -34,7 +36,7 @@ def with_guests(world: Cluster) -> None:
     world.kill("pve04")
 
 
-def a_disk_on_lvm(text: str) -> Callable[[Cluster], None]:
+def add_replicated_guest_with_config(text: str) -> Callable[[Cluster], None]:
     def spoil(world: Cluster) -> None:
         world.vm(300, "pve02", text)
         world.job("300-0", "pve03", on="pve02", exists=False)
@@ -42,7 +44,7 @@ def a_disk_on_lvm(text: str) -> Callable[[Cluster], None]:
     return spoil
 
 
-def copied_to(target: str) -> Callable[[Cluster], None]:
+def add_job_with_target(target: str) -> Callable[[Cluster], None]:
     def spoil(world: Cluster) -> None:
         world.job("301-0", target)
         world.vm(300, "pve02", "scsi0: local-zfs:vm-300-disk-0\n")
@@ -55,16 +57,18 @@ def an_old_node(world: Cluster) -> None:
 
 
 def another_key(world: Cluster) -> None:
+    """Give pve01 a different corosync authkey."""
     world["pve01"].overrides["authkey"] = (0, f"{'b' * 64}  /etc/corosync/authkey\n", "")
 
 
 def a_rule_with_strangers(world: Cluster) -> None:
+    """Add a node affinity rule that lists pve09, which is not a cluster member."""
     world.add("vm:300", "pve01")
     world.node_affinity("keep", "vm:300", "pve01:2,pve09,pve02")
 
 
 @pytest.mark.parametrize(
-    ("spoil", "code", "end"),
+    ("inject_fault", "code", "expected_ending"),
     [
         (kill("pve03", "pve04"), "QUO-E-0001", ": fab cluster.expected 2"),
         (kill("pve02", "pve03", "pve04"), "QUO-E-0001", ": fab cluster.expected 1"),
@@ -81,18 +85,24 @@ def a_rule_with_strangers(world: Cluster) -> None:
             " on pve03: apt update && apt full-upgrade",
         ),
         (another_key, "CFG-E-0008", ": fab -H pve01 cluster.restart-corosync"),
-        (copied_to("pve04"), "REP-I-0019", "fab replication.create 300 pve04"),
+        (add_job_with_target("pve04"), "REP-I-0019", "fab replication.create 300 pve04"),
         (
-            a_disk_on_lvm("scsi1: local-lvm:vm-300-disk-0\n"),
+            add_replicated_guest_with_config("scsi1: local-lvm:vm-300-disk-0\n"),
             "REP-E-0024",
             ": qm disk move 300 scsi1 local-zfs --delete 1",
         ),
-        (a_disk_on_lvm("\n[old]\nscsi1: local-lvm:vm-300-disk-0\n"), "REP-E-0024", "fab snapshot.delete 300 old"),
+        (
+            add_replicated_guest_with_config("\n[old]\nscsi1: local-lvm:vm-300-disk-0\n"),
+            "REP-E-0024",
+            "fab snapshot.delete 300 old",
+        ),
         (a_rule_with_strangers, "HAV-W-0017", "ha-manager rules set node-affinity keep --nodes pve01:2,pve02"),
     ],
 )
-def test_a_fix_names_what_was_seen(spoil: Callable[[Cluster], None], code: str, end: str) -> None:
+def test_fix_command_contains_the_node_names_and_values_observed_in_the_cluster(
+    inject_fault: Callable[[Cluster], None], code: str, expected_ending: str
+) -> None:
     world = Cluster(4)
-    spoil(world)
+    inject_fault(world)
 
-    assert fix(world, code).endswith(end)
+    assert fix_text_of(world, code).endswith(expected_ending)

@@ -43,10 +43,10 @@ def status_findings(world: World) -> Sequence[Finding]:
 
 def incomplete_recording_findings(world: World) -> Sequence[Finding]:
     """Return the status findings for a recording that lacks the sources in ``world.not_kept``."""
-    (node, *others), lacks = (look := world.look()).outcomes, getattr(world, "not_kept", ())
-    kept = {name: answer for name, answer in node.value.answers.by_name.items() if name not in lacks}
+    (node, *others), omitted = (poll := world.look()).outcomes, getattr(world, "not_kept", ())
+    kept = {name: answer for name, answer in node.value.answers.by_name.items() if name not in omitted}
     reading = replace(node.value, answers=replace(node.value.answers, by_name=kept, missing=NOT_KEPT))
-    return status_report(assemble(replace(look, outcomes=(replace(node, value=reading), *others)))).findings
+    return status_report(assemble(replace(poll, outcomes=(replace(node, value=reading), *others)))).findings
 
 
 def status_findings_with_internal_error(world: World) -> Sequence[Finding]:
@@ -181,22 +181,22 @@ def slow_timers(world: World) -> None:
 
 def knet_statistics(latency: int, mtu: int) -> Fault:
     rows = (("connected", "u8", 1), ("down_count", "u32", 1), ("enabled", "u8", 1), ("latency_ave", "u32", latency))
-    every = (*rows, ("latency_max", "u32", 2 * latency), ("mtu", "u32", mtu))
+    all_rows = (*rows, ("latency_max", "u32", 2 * latency), ("mtu", "u32", mtu))
     return pve02_answers(
-        "knet", "".join(f"stats.knet.node1.link0.{key} ({kind}) = {value}\n" for key, kind, value in every)
+        "knet", "".join(f"stats.knet.node1.link0.{key} ({kind}) = {value}\n" for key, kind, value in all_rows)
     )
 
 
 def diverged_databases(majority_version: int, pve02_version: int) -> Fault:
     """Isolate pve02, and let both partitions write to /etc/pve up to the given versions."""
 
-    def part(world: World) -> None:
+    def diverge(world: World) -> None:
         world["pve02"].part = 1
         for node in world.nodes.values():
             path, version = ("minority", pve02_version) if node.name == "pve02" else ("majority", majority_version)
             node.wrote = [(path, version, int(NOW))]
 
-    return part
+    return diverge
 
 
 def overloaded(world: World) -> None:

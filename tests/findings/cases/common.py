@@ -23,7 +23,7 @@ from tests.support.world import World
 
 
 class ReplicatedHaWorld(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
 def check_findings(world: World) -> Sequence[Finding]:
@@ -75,8 +75,8 @@ def open_run(quiet: int, header: str = '{"procedure": "cluster.restart-corosync"
     return pve02_answers("held-run", f"{lease}\nheader {header}\nsaid\nquiet {quiet}\n")
 
 
-def add_resource(sid: str, where: str, **options: object) -> Fault:
-    return lambda world: world.add(sid, where, **options)
+def add_resource(sid: str, node: str, **options: object) -> Fault:
+    return lambda world: world.add(sid, node, **options)
 
 
 def disarm_ha(world: HaWorld) -> None:

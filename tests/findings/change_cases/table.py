@@ -1,4 +1,4 @@
-"""The cases that a typed command produces: findings of changes, and further variants of advice."""
+"""All cases that are defined by a command line: findings of changes, and further variants of advice."""
 
 from tests.findings.change_cases import corosync, failover, guests, hosts, membership, standby, variants
 
