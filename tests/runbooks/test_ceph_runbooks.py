@@ -1,4 +1,4 @@
-"""The Ceph runbooks and conditions, in a shell whose `ceph` replays answers of Ceph 18.2.7."""
+"""Test the Ceph runbooks and conditions in a shell whose `ceph` command replays output of Ceph 18.2.7."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ def pg_stat(states: str) -> str:
 
 @dataclass
 class Ceph:
-    """A shell in which `ceph` gives the *answers*, and `ceph` and `pveceph` record every other call."""
+    """A shell in which `ceph` and `pveceph` return the configured answers and record every other call."""
 
     root: Path
 
     def answer(self, answers: Mapping[str, str | int]) -> None:
         cases = (
-            f"{shlex.quote(words)}) {f'exit {text}' if isinstance(text, int) else f'echo {shlex.quote(text)}'} ;;"
-            for words, text in answers.items()
+            f"{shlex.quote(arguments)}) {f'exit {text}' if isinstance(text, int) else f'echo {shlex.quote(text)}'} ;;"
+            for arguments, text in answers.items()
         )
         for name in ("ceph", "pveceph"):
             (self.root / name).write_text(f'#!/bin/sh\ncase "$*" in {" ".join(cases)} *) echo "$*" >>calls ;; esac\n')
@@ -92,7 +92,7 @@ def shell_test(name: str) -> str:
         ("1 incomplete, 31 active+clean", False, False),
     ],
 )
-def test_placement_groups_are_judged_by_their_state(
+def test_ceph_active_and_clean_conditions_follow_the_placement_group_states(
     ceph: Ceph, states: str, *, is_active: bool, is_clean: bool
 ) -> None:
     ceph.answer({"pg stat": pg_stat(states)})
@@ -101,13 +101,13 @@ def test_placement_groups_are_judged_by_their_state(
 
 
 @pytest.mark.parametrize("name", ["ceph_active", "ceph_clean", "ceph_osds_up"])
-def test_a_condition_is_unknown_if_ceph_does_not_respond(ceph: Ceph, name: str) -> None:
+def test_ceph_runbook_condition_is_unknown_when_the_ceph_command_times_out(ceph: Ceph, name: str) -> None:
     ceph.answer({"pg stat": 124, "osd tree down": 124})
 
     assert ceph.status(shell_test(name)) == UNKNOWN
 
 
-def test_the_directory_of_a_removed_monitor_does_not_hide_a_refusal(ceph: Ceph) -> None:
+def test_leftover_directory_of_a_removed_ceph_monitor_does_not_hide_a_failed_ok_to_stop(ceph: Ceph) -> None:
     for name in ("old", "pve01"):
         (ceph.root / f"mon/ceph-{name}").mkdir(parents=True)
     ceph.answer({"mon ok-to-stop pve01": 16})
@@ -124,7 +124,7 @@ def test_the_directory_of_a_removed_monitor_does_not_hide_a_refusal(ceph: Ceph) 
         ("1 active+clean+inconsistent, 31 active+clean", TREE, False),
     ],
 )
-def test_a_disk_is_replaced_only_when_all_osds_are_up_and_clean(
+def test_ceph_dead_disk_runbook_waits_until_all_osds_are_up_and_all_pgs_are_clean(
     ceph: Ceph, states: str, tree: str, *, has_recovered: bool
 ) -> None:
     ceph.answer({"pg stat": pg_stat(states), "osd tree down": tree, "health detail": "HEALTH_WARN"})
@@ -133,7 +133,9 @@ def test_a_disk_is_replaced_only_when_all_osds_are_up_and_clean(
 
 
 @pytest.mark.parametrize(("states", "has_recovered"), [("32 active+clean", True), ("32 stale+active+clean", False)])
-def test_a_node_is_repaired_only_when_ceph_is_clean(ceph: Ceph, states: str, *, has_recovered: bool) -> None:
+def test_ceph_dead_host_runbook_waits_until_all_placement_groups_are_clean(
+    ceph: Ceph, states: str, *, has_recovered: bool
+) -> None:
     ceph.answer({"pg stat": pg_stat(states), "health detail": "HEALTH_WARN"})
 
     step = steps(with_ceph(), "ceph-dead-host", "node=pve03")["Clear the flag and wait for recovery"]
@@ -141,13 +143,13 @@ def test_a_node_is_repaired_only_when_ceph_is_clean(ceph: Ceph, states: str, *, 
     assert ceph.meets(step.after) is has_recovered
 
 
-def test_nobody_waits_for_a_recovery_that_three_nodes_with_one_osd_each_cannot_do() -> None:
+def test_ceph_dead_disk_runbook_skips_safe_to_destroy_on_three_nodes_with_one_osd_each() -> None:
     assert "safe-to-destroy" not in repr(steps(recorded("osd-down"), "ceph-dead-disk", *DISK))
     assert "safe-to-destroy" in repr(steps(with_ceph(), "ceph-dead-disk", *DISK))
 
 
 @pytest.mark.parametrize(("answer", "flag"), [("OSD(s) 2 are safe to destroy", []), (11, ["osd set nobackfill"])])
-def test_a_rebuild_that_was_declined_is_paused_until_the_last_step(
+def test_ceph_dead_disk_runbook_pauses_backfill_until_the_end_if_the_osd_is_not_safe_to_destroy(
     ceph: Ceph, answer: str | int, flag: list[str]
 ) -> None:
     ceph.answer({"osd safe-to-destroy 2": answer})
@@ -160,7 +162,9 @@ def test_a_rebuild_that_was_declined_is_paused_until_the_last_step(
 
 
 @pytest.mark.parametrize(("nodes", "awaited"), [(3, "active"), (4, "active+clean")])
-def test_a_lost_node_is_purged_after_the_recovery_only_if_one_is_possible(nodes: int, awaited: str) -> None:
+def test_ceph_dead_host_runbook_waits_for_clean_pgs_only_if_enough_nodes_remain_to_recover(
+    nodes: int, awaited: str
+) -> None:
     (condition,) = steps(with_ceph(nodes), "ceph-dead-host", "node=pve03")["Mark its OSDs out"].after
 
     assert condition.words == f"all Ceph placement groups are {awaited}"
@@ -174,7 +178,7 @@ def test_a_lost_node_is_purged_after_the_recovery_only_if_one_is_possible(nodes:
         (1, False),
     ],
 )
-def test_no_line_destroys_an_osd_that_may_hold_the_last_replica(
+def test_ceph_runbooks_do_not_destroy_an_osd_that_may_hold_the_last_replica(
     ceph: Ceph, answer: str | int, *, is_safe: bool
 ) -> None:
     ceph.answer({"pg stat": answer, "osd ls-tree pve03": "4\n5"})
@@ -188,7 +192,9 @@ def test_no_line_destroys_an_osd_that_may_hold_the_last_replica(
 
 
 @pytest.mark.parametrize(("keys", "encrypted"), [("[]", ""), ('["dm-crypt/osd/0f3c/luks"]', " --encrypted 1")])
-def test_the_new_osd_keeps_its_encryption_and_options(ceph: Ceph, keys: str, encrypted: str) -> None:
+def test_ceph_dead_disk_runbook_creates_the_new_osd_with_the_same_encryption_and_given_options(
+    ceph: Ceph, keys: str, encrypted: str
+) -> None:
     ceph.answer({"config-key ls": keys})
     filled = steps(with_ceph(), "ceph-dead-disk", *DISK, "options=--db_dev /dev/sdy")
 
@@ -198,7 +204,7 @@ def test_the_new_osd_keeps_its_encryption_and_options(ceph: Ceph, keys: str, enc
 
 
 @pytest.mark.parametrize(("dedicated", "kind", "is_default"), [(0, "ssd", True), (1, "ssd", False), (0, "fast", False)])
-def test_an_osd_with_a_special_layout_is_not_replaced_by_a_plain_one(
+def test_ceph_dead_disk_runbook_stops_for_an_osd_with_a_separate_db_or_custom_device_class(
     ceph: Ceph, dedicated: int, kind: str, *, is_default: bool
 ) -> None:
     ceph.answer({"osd metadata 2": f'"bluefs_dedicated_db": "{dedicated}",', "osd crush get-device-class osd.2": kind})
@@ -214,7 +220,7 @@ def test_an_osd_with_a_special_layout_is_not_replaced_by_a_plain_one(
         (QUOTA, "0.95", []),
     ],
 )
-def test_the_full_ratio_is_raised_only_for_a_full_osd_and_stays_below_the_failsafe(
+def test_ceph_full_runbook_raises_the_full_ratio_only_for_a_full_osd_and_below_the_failsafe(
     ceph: Ceph, health: str, ratio: str, expected: list[str]
 ) -> None:
     ceph.answer(
@@ -226,7 +232,7 @@ def test_the_full_ratio_is_raised_only_for_a_full_osd_and_stays_below_the_failsa
     assert ceph.meets(filled[1].when) is (health == QUOTA)
 
 
-def test_a_second_run_restores_the_sites_own_full_ratio_and_keeps_it_saved_until_then(ceph: Ceph) -> None:
+def test_second_run_of_ceph_full_restores_the_saved_full_ratio_without_overwriting_it(ceph: Ceph) -> None:
     saved = {"config-key ls": '["pvefleet/full-ratio"]', "config-key get pvefleet/full-ratio": "0.9"}
     ceph.answer({"health detail": FULL, "osd dump": "full_ratio 0.96", **saved})
     _, *filled = steps(with_ceph(), "ceph-full").values()
@@ -248,14 +254,14 @@ def test_a_second_run_restores_the_sites_own_full_ratio_and_keeps_it_saved_until
         ("full", "ceph-full"),
     ],
 )
-def test_each_fault_offers_its_runbook_and_no_other(state: str, name: str) -> None:
+def test_runbook_list_suggests_exactly_the_matching_runbook_for_each_ceph_fault(state: str, name: str) -> None:
     world = without_quorum() if state == "no-quorum" else recorded(state)
 
     assert [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits] == [name]
 
 
 @pytest.mark.parametrize("name", ["ceph-full", "ceph-no-quorum", "ceph-inactive-pgs", "ceph-inconsistent-pgs"])
-def test_ceph_is_not_queried_on_a_node_without_ceph(name: str) -> None:
+def test_ceph_runbooks_run_ceph_commands_only_on_a_node_with_ceph_daemons(name: str) -> None:
     world = with_ceph(4)
     world["pve01"].overrides["ceph-daemons"] = (0, "", "")
 

@@ -1,4 +1,4 @@
-"""The run of ``cluster-lost`` outlives the cluster's identity, and its page never overwrites a live member."""
+"""Check that a ``cluster-lost`` run survives the change of cluster identity and never overwrites a running member."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
         pytest.param(False, FRESH, True, False, id="another-runbook"),
     ],
 )
-def test_run_that_rebuilds_belongs_to_the_cluster_that_has_its_journal(
+def test_run_of_a_rebuild_runbook_belongs_to_the_cluster_whose_nodes_have_its_journal(
     tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
 ) -> None:
     context = Stage(tmp_path, World(3), restarts).process("one").site()
@@ -56,7 +56,7 @@ def test_run_that_rebuilds_belongs_to_the_cluster_that_has_its_journal(
     assert run.judgement.match is (ClusterMatch.OURS if is_ours else ClusterMatch.ANOTHER)
 
 
-def test_page_leaves_the_database_of_a_running_member_alone(tmp_path: Path) -> None:
+def test_printed_cluster_lost_runbook_does_not_touch_config_db_while_corosync_is_active(tmp_path: Path) -> None:
     (page,) = printable_runbook(fleet_of(inhabited()), "cluster-lost", settings=(), language="en").copies
     lines = [command.line for step in page.steps for command in step.native if "config.db" in command.line]
     shell = Shell(tmp_path)

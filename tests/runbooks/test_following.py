@@ -1,4 +1,4 @@
-"""A runbook is followed: what is skipped, asked and run, and how it goes on after a kill at any moment."""
+"""Test runbook execution: which steps are skipped, confirmed and run, and how a run resumes after any kill point."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pvefleet.runbooks.filled import Condition, FilledStep, NativeCommand
 from tests.support.scenarios.runbooks_following import Killed, Room
 
 
-def holds(fact: str) -> tuple[Condition]:
+def requires(fact: str) -> tuple[Condition]:
     return (Condition(fact, NativeCommand("a", "a", fact)),)
 
 
@@ -19,67 +19,85 @@ def native(*lines: str) -> tuple[NativeCommand, ...]:
     return tuple(NativeCommand("a", "a", line) for line in lines)
 
 
-MENDS = (
-    FilledStep("1", "a", when=holds("broken"), native=native("-broken", "+mended"), after=holds("mended")),
-    FilledStep("2", "b", follows="1", before=holds("mended"), human="plug it in"),
-    FilledStep("3", "c", when=holds("never"), native=native("+harm")),
+REPAIR_STEPS = (
+    FilledStep("1", "a", when=requires("broken"), native=native("-broken", "+mended"), after=requires("mended")),
+    FilledStep("2", "b", follows="1", before=requires("mended"), human="plug it in"),
+    FilledStep("3", "c", when=requires("never"), native=native("+harm")),
     FilledStep("4", "d", follows="3", native=native("+harm")),
     FilledStep("5", "e", ask="start?", ours=(("+started",),), native=native("+harm")),
 )
 
 
-def test_it_goes_by_what_is_observed_and_keeps_who_did_what() -> None:
-    room = Room({"broken"})
+def test_runbook_run_skips_steps_whose_condition_is_false_and_records_who_confirmed_the_others() -> None:
+    environment = Room({"broken"})
 
-    assert room.follow(MENDS) is RunState.DONE
-    assert room.given == ["-broken", "+mended", "+started"]
-    assert [phase for phase, _ in room.said().values()] == ["done", "done", "skipped", "skipped", "done"]
-    assert (room.said()["2"][1], room.said()["5"][1]) == ("marked as done by ops@desk", "approved by ops@desk")
+    assert environment.follow(REPAIR_STEPS) is RunState.DONE
+    assert environment.given == ["-broken", "+mended", "+started"]
+    assert [phase for phase, _ in environment.said().values()] == ["done", "done", "skipped", "skipped", "done"]
+    assert (environment.said()["2"][1], environment.said()["5"][1]) == (
+        "marked as done by ops@desk",
+        "approved by ops@desk",
+    )
 
 
-def test_killed_at_any_moment_it_ends_alike() -> None:
-    for lives in count():
-        room = Room({"broken"}, lives=lives)
+def test_runbook_run_resumed_after_any_kill_point_completes_without_repeating_recorded_commands() -> None:
+    for kill_point in count():
+        environment = Room({"broken"}, lives=kill_point)
         try:
-            room.follow(MENDS)
+            environment.follow(REPAIR_STEPS)
         except Killed:
-            journalled = sum(one.phase == "result" for one in room.journal)
-            before = len(room.given)
+            journalled = sum(entry.phase == "result" for entry in environment.journal)
+            before = len(environment.given)
         else:
             break
 
-        assert room.follow(MENDS) is RunState.DONE
-        assert room.facts == {"mended", "started"}
-        assert room.given[before:] == ["-broken", "+mended", "+started"][journalled:]
-    assert lives > 20
+        assert environment.follow(REPAIR_STEPS) is RunState.DONE
+        assert environment.facts == {"mended", "started"}
+        assert environment.given[before:] == ["-broken", "+mended", "+started"][journalled:]
+    assert kill_point > 20
 
 
-def test_what_was_not_seen_is_neither_skipped_nor_taken() -> None:
-    room = Room({"?broken"})
+def test_runbook_run_stops_when_the_condition_of_a_step_cannot_be_evaluated() -> None:
+    environment = Room({"?broken"})
 
-    assert (room.follow(MENDS), room.given, room.said()["1"][0]) == (RunState.STOPPED, [], "refused")
-
-
-def test_without_a_person_it_pauses_for_each_of_their_steps_alone() -> None:
-    room = Room({"broken"}, answer=None, person=False)
-
-    assert (room.follow(MENDS), room.said()["2"]) == (RunState.PAUSED, ("paused", "it waits for: 2 done"))
-    assert (room.follow(MENDS, "5 done"), room.said()["2"][0]) == (RunState.PAUSED, "paused")
-    assert (room.follow(MENDS, "2Done "), room.said()["5"]) == (RunState.PAUSED, ("paused", "it waits for: 5 yes"))
-    assert (room.follow(MENDS, "5 no"), room.said()["5"]) == (RunState.DONE, ("skipped", "declined by ops@desk"))
-    assert "+started" not in room.given
+    assert (environment.follow(REPAIR_STEPS), environment.given, environment.said()["1"][0]) == (
+        RunState.STOPPED,
+        [],
+        "refused",
+    )
 
 
-@pytest.mark.parametrize("room", [Room({"broken"}, consent=False), Room({"broken"}, pause_requested=True)])
-def test_nothing_is_run_against_somebodys_will(room: Room) -> None:
-    assert (room.follow(MENDS), room.given) == (RunState.PAUSED, [])
+def test_unattended_runbook_run_pauses_at_each_manual_step_until_that_step_is_confirmed() -> None:
+    environment = Room({"broken"}, answer=None, person=False)
+
+    assert (environment.follow(REPAIR_STEPS), environment.said()["2"]) == (
+        RunState.PAUSED,
+        ("paused", "it waits for: 2 done"),
+    )
+    assert (environment.follow(REPAIR_STEPS, "5 done"), environment.said()["2"][0]) == (RunState.PAUSED, "paused")
+    assert (environment.follow(REPAIR_STEPS, "2Done "), environment.said()["5"]) == (
+        RunState.PAUSED,
+        ("paused", "it waits for: 5 yes"),
+    )
+    assert (environment.follow(REPAIR_STEPS, "5 no"), environment.said()["5"]) == (
+        RunState.DONE,
+        ("skipped", "declined by ops@desk"),
+    )
+    assert "+started" not in environment.given
 
 
-def test_a_step_that_has_failed_can_be_done_by_hand_and_is_still_proven() -> None:
-    steps = (FilledStep("1", "a", native=native("false", "+harm"), after=holds("mended")),)
-    room = Room()
+@pytest.mark.parametrize("environment", [Room({"broken"}, consent=False), Room({"broken"}, pause_requested=True)])
+def test_runbook_run_pauses_without_running_commands_if_approval_is_denied_or_a_pause_is_requested(
+    environment: Room,
+) -> None:
+    assert (environment.follow(REPAIR_STEPS), environment.given) == (RunState.PAUSED, [])
 
-    assert room.follow(steps) is RunState.STUCK
-    assert room.follow(steps, "1 done") is RunState.STUCK
-    room.facts.add("mended")
-    assert (room.follow(steps, "1 done"), room.given) == (RunState.DONE, ["false"])
+
+def test_failed_runbook_step_can_be_marked_as_done_only_if_its_postcondition_holds() -> None:
+    steps = (FilledStep("1", "a", native=native("false", "+harm"), after=requires("mended")),)
+    environment = Room()
+
+    assert environment.follow(steps) is RunState.STUCK
+    assert environment.follow(steps, "1 done") is RunState.STUCK
+    environment.facts.add("mended")
+    assert (environment.follow(steps, "1 done"), environment.given) == (RunState.DONE, ["false"])

@@ -1,4 +1,4 @@
-"""What a runbook may say, what that comes to for a cluster, and how a mistake in it is told."""
+"""Test the runbook grammar: valid syntax, the steps that it renders for a cluster, and the error messages."""
 
 from __future__ import annotations
 
@@ -24,30 +24,30 @@ NODE = '[parameters.node]\nis = "node"\nabout = "which"\n'
 WORD = '[parameters.word]\nabout = "anything"\n'
 
 
-def test_the_example_of_the_manual() -> None:
+def test_example_runbook_in_the_manual_renders_the_expected_steps() -> None:
     text = PAGE.partition("````markdown\n")[2].partition("````")[0]
 
-    look, restart, tell = filled(
+    read_logs, restart, announce = filled(
         grammar.parse_runbook(text, name="a", language="en", file="a.md"), {"node": "pve03"}
     ).steps
 
-    assert ([one.words for one in look.before], look.ours) == (
+    assert ([condition.words for condition in read_logs.before], read_logs.ours) == (
         ["pve03 has quorum"],
         (("cluster.logs", "--since", "15m"),),
     )
-    assert [str(one) for one in restart.native] == [
+    assert [str(command) for command in restart.native] == [
         "pve03# systemctl restart pveproxy",
     ]
     assert restart.after[0].checks == (Check("ss -ltn", ((":8006",),)),)
-    assert (tell.follows, tell.human) == ("2", "Say in the chat that pve03 is back.")
+    assert (announce.follows, announce.human) == ("2", "Say in the chat that pve03 is back.")
 
 
-def test_the_manual_names_every_condition_and_value() -> None:
+def test_manual_documents_every_runbook_condition_and_template_value() -> None:
     named = set(re.findall(r"`(\w+)[`(]", PAGE))
     values = {
         name
         for kind in (NodeValue, GuestValue, JobValue)
-        for name in (*(one.name for one in fields(kind)), *vars(kind))
+        for name in (*(field.name for field in fields(kind)), *vars(kind))
         if not name.startswith("_")
     }
 
@@ -55,7 +55,7 @@ def test_the_manual_names_every_condition_and_value() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "message"),
     [
         ("", "line 1: a runbook must have one title"),
         ("## a\n# Another\n", "line 8: a runbook must have one title"),
@@ -76,16 +76,16 @@ def test_the_manual_names_every_condition_and_value() -> None:
         ("## {{ nodes.__class__.__mro__ }}\n", "unsafe"),
     ],
 )
-def test_a_mistake_is_told_with_its_line(body: str, said: str) -> None:
+def test_error_in_a_runbook_body_is_reported_with_its_file_and_line(body: str, message: str) -> None:
     with pytest.raises(RunbookError) as raised:
         filled(written(body))
 
     assert raised.value.message.startswith("own.md")
-    assert said in raised.value.message
+    assert message in raised.value.message
 
 
 @pytest.mark.parametrize(
-    ("front", "said"),
+    ("front", "message"),
     [
         ("fit = []\n", "line 5: fit: unknown key; did you mean fits?"),
         ('fits = "NOD"\n', "line 5: fits: expected a list"),
@@ -94,8 +94,8 @@ def test_a_mistake_is_told_with_its_line(body: str, said: str) -> None:
         ("[parameters.a]\n", "about: this key is required"),
     ],
 )
-def test_so_is_one_in_the_front_matter(front: str, said: str) -> None:
-    with pytest.raises(RunbookError, match=re.escape(said)):
+def test_error_in_the_runbook_front_matter_is_reported_with_its_cause(front: str, message: str) -> None:
+    with pytest.raises(RunbookError, match=re.escape(message)):
         written("## a\n", front)
 
 
@@ -104,36 +104,36 @@ def test_so_is_one_in_the_front_matter(front: str, said: str) -> None:
         st.sampled_from(["#", "## a", "- if: ", "-", "```", "sh", "\n", "\n\n", "> ", "<!--", " lab", "1. ", "  "])
     )
 )
-def test_any_text_is_a_runbook_or_is_refused(parts: list[str]) -> None:
+def test_arbitrary_markdown_either_parses_as_a_runbook_or_raises_a_runbook_error(parts: list[str]) -> None:
     try:
         assert grammar.parse_runbook(FRONT.format("") + "".join(parts), name="a", language="en", file="a.md").steps
     except RunbookError as error:
         assert error.message.startswith("a.md")  # noqa: PT017
 
 
-def test_steps_that_this_cluster_does_not_need_are_left_out_with_those_that_follow_them() -> None:
+def test_runbook_step_that_does_not_apply_to_the_cluster_is_omitted_with_its_dependent_steps() -> None:
     body = "## a\n- if: ceph\n## b\n- if: previous\n## c\n- if: no_quorum(through)\n## d\n- if: previous\n"
 
-    assert [(one.id, one.title, one.follows) for one in filled(written(body)).steps] == [
+    assert [(step.id, step.title, step.follows) for step in filled(written(body)).steps] == [
         ("1", "c", ""),
         ("2", "d", "1"),
     ]
 
 
-def test_a_space_that_does_not_break_is_a_space() -> None:
+def test_runbook_parser_treats_a_no_break_space_as_an_ordinary_space() -> None:
     body = "## a\n## b\n- before: quorum(through)\n"
 
     assert written(body.replace(" ", "\N{NO-BREAK SPACE}")) == written(body)
 
 
-def test_steps_are_repeated_together() -> None:
+def test_consecutive_runbook_steps_with_the_same_each_loop_are_repeated_as_a_group() -> None:
     body = "## a {{ one }}\n- each: one in nodes[:2]\n## b {{ one }}\n- each: one in nodes[:2]\n## c\n"
 
-    assert [one.title for one in filled(written(body)).steps] == ["a pve01", "b pve01", "a pve02", "b pve02", "c"]
+    assert [step.title for step in filled(written(body)).steps] == ["a pve01", "b pve01", "a pve02", "b pve02", "c"]
 
 
 @pytest.mark.parametrize("word", ["a b", "$(exit 7)", "'; exit 7; '", "`exit 7`", "*", "#", "{{ nodes }}"])
-def test_a_value_is_one_word_in_every_command(word: str) -> None:
+def test_runbook_parameter_with_shell_syntax_stays_one_argument_in_every_command(word: str) -> None:
     body = "## a\n```sh\nfab explain {{ word }}\n```\n```console\npve01# printf %s {{ word }}\n```\n"
 
     (step,) = filled(written(body, WORD), {"word": word}).steps
@@ -142,23 +142,23 @@ def test_a_value_is_one_word_in_every_command(word: str) -> None:
     assert subprocess.run(["sh", "-c", step.native[0].line], capture_output=True, text=True, check=True).stdout == word
 
 
-def test_a_value_begins_no_other_command() -> None:
+def test_newline_in_a_runbook_parameter_cannot_inject_another_command() -> None:
     (step,) = filled(
         written("## a\n```console\npve01# echo {{ word }}\n```\n", WORD), {"word": "a\npve03# reboot"}
     ).steps
 
-    assert [str(one) for one in step.native] == ["pve01# echo 'a pve03# reboot'"]
+    assert [str(command) for command in step.native] == ["pve01# echo 'a pve03# reboot'"]
 
 
 @pytest.mark.parametrize(
-    ("setting", "said"), [({"node": "pve2"}, "no such node was found"), ({"nod": "pve02"}, "has no parameter nod")]
+    ("setting", "message"), [({"node": "pve2"}, "no such node was found"), ({"nod": "pve02"}, "has no parameter nod")]
 )
-def test_what_is_set_has_to_exist(setting: dict[str, str], said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_setting_an_unknown_runbook_parameter_or_node_is_a_usage_error(setting: dict[str, str], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
         filled(written("## a\n", NODE), setting)
 
 
-def test_in_a_rehearsal_no_step_waits_for_a_day() -> None:
+def test_maximum_timeout_for_a_rehearsal_shortens_only_longer_step_timeouts() -> None:
     runbook = written("## a\n- human: Wait.\n- within: 86400\n## b\n- human: Look.\n- within: 10\n")
 
-    assert [one.within for one in filled(runbook.with_max_timeout(600)).steps] == [600, 10]
+    assert [step.within for step in filled(runbook.with_max_timeout(600)).steps] == [600, 10]

@@ -27,7 +27,7 @@ EXEMPT = {
 
 
 def unguarded_lines(step: WrittenStep) -> Iterator[str]:
-    """Read the templates, because no single cluster renders every branch."""
+    """Yield the lines that lack an import guard. Check the templates, because no cluster renders every branch."""
     earlier = [condition.text for condition in step.before]
     for line in step.native.text.splitlines():
         local = LOCAL_ACTION.search(line)
@@ -40,12 +40,14 @@ def unguarded_lines(step: WrittenStep) -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_every_start_restore_migration_and_rename_has_an_import_guard() -> None:
+def test_every_runbook_start_restore_migration_and_rename_checks_for_a_running_pvesm_import() -> None:
     files = sorted(DIRECTORY.glob("*.md"))
     runbooks = [parse_runbook(file.read_text(), name=file.stem, language="en", file=file.name) for file in files]
 
     assert runbooks
-    assert [(book.file, line) for book in runbooks for step in book.steps for line in unguarded_lines(step)] == []
+    assert [
+        (runbook.file, line) for runbook in runbooks for step in runbook.steps for line in unguarded_lines(step)
+    ] == []
 
 
 def printed_line(name: str, text: str) -> str:
@@ -61,7 +63,9 @@ def shell_with_import(directory: Path, vmid: int) -> Shell:
 
 
 @pytest.mark.parametrize(("vmid", "starts"), [(100, False), (102, False), (101, True), (1000, True)])
-def test_startall_stops_only_for_a_guest_that_the_node_owns_now(tmp_path: Path, vmid: int, *, starts: bool) -> None:
+def test_cluster_lost_runbook_skips_startall_only_if_a_local_guest_has_a_running_import(
+    tmp_path: Path, vmid: int, *, starts: bool
+) -> None:
     shell = shell_with_import(tmp_path, vmid)
     shell.program("qm", "echo '      VMID NAME'; echo '       100 web stopped 1000'")
     shell.program("pct", "echo 'VMID Status'; echo '102  stopped'")
@@ -70,7 +74,7 @@ def test_startall_stops_only_for_a_guest_that_the_node_owns_now(tmp_path: Path, 
     assert ("started" in shell.run(printed_line("cluster-lost", "startall")).stdout) is starts
 
 
-def test_a_migration_waits_for_a_running_replication_instead_of_stopping(tmp_path: Path) -> None:
+def test_rolling_reboot_runbook_waits_for_a_running_replication_import_instead_of_stopping(tmp_path: Path) -> None:
     shell = shell_with_import(tmp_path, 110)
     shell.program("sleep", ": >processes")
 

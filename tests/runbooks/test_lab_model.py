@@ -1,4 +1,4 @@
-"""The lab that runbook.rehearse starts for a cluster."""
+"""Test the specification of the lab that runbook.rehearse builds to model a cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def spec_for(world: DrainWorld) -> LabSpec:
     return LabSpec(**model_lab(load_runbook_context(fleet_of(world), "rolling-reboot", (), "en").facts).spec)
 
 
-def test_only_a_cluster_with_ceph_is_rehearsed_with_ceph_and_with_as_many_osds() -> None:
+def test_rehearsal_lab_has_as_many_ceph_osds_per_node_as_the_real_cluster() -> None:
     small = with_ceph()
     assert small.ceph is not None
     small.ceph.osds = {"0": "pve01", "1": "pve02", "2": "pve03"}

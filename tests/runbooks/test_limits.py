@@ -58,7 +58,7 @@ def doubled(expression: str, start: str) -> str:
     ],
     ids=lambda text: text[:50],
 )
-def test_an_expensive_template_is_refused_before_it_uses_much_memory(template: str, reason: str) -> None:
+def test_expensive_runbook_template_is_refused_before_it_uses_much_memory(template: str, reason: str) -> None:
     limited = templates()
     tracemalloc.start()
     try:
@@ -71,7 +71,7 @@ def test_an_expensive_template_is_refused_before_it_uses_much_memory(template: s
     assert peak < 20_000_000
 
 
-def test_repeated_steps_share_one_limit() -> None:
+def test_repetitions_of_a_runbook_step_share_one_limit_on_template_operations() -> None:
     with pytest.raises(RunbookError, match=OPERATIONS):
         filled(written("## a\n- each: n in range(20000)\n- human: Wait.\n"))
 
@@ -86,22 +86,22 @@ def test_repeated_steps_share_one_limit() -> None:
         ("{% set ns = namespace(n=0) %}{% for g in guests %}{% set ns.n = ns.n + 1 %}{% endfor %}{{ ns.n }}", "6"),
     ],
 )
-def test_ordinary_templates_are_not_limited(template: str, text: str) -> None:
+def test_ordinary_runbook_templates_render_within_the_resource_limits(template: str, text: str) -> None:
     assert templates().text(Piece(template), "plain") == text
 
 
-def test_deeply_nested_markdown_is_refused_and_not_dropped() -> None:
+def test_deeply_nested_markdown_in_a_runbook_is_an_error_instead_of_being_ignored() -> None:
     with pytest.raises(RunbookError, match=f"line 8: .*{NESTED}"):
         written("## a\n" + "> " * 30 + "- before: quorum(nodes)\n")
 
 
-def test_nine_levels_of_lists_are_read() -> None:
+def test_runbook_parser_accepts_lists_nested_nine_levels_deep() -> None:
     (step,) = written("## a\n" + "".join(f"{'  ' * level}- Item\n" for level in range(9))).steps
 
     assert len(step.prose) == 9
 
 
-def test_bad_runbooks_do_not_hide_the_other_runbooks(tmp_path: Path) -> None:
+def test_runbook_list_reports_unreadable_files_and_still_lists_the_other_runbooks(tmp_path: Path) -> None:
     directory = tmp_path / "runbooks"
     directory.mkdir()
     (directory / "deep.md").write_text(FRONT.format(f'for = "{"(" * 200}1{")" * 200}"\n') + "## a\n")

@@ -24,7 +24,9 @@ from tests.support.world import World
         ("node", "pve09", None, False),
     ],
 )
-def test_lint_checks_a_literal_default(kind: str, default: str, guests: list[str] | None, *, valid: bool) -> None:
+def test_runbook_lint_reports_a_parameter_default_only_if_it_is_known_to_be_invalid(
+    kind: str, default: str, guests: list[str] | None, *, valid: bool
+) -> None:
     front = f'[parameters.subject]\nabout = "anything"\nis = "{kind}"\ndefault = "{default}"\n'
     runbook = written("## Step\n```console\npve01# true\n```\n", front)
 

@@ -24,11 +24,11 @@ def steps(world: FailoverWorld, *settings: str) -> tuple[FilledStep, ...]:
 
 
 def actions(world: FailoverWorld) -> list[str]:
-    """Return the tool's commands after the node is off, with the repair in its place."""
+    """Return the pvefleet commands that follow the power-off, with "repair" in place of the manual step."""
     return [
         action
         for step in steps(world)[2:]
-        for action in (["repair"] if step.human else [" ".join(words) for words in step.ours])
+        for action in (["repair"] if step.human else [" ".join(argv) for argv in step.ours])
     ]
 
 
@@ -36,7 +36,7 @@ def status_warnings(world: FailoverWorld) -> list[str]:
     return [finding.message for finding in cluster_status(fleet_of(world)).findings if finding.code == "REP-W-0027"]
 
 
-def test_a_guest_that_ha_has_already_recovered_is_protected() -> None:
+def test_lost_node_runbook_protects_unreplicated_data_of_a_guest_that_ha_has_already_recovered() -> None:
     assert actions(with_a_recovered_guest()) == [
         "replication.disable 300-0",
         "ha.set 300 --failback no",
@@ -48,7 +48,7 @@ def test_a_guest_that_ha_has_already_recovered_is_protected() -> None:
     ]
 
 
-def test_the_printed_page_suspends_failback_for_a_guest_that_is_still_on_the_node() -> None:
+def test_lost_node_native_commands_suspend_failback_for_an_ha_guest_still_on_the_dead_node() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
     world.add("vm:200", "pve02")
@@ -61,11 +61,11 @@ def test_the_printed_page_suspends_failback_for_a_guest_that_is_still_on_the_nod
     )
 
 
-def test_failback_that_the_operator_has_turned_off_stays_off() -> None:
+def test_lost_node_runbook_does_not_enable_failback_that_the_operator_had_disabled() -> None:
     assert not [action for action in actions(with_a_recovered_guest(failback=0)) if action.startswith("ha.set")]
 
 
-def test_failback_is_suspended_in_the_group_where_ha_uses_groups() -> None:
+def test_lost_node_runbook_suspends_failback_in_the_ha_group_on_a_cluster_with_groups() -> None:
     world = with_a_recovered_guest(prefers_dead_node=False, group="web")
     world.group("web", "pve02:2,pve03:1")
 
@@ -76,7 +76,7 @@ def test_failback_is_suspended_in_the_group_where_ha_uses_groups() -> None:
 
 
 @pytest.mark.parametrize("synced", [900, None])
-def test_a_guest_that_only_replicates_to_the_dead_node_is_left_alone(synced: int | None) -> None:
+def test_lost_node_runbook_ignores_a_guest_that_only_replicates_to_the_dead_node(synced: int | None) -> None:
     world = FailoverWorld()
     world.job("100-0", "pve02", on="pve01", synced=synced, tried=60, fails=1)
 
@@ -87,7 +87,7 @@ def test_a_guest_that_only_replicates_to_the_dead_node_is_left_alone(synced: int
     ("prefers_dead_node", "job_disabled", "failback", "overwrites"),
     [(False, False, 1, True), (True, True, 1, True), (True, True, 0, False), (False, True, 1, False)],
 )
-def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
+def test_status_and_power_on_warn_if_powering_on_a_node_would_overwrite_unreplicated_data(
     failback: int, *, prefers_dead_node: bool, job_disabled: bool, overwrites: bool
 ) -> None:
     world = with_a_recovered_guest(prefers_dead_node=prefers_dead_node, job_disabled=job_disabled, failback=failback)
@@ -101,44 +101,44 @@ def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
     )
 
 
-def remember(world: FailoverWorld, *guests: LastGuest) -> None:
+def record_in_black_box(world: FailoverWorld, *guests: LastGuest) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {int(NOW)}\n", "")
     world["pve01"].overrides["last-seen"] = (0, LastSeen("pve02", NOW - 700, "", guests).line, "")
 
 
-def test_the_black_box_identifies_a_recovered_guest_whose_job_state_is_unreadable() -> None:
+def test_status_uses_the_black_box_to_identify_a_recovered_guest_if_the_job_state_is_unreadable() -> None:
     world = with_a_recovered_guest()
     world["pve03"].overrides["replication-state"] = (124, "", "")
     assert status_warnings(world) == []
 
-    remember(world, LastGuest(300, "db", "running", ()))
+    record_in_black_box(world, LastGuest(300, "db", "running", ()))
 
     assert len(status_warnings(world)) == 1
 
 
 @pytest.mark.parametrize("language", ["en", "fr"])
-def test_was_running_follows_the_black_box_and_asks_about_guests_that_it_does_not_list(language: str) -> None:
+def test_lost_node_with_start_was_running_follows_the_black_box_and_asks_about_unlisted_guests(language: str) -> None:
     world = FailoverWorld()
     for vmid, onboot in ((200, 1), (201, 0), (202, 0), (203, 1), (204, 0)):
         world.guest(vmid, {"pve03": 60}, f"onboot: {onboot}\n")
     awaited = LastGuest(202, "", "stopped", (), awaited_since=NOW - 2000)
-    remember(world, LastGuest(200, "", "stopped", ()), LastGuest(201, "", "running", ()), awaited)
+    record_in_black_box(world, LastGuest(200, "", "stopped", ()), LastGuest(201, "", "running", ()), awaited)
     settings = ("node=pve02", "start=was-running")
 
     shown = show_runbook(fleet_of(world), "lost-node", settings=settings, language=language).runbook.steps
 
     (failover,) = (step for step in shown if any("guest.failover" in argv for argv in step.ours))
-    (asked,) = (step for step in shown if step.ask)
+    (question_step,) = (step for step in shown if step.ask)
     assert "was-running" in failover.ours[0]
     assert [str(line)[-3:] for line in failover.native if "qm start" in str(line)] == ["201", "202", "203"]
-    assert str(asked.native[0]).endswith("qm start 204")
+    assert str(question_step.native[0]).endswith("qm start 204")
 
 
-def test_the_operator_is_asked_for_each_guest_that_may_have_been_running() -> None:
+def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_running() -> None:
     world = FailoverWorld()
     for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):
         world.guest(vmid, {"pve03": 60}, option)
-    remember(world, LastGuest(202, "old", "stopped", ()))
+    record_in_black_box(world, LastGuest(202, "old", "stopped", ()))
 
     (start,) = (step for step in steps(world) if step.ask)
     (repair,) = (step for step in steps(world) if step.title.startswith("Repair"))
@@ -148,7 +148,7 @@ def test_the_operator_is_asked_for_each_guest_that_may_have_been_running() -> No
     assert not [step for step in steps(world, "start=all") if step.ask]
 
 
-def test_the_failback_step_verifies_that_each_guest_has_moved() -> None:
+def test_lost_node_failback_step_verifies_that_each_guest_config_is_back_on_the_node() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
 
@@ -157,8 +157,11 @@ def test_the_failback_step_verifies_that_each_guest_has_moved() -> None:
     ]
 
 
-def returned() -> FailoverWorld:
-    """pve02 is back. HA had recovered its CT 301, which wrote 4 KiB after the last replication."""
+def with_returned_node() -> FailoverWorld:
+    """Return a cluster in which pve02 is online again.
+
+    HA has recovered CT 301 from pve02, where the container wrote 4 KiB after the last replication.
+    """
     world = FailoverWorld()
     world["pve02"].unreachable, world["pve02"].corosync = None, "running"
     world.ct(301, "pve03", "rootfs: local-zfs:subvol-301-disk-0,size=4G\n", status="running")
@@ -169,15 +172,15 @@ def returned() -> FailoverWorld:
     return world
 
 
-def test_salvage_keeps_a_small_write_of_a_recovered_container_whose_job_is_enabled() -> None:
-    volumes = Salvage("pve02").premise(returned().facts(*Salvage.reads)).volumes
+def test_salvage_keeps_a_small_unreplicated_write_of_a_recovered_container_with_an_enabled_job() -> None:
+    volumes = Salvage("pve02").premise(with_returned_node().facts(*Salvage.reads)).volumes
 
     assert [volume.dataset for volume in volumes] == [f"{DATA}/subvol-301-disk-0"]
 
 
 @pytest.mark.parametrize("source", ["replication-cfg", "replication-storages", "guest-configs"])
 def test_salvage_does_not_report_nothing_to_do_when_a_source_timed_out(source: str) -> None:
-    world = returned()
+    world = with_returned_node()
     for node in world.nodes.values():
         node.overrides[source] = (124, "", "")
 

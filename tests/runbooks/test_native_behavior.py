@@ -1,4 +1,4 @@
-"""Runbook steps that depend on behavior that was observed on a genuine Proxmox VE cluster."""
+"""Test the runbook steps that depend on behavior observed on a real Proxmox VE cluster."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ def steps(name: str, *settings: str, nodes: int = 3) -> tuple[FilledStep, ...]:
     return show_runbook(fleet_of(inhabited(nodes)), name, settings=settings, language="en").runbook.steps
 
 
-def test_the_qdevice_loses_its_votes_before_expected_votes_are_lowered() -> None:
+def test_lost_quorum_runbook_sets_qdevice_votes_to_zero_before_it_lowers_expected_votes() -> None:
     """Corosync raises expected votes to the votes of the members plus those of the QDevice, even if it is down."""
-    found = steps("lost-quorum-qdevice", "node=pve01", nodes=2)
-    lines = [command.line for step in found for command in step.native]
+    runbook_steps = steps("lost-quorum-qdevice", "node=pve01", nodes=2)
+    lines = [command.line for step in runbook_steps for command in step.native]
 
     assert lines[lines.index("pvecm expected 1") - 1] == "corosync-cmapctl -s quorum.device.votes u32 0"
 
 
-def test_the_write_test_after_a_full_disk_ends_even_if_pmxcfs_hangs() -> None:
+def test_disk_full_runbook_write_test_times_out_even_if_pmxcfs_hangs() -> None:
     """The hanging process ignores signals and keeps its output open. Only SIGKILL makes timeout itself return."""
     (step,) = (step for step in steps("disk-full", "node=pve02") if "cluster file system" in step.title)
 
@@ -43,8 +43,10 @@ def test_the_write_test_after_a_full_disk_ends_even_if_pmxcfs_hangs() -> None:
         ("pve-ha-lrm[248]: watchdog closed (disabled)", False),
     ],
 )
-def test_the_search_for_the_cause_of_a_reboot_omits_routine_messages(message: str, *, is_clue: bool) -> None:
+def test_nodes_rebooted_runbook_log_search_matches_fencing_clues_but_not_routine_messages(
+    message: str, *, is_clue: bool
+) -> None:
     (step,) = (step for step in steps("nodes-rebooted") if step.title == "Find the cause")
-    words = shlex.split(step.native[0].line)
+    argv = shlex.split(step.native[0].line)
 
-    assert bool(re.search(words[words.index("-E") + 1], message)) is is_clue
+    assert bool(re.search(argv[argv.index("-E") + 1], message)) is is_clue

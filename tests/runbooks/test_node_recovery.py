@@ -1,4 +1,4 @@
-"""The printed commands of the runbooks that recover, replace, restore and join a node."""
+"""Test the native commands of the runbooks that recover, replace, restore and join a node."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_lost_node_suspends_failback_from_before_the_power_on_until_the_data_is_
     assert_order(lines, "pvesr disable 200-0", "--failback 0", "power it on", "zfs rename", "migrate", "--failback 1")
 
 
-def test_lost_node_suspends_the_failback_of_a_guest_that_would_take_a_replicated_guest_along() -> None:
+def test_lost_node_suspends_failback_of_a_guest_with_positive_affinity_to_a_replicated_guest() -> None:
     world = with_a_replicated_guest(ha=True)
     world.vm(201, "pve02", "scsi0: nas:201/vm-201-disk-0.raw,size=4G\n")
     world.add("vm:201", "pve02")
@@ -104,7 +104,7 @@ def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_sa
     assert (result.stdout == "replicating\n") is saved
 
 
-def test_replace_node_gives_the_new_node_ceph_a_monitor_a_manager_and_osds() -> None:
+def test_replace_node_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_the_new_node() -> None:
     lines = actions(with_ceph(), "replace-node")
 
     assert_order(lines, "ceph-dead-host", "pvecm delnode", "pvecm add", "pveceph install", "pveceph mon create")
@@ -118,7 +118,7 @@ def test_replace_node_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -
     assert_order(lines, "home --nodes pve03:1", "pvecm delnode", "pvecm add", "home --nodes pve02:2,pve03:1")
 
 
-def test_replace_node_revokes_only_the_key_of_the_old_node(tmp_path: Path) -> None:
+def test_replace_node_removes_only_the_ssh_key_of_the_old_node_from_authorized_keys(tmp_path: Path) -> None:
     kept = "ssh-rsa AAAA root@pve01\nssh-rsa BBBB root@pve02-new\n"
     keys = write(tmp_path / "etc/pve/priv/authorized_keys", f"ssh-rsa CCCC root@pve02\n{kept}")
     (line,) = (line for line in actions(inhabited(), "replace-node") if "authorized_keys" in line)
@@ -129,7 +129,7 @@ def test_replace_node_revokes_only_the_key_of_the_old_node(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["replace-node", "join-failed"])
-def test_the_qdevice_is_removed_before_a_join_and_set_up_afterwards(name: str) -> None:
+def test_node_join_runbooks_remove_the_qdevice_before_the_join_and_set_it_up_afterwards(name: str) -> None:
     world = inhabited(2)
     world.device = Device()
 
@@ -140,7 +140,7 @@ def test_the_qdevice_is_removed_before_a_join_and_set_up_afterwards(name: str) -
 @pytest.mark.parametrize(
     ("name", "command"), [("replace-node", "delnode"), ("join-failed", "delnode"), ("join-failed", "config.db")]
 )
-def test_a_node_that_owns_a_guest_is_neither_removed_nor_reset(
+def test_node_join_runbooks_neither_remove_nor_reset_a_node_that_owns_a_guest(
     tmp_path: Path, name: str, command: str, *, has_guest: bool
 ) -> None:
     write(tmp_path / f"etc/pve/nodes/{'pve02' if has_guest else 'pve01'}/lxc/200.conf")
@@ -160,7 +160,9 @@ def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_install
 
 
 @pytest.mark.parametrize("settings", [(), ("backup=pve02.tar.gz.enc",)])
-def test_restore_node_uses_the_command_only_if_a_backup_file_is_given(settings: tuple[str, ...]) -> None:
+def test_restore_node_runbook_replaces_the_manual_steps_only_if_a_backup_file_is_given(
+    settings: tuple[str, ...],
+) -> None:
     shown = repr(steps(inhabited(), "restore-node", "node=pve02", *settings))
 
     assert ("pve02.tar.gz.enc" in shown, "systemctl mask" in shown) == (bool(settings), not settings)
@@ -190,7 +192,7 @@ def test_restore_node_restores_the_database_only_if_no_other_node_responds(
 
 
 @pytest.mark.parametrize(("version", "command"), [("9.2.1", "crm-command arm-ha"), ("8.4.1", "systemctl start")])
-def test_ha_is_armed_again_only_while_all_links_are_connected(version: str, command: str) -> None:
+def test_nodes_rebooted_runbook_arms_ha_only_if_all_corosync_links_are_connected(version: str, command: str) -> None:
     world = inhabited()
     world.add("vm:100", "pve01")
     for node in world.nodes.values():
@@ -202,7 +204,9 @@ def test_ha_is_armed_again_only_while_all_links_are_connected(version: str, comm
 
 
 @pytest.mark.parametrize(("name", "arrival"), [("lost-node", "power it on"), ("replace-node", "pvecm add")])
-def test_the_ha_load_balancer_is_off_while_the_node_returns(tmp_path: Path, name: str, arrival: str) -> None:
+def test_runbooks_disable_ha_auto_rebalancing_while_a_repaired_or_replaced_node_rejoins(
+    tmp_path: Path, name: str, arrival: str
+) -> None:
     world = with_a_replicated_guest(ha=True)
     settings = write(tmp_path / "etc/pve/datacenter.cfg", "crs: ha=static,ha-auto-rebalance=1\n")
     off, on = (step for step in steps(world, name, "node=pve02") if "rebalance" in repr(step.native))
@@ -215,7 +219,9 @@ def test_the_ha_load_balancer_is_off_while_the_node_returns(tmp_path: Path, name
 
 
 @pytest.mark.parametrize(("expected", "disarmed"), [(1, True), (3, False)])
-def test_replace_node_has_ha_disarmed_while_quorum_is_forced(tmp_path: Path, expected: int, *, disarmed: bool) -> None:
+def test_replace_node_disarms_ha_if_expected_votes_were_lowered_to_force_quorum(
+    tmp_path: Path, expected: int, *, disarmed: bool
+) -> None:
     world = with_a_replicated_guest(ha=True)
     (step,) = (step for step in steps(world, "replace-node", "node=pve02") if step.title.startswith("Disarm HA"))
 

@@ -1,4 +1,4 @@
-"""Runbooks as operators type them: each form either takes effect or is an error."""
+"""Test the notations that operators use in runbooks. Each notation either takes effect or is reported as an error."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def parse(text: str):
         "pve01# systemctl \\\n> restart pve\\\nproxy",
     ],
 )
-def test_a_native_command_is_read_with_any_usual_prompt(fence: str, text: str) -> None:
+def test_runbook_parser_reads_a_native_command_with_any_common_shell_prompt(fence: str, text: str) -> None:
     step = only_step(f"```{fence}\n{text}\n```\n")
 
     assert ([str(command) for command in step.native], step.ours) == (["pve01# systemctl restart pveproxy"], ())
@@ -70,11 +70,11 @@ def test_a_native_command_is_read_with_any_usual_prompt(fence: str, text: str) -
 @pytest.mark.parametrize(
     "text", ["pvefleet guest.list 100", "$ fab guest.list \\\n  100", "ops@desk:~$ fab guest.list 100"]
 )
-def test_a_pvefleet_command_is_read_with_any_usual_prompt(fence: str, text: str) -> None:
+def test_runbook_parser_reads_a_pvefleet_command_with_any_common_shell_prompt(fence: str, text: str) -> None:
     assert only_step(f"```{fence}\n{text}\n```\n").ours == (("guest.list", "100"),)
 
 
-def test_a_value_in_a_continuation_line_is_quoted_for_the_whole_command() -> None:
+def test_template_value_in_a_continuation_line_is_quoted_in_the_context_of_the_whole_command() -> None:
     body = '```console\npve01# printf %s "a \\\n{{ word }}" |\n  cat\n```\n'
 
     (command,) = only_step(body, '[parameters.word]\nabout = "x"\n', word="$(exit 7)").native
@@ -82,7 +82,7 @@ def test_a_value_in_a_continuation_line_is_quoted_for_the_whole_command() -> Non
     assert subprocess.run(["sh", "-c", command.line], capture_output=True, text=True).stdout == "a $(exit 7)"
 
 
-def test_a_prompt_in_another_directory_is_an_error() -> None:
+def test_runbook_parser_rejects_a_prompt_that_shows_a_directory_other_than_home() -> None:
     with pytest.raises(RunbookError, match="line 9: commands run in root's home directory"):
         written("## a\n```console\nroot@pve01:/etc/pve# rm storage.cfg\n```\n")
 
@@ -91,14 +91,14 @@ def test_a_prompt_in_another_directory_is_an_error() -> None:
     "form", ["- {}:", "- **{}:**", "- **{}**:", "* _{}:_", "- `{}:`", "{}:", "Text\n{}:", "> **{}:**", "- [ ] {}:"]
 )
 @pytest.mark.parametrize("case", [str.lower, str.capitalize, str.upper])
-def test_guards_take_effect_in_every_notation(form: str, case) -> None:
+def test_runbook_ask_and_before_items_take_effect_in_any_markdown_style_and_letter_case(form: str, case) -> None:
     step = only_step(f"{form.format(case('ask'))} Go on?\n\n{form.format(case('before'))} quorum(through)\n\n{RESTART}")
 
     assert (step.ask, [condition.words for condition in step.before]) == ("Go on?", ["pve01 has quorum"])
 
 
 @pytest.mark.parametrize("item", [f"- **after:** {TOUCH}", f"- **if:** {TOUCH}", "- **each:** one in nodes"])
-def test_what_release_0_2_only_displayed_does_not_start_to_run(item: str) -> None:
+def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: str) -> None:
     old, new = written(f"## a\n{item}\n{RESTART}"), written(f"## a\n{item}\n{RESTART}", NEW)
 
     (step,) = filled(old).steps
@@ -130,7 +130,7 @@ def test_what_release_0_2_only_displayed_does_not_start_to_run(item: str) -> Non
         (f"{RESTART}### Next\n- ask: Go on?\n", 11),
     ],
 )
-def test_text_without_effect_is_an_error_that_does_not_invalidate_an_old_file(body: str, line: int) -> None:
+def test_runbook_text_without_effect_is_reported_but_a_release_0_2_file_still_renders(body: str, line: int) -> None:
     runbook = written(f"## a\n{body}")
 
     assert [error.split(": ")[1] for error in runbook.ignored] == [f"line {line}"]
@@ -138,7 +138,7 @@ def test_text_without_effect_is_an_error_that_does_not_invalidate_an_old_file(bo
     assert filled(runbook).steps
 
 
-def test_a_bold_guard_in_an_old_file_may_use_parameters_and_loop_variables() -> None:
+def test_bold_precondition_in_a_release_0_2_runbook_can_use_parameters_and_loop_variables() -> None:
     front = '[parameters.node]\nis = "node"\nabout = "x"\n'
 
     step = only_step("- each: other in nodes[:1]\n- **Before:** member(node, other)\n", front, node="pve03")
@@ -149,16 +149,16 @@ def test_a_bold_guard_in_an_old_file_may_use_parameters_and_loop_variables() -> 
 @pytest.mark.parametrize(
     "line", ["false && true # a comment", "test -e /nonexistent", "[ a = ' #' ]", "! true", "echo a | grep -Fq b"]
 )
-def test_a_printed_line_that_fails_silently_prints_stop(line: str) -> None:
+def test_printed_runbook_command_that_fails_without_output_prints_stop(line: str) -> None:
     (command,) = only_step(f"```console\npve01# {line}\n```\n").native
 
-    typed = _line_to_type(command).removeprefix("pve01# ")
+    printed_line = _line_to_type(command).removeprefix("pve01# ")
 
-    assert subprocess.run(["sh", "-c", typed], capture_output=True, text=True).stdout == "STOP\n"
+    assert subprocess.run(["sh", "-c", printed_line], capture_output=True, text=True).stdout == "STOP\n"
 
 
 @pytest.mark.parametrize("start", ["Votes:\n", "{% if nodes %}\n"])
-def test_a_table_stays_a_table_on_the_page_and_in_the_terminal(start: str) -> None:
+def test_markdown_table_in_a_runbook_renders_as_a_table_in_html_and_in_the_terminal(start: str) -> None:
     rows = "| Node | Votes |\n|---|--:|\n{% for node in nodes %}\n| `{{ node }}` | {{ node.votes }} |\n{% endfor %}\n"
     step = only_step(start + rows + ("{% endif %}\n" if "%" in start else "Ask: Go on?\n"))
     console = terminal(io.StringIO(), 60)
@@ -170,20 +170,20 @@ def test_a_table_stays_a_table_on_the_page_and_in_the_terminal(start: str) -> No
     assert "<td><code>pve02</code></td>" in _html("\n\n".join(_step_blocks(step, str)))
 
 
-def test_ordinary_prose_is_no_error() -> None:
+def test_runbook_parser_does_not_report_ordinary_prose_as_an_ignored_instruction() -> None:
     prose = "- Note: this takes a while\n- Run `qm list` to see ticket # 12.\n\n```text\npve01# reboot\n```\n"
 
     assert only_step(f"{prose}### Details\n{RESTART}").native
 
 
-def test_yaml_front_matter_keeps_text_as_it_is_written() -> None:
+def test_yaml_front_matter_of_a_runbook_keeps_scalars_as_literal_text() -> None:
     runbook = filled(parse(YAML), {"node": "pve02"})
 
     assert (runbook.when, runbook.touches, runbook.takes) == ("no", "GUI: none", "10:30")
     assert runbook.steps[0].title == "Check pve01, pve03 and pve01, pve03"
 
 
-def test_toml_between_dashes_is_accepted() -> None:
+def test_runbook_front_matter_between_yaml_delimiters_may_be_toml() -> None:
     assert parse('---\nwhen = "a"\ntouches = "b"\ntakes = "c"\n---\n# Title\n## Step\n').when == "a"
 
 
@@ -199,7 +199,7 @@ def test_toml_between_dashes_is_accepted() -> None:
         ("unless: " + "[" * 9 + "]" * 9, "nested too deeply"),
     ],
 )
-def test_invalid_yaml_is_reported_with_its_line(line: str, error: str) -> None:
+def test_invalid_yaml_front_matter_of_a_runbook_is_reported_with_its_cause(line: str, error: str) -> None:
     with pytest.raises(RunbookError, match=error):
         parse(YAML.replace("fits:", f"{line}\nfits:"))
 
@@ -226,7 +226,9 @@ def test_invalid_yaml_is_reported_with_its_line(line: str, error: str) -> None:
         ("succeeds", "", 1, 1),
     ],
 )
-def test_a_run_and_a_reader_agree_on_a_check(result: str, output: str, status: int, expected: int) -> None:
+def test_runbook_check_gives_the_same_result_in_an_automated_run_and_on_the_printed_page(
+    result: str, output: str, status: int, expected: int
+) -> None:
     command = f"printf '{output}'; exit {status}"
     (condition,) = only_step(f"- before: fine: `pve01# {command}` {result}\n").before
     (check,) = condition.checks

@@ -1,4 +1,4 @@
-"""When the runbook for a power loss is offered, and which guests its printed page starts."""
+"""Test when the power-loss runbook is suggested, and which guests its printed page starts."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from tests.support.power_loss import boot, lose_power
 from tests.support.world import World
 
 
-def offered(world: World) -> list[str]:
+def suggested_runbooks(world: World) -> list[str]:
     return [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits]
 
 
-def test_a_power_loss_comes_before_the_stale_lock_that_it_has_left() -> None:
+def test_power_loss_runbook_is_suggested_before_the_runbook_for_the_resulting_stale_lock() -> None:
     world = inhabited()
     world.vm(120, "pve01", CONF.format(120) + "lock: migrate\n")
     lose_power(world)
 
-    assert offered(world) == ["power-loss", "guest-locked"]
+    assert suggested_runbooks(world) == ["power-loss", "guest-locked"]
 
 
 @pytest.mark.slow
@@ -38,29 +38,31 @@ def test_a_power_loss_comes_before_the_stale_lock_that_it_has_left() -> None:
     ],
     ids=["startall rotated out", "clean shutdown", "first boot", "separate crash"],
 )
-def test_every_node_must_have_crashed_in_the_same_outage(
+def test_power_loss_runbook_is_suggested_only_if_all_nodes_crashed_at_the_same_time(
     tasks: tuple[str, ...], uptime: int, *, is_offered: bool
 ) -> None:
     world = inhabited()
     lose_power(world)
     boot(world, "pve03", tasks, uptime)
 
-    assert offered(world) == ["power-loss"] * is_offered
+    assert suggested_runbooks(world) == ["power-loss"] * is_offered
 
 
 @pytest.mark.slow
-def test_a_lone_node_that_its_watchdog_has_reset_is_no_power_loss() -> None:
+def test_power_loss_runbook_is_not_suggested_if_only_one_rebooted_node_is_reachable() -> None:
     world = inhabited()
     lose_power(world)
     world.kill("pve02")
-    assert "power-loss" in offered(world)
+    assert "power-loss" in suggested_runbooks(world)
 
     world.kill("pve03")
-    assert "power-loss" not in offered(world)
+    assert "power-loss" not in suggested_runbooks(world)
 
 
 @pytest.mark.parametrize(("uptime", "output"), [("86399.99", "complete\ntask\n"), ("86400.01", "complete\n")])
-def test_the_tasks_are_read_only_for_a_day_after_the_boot(tmp_path: Path, uptime: str, output: str) -> None:
+def test_task_index_is_read_for_power_loss_detection_only_within_a_day_of_the_boot(
+    tmp_path: Path, uptime: str, output: str
+) -> None:
     (tmp_path / "uptime").write_text(f"{uptime} 1.00\n")
     (tmp_path / "index").write_text("task\n")
     script = TASKS_AFTER_RECENT_BOOT.sources[0].shell.replace("/proc/", "").replace("/var/log/pve/tasks", ".")
@@ -70,7 +72,7 @@ def test_the_tasks_are_read_only_for_a_day_after_the_boot(tmp_path: Path, uptime
     )
 
 
-def test_the_page_waits_for_ceph_and_starts_the_running_non_ha_guests_in_order() -> None:
+def test_printed_power_loss_runbook_waits_for_ceph_and_starts_non_ha_guests_in_startup_order() -> None:
     world = with_ceph()
     world.vm(120, "pve03", CONF.format(120) + "startup: order=1\n", status="running")
 

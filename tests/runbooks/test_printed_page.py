@@ -1,4 +1,4 @@
-"""The parts of a printed page that every runbook has."""
+"""Test the layout elements that all printed runbooks share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def report(body: str) -> PaperReport:
     return PaperReport("lab", "", (NodeAddresses("pve03", "", (), ""),), (runbook,), (), guests=guests)
 
 
-def test_every_sheet_has_the_cluster_the_node_a_number_and_the_rule_to_stop() -> None:
+def test_printed_runbook_shows_cluster_node_page_number_and_stop_rule_on_every_sheet() -> None:
     page = paper_page(report(""))
 
     assert f'@top-left {{ content: "{_css_string("lab: Title (pve03)")}"' in page
@@ -24,14 +24,14 @@ def test_every_sheet_has_the_cluster_the_node_a_number_and_the_rule_to_stop() ->
     assert "<td>200</td>\n<td>db</td>\n<td>pve02</td>" in page
 
 
-def test_a_command_wraps_only_at_spaces() -> None:
+def test_command_in_a_printed_runbook_wraps_only_at_spaces() -> None:
     page = paper_page(report("Run `ls /a-b`.\n```console\npve01# cat </etc/pve/qemu-server\n```\n"))
 
     assert "<code>ls <kbd>/a-b</kbd></code>" in page
     assert "<span>pve01# cat <kbd>&lt;/etc/pve/qemu-server</kbd></span>" in page
 
 
-def test_a_command_is_printed_once_for_several_conditions() -> None:
+def test_printed_runbook_merges_conditions_that_use_the_same_command_into_one_line() -> None:
     page = paper_markdown(report("- before: member(nodes[0], node)\n- before: gone(nodes[1], node)\n"))
 
     assert [line for line in page.splitlines() if "→" in line] == [

@@ -1,4 +1,4 @@
-"""The branches of the runbooks for quorum, corosync, certificates and the web interface."""
+"""Test the branches of the runbooks for quorum, corosync, certificates and the web interface."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ class Node:
     def succeeds(self, line: str) -> bool:
         local = re.sub(r"(?<=[ =>])/(etc|var/lib|run|root)\b", rf"{self.root}/\1", line)
         environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin"}
-        ran = subprocess.run(["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, check=False)
-        return ran.returncode == 0
+        result = subprocess.run(["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, check=False)
+        return result.returncode == 0
 
-    def meets(self, conditions: tuple[Condition, ...], words: str = "") -> bool:
-        lines = [condition.test.line for condition in conditions if words in condition.words]
+    def meets(self, conditions: tuple[Condition, ...], label: str = "") -> bool:
+        lines = [condition.test.line for condition in conditions if label in condition.words]
         assert lines
         return all(map(self.succeeds, lines))
 
@@ -58,11 +58,11 @@ def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
     return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
 
 
-def titled(found: tuple[FilledStep, ...], start: str) -> FilledStep:
-    return next(step for step in found if step.title.startswith(start))
+def step_titled(runbook_steps: tuple[FilledStep, ...], start: str) -> FilledStep:
+    return next(step for step in runbook_steps if step.title.startswith(start))
 
 
-def split(count: int, *minority: str) -> World:
+def partitioned_cluster(count: int, *minority: str) -> World:
     world = inhabited(count)
     for name in minority:
         world[name].part = 1
@@ -70,8 +70,8 @@ def split(count: int, *minority: str) -> World:
 
 
 @pytest.mark.parametrize("name", LOST_QUORUM)
-def test_a_returning_node_boots_afresh_and_pve_guests_is_left_alone(name: str) -> None:
-    discard = titled(steps(inhabited(), name, "node=pve01"), "Discard")
+def test_lost_quorum_runbooks_power_off_a_returning_node_without_stopping_pve_guests(name: str) -> None:
+    discard = step_titled(steps(inhabited(), name, "node=pve01"), "Discard")
 
     # A stop of pve-guests is refused, and after a kill the unit no longer shuts the guests down.
     assert "pve-guests" not in repr(discard.native)
@@ -80,13 +80,13 @@ def test_a_returning_node_boots_afresh_and_pve_guests_is_left_alone(name: str) -
 
 @pytest.mark.parametrize("name", [*LOST_QUORUM, "split-brain"])
 @pytest.mark.parametrize(("host", "pmxcfs_runs"), [("pve02", False), ("pve02", True), ("pve01", False)])
-def test_the_database_is_moved_only_on_the_right_node_and_without_pmxcfs(
+def test_quorum_runbooks_move_config_db_only_on_the_intended_node_and_with_pmxcfs_stopped(
     node: Node, name: str, host: str, *, pmxcfs_runs: bool
 ) -> None:
     database = node.file("var/lib/pve-cluster/config.db")
     node.program("hostname", host)
     node.program("pgrep", status=int(not pmxcfs_runs))
-    discard = titled(steps(inhabited(), name, "node=pve02" if name == "split-brain" else "node=pve01"), "Discard")
+    discard = step_titled(steps(inhabited(), name, "node=pve02" if name == "split-brain" else "node=pve01"), "Discard")
 
     node.succeeds(next(command.line for command in discard.native if " mv " in command.line))
 
@@ -94,11 +94,13 @@ def test_the_database_is_moved_only_on_the_right_node_and_without_pmxcfs(
 
 
 @pytest.mark.parametrize("name", LOST_QUORUM)
-def test_ceph_without_quorum_is_reported_before_quorum_is_forced(node: Node, name: str) -> None:
-    found = steps(with_ceph(), name, "node=pve01")
-    ceph = titled(found, "Restore the quorum of the Ceph monitors")
+def test_lost_quorum_runbooks_check_the_ceph_monitor_quorum_before_forcing_corosync_quorum(
+    node: Node, name: str
+) -> None:
+    runbook_steps = steps(with_ceph(), name, "node=pve01")
+    ceph = step_titled(runbook_steps, "Restore the quorum of the Ceph monitors")
 
-    assert int(ceph.id) < int(titled(found, "Decide").id)
+    assert int(ceph.id) < int(step_titled(runbook_steps, "Decide").id)
     assert "ceph-no-quorum" in ceph.human
     for status in (0, 1, 124):
         node.program("ceph", status=status)
@@ -106,43 +108,47 @@ def test_ceph_without_quorum_is_reported_before_quorum_is_forced(node: Node, nam
     assert "Ceph" not in repr(steps(inhabited(), name, "node=pve01"))
 
 
-def test_the_isolated_side_cannot_power_off_the_side_with_quorum() -> None:
-    first = steps(split(3, "pve03"), "lost-quorum", "node=pve03")[0]
+def test_lost_quorum_runbook_requires_that_no_node_has_quorum_before_any_power_off() -> None:
+    first = steps(partitioned_cluster(3, "pve03"), "lost-quorum", "node=pve03")[0]
 
     assert [condition.words for condition in first.before] == [
         f"{name} has no quorum" for name in ("pve03", "pve01", "pve02")
     ]
 
 
-def test_only_the_votes_of_the_missing_nodes_are_subtracted() -> None:
+def test_lost_quorum_runbook_lowers_expected_votes_only_by_the_votes_of_the_missing_nodes() -> None:
     world = inhabited(4)
     world.kill("pve03")
     world.kill("pve04")
 
-    found = steps(world, "lost-quorum", "node=pve01")
+    runbook_steps = steps(world, "lost-quorum", "node=pve01")
 
-    assert [step.title for step in found if step.title.startswith("Power off")] == [
+    assert [step.title for step in runbook_steps if step.title.startswith("Power off")] == [
         "Power off pve03",
         "Power off pve04",
     ]
-    assert [command.line for command in titled(found, "Lower").native] == ["pvecm expected 2"]
-    assert [command.line for command in titled(found, "Restore expected").native] == ["corosync-cfgtool -R"]
+    assert [command.line for command in step_titled(runbook_steps, "Lower").native] == ["pvecm expected 2"]
+    assert [command.line for command in step_titled(runbook_steps, "Restore expected").native] == [
+        "corosync-cfgtool -R"
+    ]
 
 
 @pytest.mark.parametrize(("state", "allowed"), [("Connected", False), ("Connect failed", True), ("stopped", True)])
-def test_no_node_is_powered_off_while_the_qdevice_is_connected(node: Node, state: str, *, allowed: bool) -> None:
+def test_lost_quorum_runbook_powers_off_no_node_while_the_qdevice_is_connected(
+    node: Node, state: str, *, allowed: bool
+) -> None:
     status, output, error = Device(states={"pve01": state}).answer("lab", "pve01", 1, [1, 2], [1])
     node.program("corosync-qdevice-tool", output + error, status)
 
-    found = steps(inhabited(2), "lost-quorum-qdevice", "node=pve01")
+    runbook_steps = steps(inhabited(2), "lost-quorum-qdevice", "node=pve01")
 
-    decision = titled(found, "Decide")
-    assert titled(found, "Power off").follows == decision.id
+    decision = step_titled(runbook_steps, "Decide")
+    assert step_titled(runbook_steps, "Power off").follows == decision.id
     assert node.meets(decision.before) is allowed
 
 
-def test_a_split_brain_stops_the_guests_before_anything_else_is_changed_or_saved() -> None:
-    listing, stop, *later = steps(split(3, "pve03"), "split-brain", "node=pve03")
+def test_split_brain_runbook_stops_the_guests_before_it_changes_or_saves_anything_else() -> None:
+    listing, stop, *later = steps(partitioned_cluster(3, "pve03"), "split-brain", "node=pve03")
 
     assert listing.ours == (("guest.list",),)
     assert "qm stop" in stop.human
@@ -150,38 +156,44 @@ def test_a_split_brain_stops_the_guests_before_anything_else_is_changed_or_saved
     assert "guest-from-backup" in later[-1].human
 
 
-def test_ha_stops_on_the_whole_discarded_side_before_the_first_corosync() -> None:
-    found = steps(split(5, "pve04", "pve05"), "split-brain", "node=pve04")
+def test_split_brain_runbook_stops_ha_on_all_discarded_nodes_before_it_stops_corosync() -> None:
+    runbook_steps = steps(partitioned_cluster(5, "pve04", "pve05"), "split-brain", "node=pve04")
 
-    stops = [(command.node, command.line.partition("systemctl stop ")[2]) for step in found for command in step.native]
+    stops = [
+        (command.node, command.line.partition("systemctl stop ")[2])
+        for step in runbook_steps
+        for command in step.native
+    ]
 
     assert [stop for stop in stops if stop[1]] == [
         (name, units) for units in ("pve-ha-lrm", "pve-ha-crm", "pve-cluster corosync") for name in ("pve04", "pve05")
     ]
 
 
-def test_the_kept_side_is_never_represented_by_a_discarded_node() -> None:
-    discard = titled(steps(split(3, "pve03"), "split-brain", "node=pve01"), "Discard")
+def test_split_brain_runbook_checks_quorum_on_a_node_outside_the_discarded_partition() -> None:
+    discard = step_titled(steps(partitioned_cluster(3, "pve03"), "split-brain", "node=pve01"), "Discard")
 
     assert {command.node for command in discard.native} == {"pve01", "pve02"}
     assert discard.before[0].words == "pve03 has quorum"
 
 
 @pytest.mark.parametrize("obstacle", ["", "qm", "pct", "watchdog"])
-def test_a_node_keeps_its_database_while_a_guest_or_its_watchdog_is_active(node: Node, obstacle: str) -> None:
+def test_split_brain_runbook_does_not_discard_a_node_with_a_running_guest_or_active_watchdog(
+    node: Node, obstacle: str
+) -> None:
     for program in ("qm", "pct"):
         node.program(program, f"100 {'running' if obstacle == program else 'stopped'}\n")
     node.file("run/watchdog-mux.active" if obstacle == "watchdog" else "run/watchdog-mux.sock")
 
-    idle = titled(steps(inhabited(), "split-brain", "node=pve03"), "Confirm that pve03 is idle")
+    idle = step_titled(steps(inhabited(), "split-brain", "node=pve03"), "Confirm that pve03 is idle")
 
     assert node.meets(idle.before) is not bool(obstacle)
 
 
 @pytest.mark.parametrize("user", ["", "etc/hosts", "etc/pve/ceph.conf", "socket"])
-def test_an_old_link_address_is_kept_while_anything_uses_it(node: Node, user: str) -> None:
-    found = steps(inhabited(), "change-corosync-addresses", "link=0", NEW_ADDRESSES)
-    removal = titled(found, "Remove the old address of pve01")
+def test_corosync_address_runbook_keeps_an_old_address_that_a_file_or_socket_still_uses(node: Node, user: str) -> None:
+    runbook_steps = steps(inhabited(), "change-corosync-addresses", "link=0", NEW_ADDRESSES)
+    removal = step_titled(runbook_steps, "Remove the old address of pve01")
     old = removal.human.split()[1]
     node.file("etc/hosts", f"{old}1 another-host\n")
     node.program("ss", f"LISTEN 0 512 {old if user == 'socket' else '0.0.0.0'}:6800\n")
@@ -191,7 +203,7 @@ def test_an_old_link_address_is_kept_while_anything_uses_it(node: Node, user: st
     assert node.meets(removal.when) is not bool(user)
 
 
-def test_link_0_is_not_changed_while_a_qdevice_needs_it(node: Node) -> None:
+def test_corosync_address_runbook_refuses_to_change_link_0_while_a_qdevice_is_configured(node: Node) -> None:
     world = inhabited()
     world.device = Device()
     node.program("pvecm", "Quorate:          Yes\nFlags:            Quorate Qdevice\n")
@@ -201,7 +213,9 @@ def test_link_0_is_not_changed_while_a_qdevice_needs_it(node: Node) -> None:
 
 
 @pytest.mark.parametrize("setting", ["", 'LISTEN_IP="192.0.2.1"', 'DENY_FROM="all"'])
-def test_a_restricted_pveproxy_is_not_tested_on_the_loopback_address(node: Node, setting: str) -> None:
+def test_web_interface_runbook_skips_the_loopback_test_if_pveproxy_access_is_restricted(
+    node: Node, setting: str
+) -> None:
     node.file("etc/default/pveproxy", f"{setting}\n")
     node.program("ss", "LISTEN 0 4096 192.0.2.1:8006 0.0.0.0:*\n")
 
@@ -211,7 +225,7 @@ def test_a_restricted_pveproxy_is_not_tested_on_the_loopback_address(node: Node,
     assert node.meets(handshake.when) is not bool(setting)
 
 
-def make_pair(node: Node, certificate: str, key: str, state: str) -> None:
+def make_key_pair(node: Node, certificate: str, key: str, state: str) -> None:
     paths = node.file(certificate), node.file(key)
     curve = "ec -pkeyopt ec_paramgen_curve:P-256"
     assert node.succeeds(f"openssl req -x509 -nodes -subj /CN=x -newkey {curve} -out {certificate} -keyout {key}")
@@ -227,11 +241,13 @@ def make_pair(node: Node, certificate: str, key: str, state: str) -> None:
 @pytest.mark.parametrize(
     ("state", "removed"), [("good", False), ("wrong key", True), ("damaged", True), ("no key", False)]
 )
-def test_only_an_unusable_custom_certificate_is_removed(node: Node, state: str, *, removed: bool) -> None:
+def test_web_interface_runbook_removes_a_custom_certificate_only_if_it_is_unusable(
+    node: Node, state: str, *, removed: bool
+) -> None:
     # Without the key file, pveproxy ignores the certificate, or TLS_KEY_FILE names its key.
-    make_pair(node, "etc/pve/local/pveproxy-ssl.pem", "etc/pve/local/pveproxy-ssl.key", state)
+    make_key_pair(node, "etc/pve/local/pveproxy-ssl.pem", "etc/pve/local/pveproxy-ssl.key", state)
 
-    removal = titled(steps(inhabited(), "web-interface-down", "node=pve01"), "Remove")
+    removal = step_titled(steps(inhabited(), "web-interface-down", "node=pve01"), "Remove")
 
     assert node.meets(removal.when) is removed
     if state != "no key":
@@ -239,18 +255,20 @@ def test_only_an_unusable_custom_certificate_is_removed(node: Node, state: str, 
 
 
 @pytest.mark.parametrize("state", ["good", "wrong key", "damaged", "no key"])
-def test_no_certificate_is_renewed_without_the_key_of_the_ca(node: Node, state: str) -> None:
-    make_pair(node, "etc/pve/pve-root-ca.pem", "etc/pve/priv/pve-root-ca.key", state)
+def test_certificates_runbook_renews_node_certificates_only_if_the_ca_key_is_valid(node: Node, state: str) -> None:
+    make_key_pair(node, "etc/pve/pve-root-ca.pem", "etc/pve/priv/pve-root-ca.key", state)
 
-    found = steps(inhabited(), "certificates")
+    runbook_steps = steps(inhabited(), "certificates")
 
-    assert node.meets(titled(found, "Renew").before) is (state == "good")
-    assert node.meets(titled(found, "Renew").when), "the node certificate is missing"
-    assert node.meets(titled(found, "Create").when), "the CA expires in 30 days, or is damaged"
+    assert node.meets(step_titled(runbook_steps, "Renew").before) is (state == "good")
+    assert node.meets(step_titled(runbook_steps, "Renew").when), "the node certificate is missing"
+    assert node.meets(step_titled(runbook_steps, "Create").when), "the CA expires in 30 days, or is damaged"
 
 
 @pytest.mark.parametrize(("listed", "allowed"), [("pve03", True), ("pve03-new", False)])
-def test_corosync_is_not_started_on_a_removed_node(node: Node, listed: str, *, allowed: bool) -> None:
+def test_corosync_runbook_does_not_start_corosync_on_a_node_removed_from_the_nodelist(
+    node: Node, listed: str, *, allowed: bool
+) -> None:
     node.file("etc/pve/corosync.conf", f"    name: pve01\n    name: {listed}\n")
 
     first = steps(inhabited(), "corosync-will-not-start", "node=pve03")[0]
@@ -258,16 +276,21 @@ def test_corosync_is_not_started_on_a_removed_node(node: Node, listed: str, *, a
     assert node.meets(first.before, "belongs to the cluster") is allowed
 
 
-def test_corosync_is_repaired_on_two_nodes_although_the_peer_has_no_quorum() -> None:
-    found = steps(inhabited(2), "corosync-will-not-start", "node=pve02")
+def test_corosync_runbook_does_not_require_a_quorate_peer_in_a_two_node_cluster() -> None:
+    runbook_steps = steps(inhabited(2), "corosync-will-not-start", "node=pve02")
 
-    assert "pve01 has quorum" not in [condition.words for step in found for condition in step.before]
-    assert not titled(found, "Copy corosync.conf").ours
+    assert "pve01 has quorum" not in [condition.words for step in runbook_steps for condition in step.before]
+    assert not step_titled(runbook_steps, "Copy corosync.conf").ours
 
 
-def test_ha_is_disarmed_while_the_network_configuration_is_edited() -> None:
-    found = steps(inhabited(), "change-corosync-addresses", "link=1", NEW_ADDRESSES)
+def test_corosync_address_runbook_keeps_ha_disarmed_while_the_network_is_reconfigured() -> None:
+    runbook_steps = steps(inhabited(), "change-corosync-addresses", "link=1", NEW_ADDRESSES)
 
-    edits = [int(step.id) for step in found if "ifreload" in step.human]
+    edits = [int(step.id) for step in runbook_steps if "ifreload" in step.human]
 
-    assert int(titled(found, "Disarm HA").id) < min(edits) < max(edits) < int(titled(found, "Arm HA").id)
+    assert (
+        int(step_titled(runbook_steps, "Disarm HA").id)
+        < min(edits)
+        < max(edits)
+        < int(step_titled(runbook_steps, "Arm HA").id)
+    )

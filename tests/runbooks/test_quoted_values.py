@@ -1,4 +1,4 @@
-"""A value stays literal text in every shell context, and lint reports a value inside quotes."""
+"""Check that a template value stays literal text in every shell context, and that lint reports a quoted value."""
 
 from __future__ import annotations
 
@@ -48,16 +48,16 @@ def lint(body: str, front: str = "") -> list[str]:
         "{% for copy in [word] %}printf %s '<{{ copy }}>'{% endfor +%}",
     ],
 )
-def test_a_value_inside_quotes_stays_text(template: str, tmp_path: Path) -> None:
+def test_template_value_inside_shell_quotes_is_not_executed(template: str, tmp_path: Path) -> None:
     for value in VALUES:
         for shell in ("sh", "bash"):
-            ran = subprocess.run([shell, "-c", native_line(template, value)], cwd=tmp_path, capture_output=True)
+            result = subprocess.run([shell, "-c", native_line(template, value)], cwd=tmp_path, capture_output=True)
 
-            assert (ran.stdout.decode(), list(tmp_path.iterdir())) == (f"<{value}>", [])
+            assert (result.stdout.decode(), list(tmp_path.iterdir())) == (f"<{value}>", [])
 
 
 @pytest.mark.parametrize("quote", ["'", '"'])
-def test_a_quoted_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> None:
+def test_quoted_template_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> None:
     runbook = written(f"## a\n```sh\nfab explain {quote}<{{{{ word }}}}>{quote}\n```\n", WORD)
 
     for value in VALUES:
@@ -77,7 +77,7 @@ def test_a_quoted_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> 
         "sed 's/a/{{ word }}/' file",
     ],
 )
-def test_a_value_that_could_run_as_code_is_refused(template: str) -> None:
+def test_template_value_that_could_run_as_shell_code_is_refused(template: str) -> None:
     with pytest.raises(RunbookError, match=r"own\.md: line 11: the value"):
         native_line(template, "x; touch MARK")
 
@@ -91,7 +91,7 @@ def test_a_value_that_could_run_as_code_is_refused(template: str) -> None:
         ("sed 's/a/{{ word }}/' file", " 10.0.0.1", "sed 's/a/ 10.0.0.1/' file"),
     ],
 )
-def test_an_ordinary_value_inside_quotes_keeps_working(template: str, value: str, line: str) -> None:
+def test_harmless_template_value_inside_shell_quotes_is_still_rendered(template: str, value: str, line: str) -> None:
     assert native_line(template, value) == line
 
 
@@ -105,13 +105,13 @@ def test_an_ordinary_value_inside_quotes_keeps_working(template: str, value: str
         ("## a\n", "next = \"fab explain '{{ word }}'\"\n", 5),
     ],
 )
-def test_lint_reports_a_value_inside_quotes(body: str, front: str, line: int) -> None:
-    (mistake,) = lint(body, front)
+def test_runbook_lint_reports_a_template_value_inside_shell_quotes(body: str, front: str, line: int) -> None:
+    (error,) = lint(body, front)
 
-    assert mistake.startswith(f"own.md: line {line}: a template value is inside quotes")
+    assert error.startswith(f"own.md: line {line}: a template value is inside quotes")
 
 
-def test_lint_accepts_a_value_beside_quotes() -> None:
+def test_runbook_lint_accepts_a_template_value_next_to_shell_quotes() -> None:
     command = """{{ nodes[0] }}# grep ': '{{ word }}'$' "$(ls {{ word }})" {{ "it's" }} # it's {{ word }}"""
 
     assert lint(f"## It's '{{{{ word }}}}'\n```console\n{command}\n```\n") == []

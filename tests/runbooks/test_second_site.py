@@ -1,4 +1,4 @@
-"""The runbooks site-lost and site-return, filled in for ``dr``, the standby of ``prod``. Both have two nodes."""
+"""Test the site-lost and site-return runbooks on ``dr``, the standby of ``prod``. Both clusters have two nodes."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def uuid(number: int) -> str:
 
 
 def vm(vmid: int, more: str = "", *, identity: int = 0) -> str:
-    card = f"net0: virtio=BC:24:11:00:01:{vmid % 100:02d},bridge=vmbr0\n"
-    return vm_config(vmid, f"{card}smbios1: uuid={uuid(identity or vmid)}\n{more}")
+    nic = f"net0: virtio=BC:24:11:00:01:{vmid % 100:02d},bridge=vmbr0\n"
+    return vm_config(vmid, f"{nic}smbios1: uuid={uuid(identity or vmid)}\n{more}")
 
 
 CONFIGS = {
@@ -138,7 +138,7 @@ def test_site_lost_takes_its_defaults_from_the_standby_table() -> None:
     assert list(command_errors(runbook, ChildCommands(ns).parse, ["pve01", "pve02"])) == []
 
 
-def test_site_lost_needs_only_the_source_and_its_backups_without_a_table() -> None:
+def test_site_lost_without_a_standby_table_needs_only_the_source_and_backups_parameters() -> None:
     sites = Sites(None).lose_prod()
     context = load_runbook_context(sites.fleet(), "site-lost", (), "en")
 
@@ -159,12 +159,14 @@ def test_site_lost_needs_only_the_source_and_its_backups_without_a_table() -> No
         ("site-return", ["vmids=none"], "is empty"),
     ],
 )
-def test_a_wrong_parameter_is_refused(name: str, settings: Sequence[str], message: str) -> None:
+def test_site_lost_and_site_return_runbooks_refuse_invalid_parameters(
+    name: str, settings: Sequence[str], message: str
+) -> None:
     with pytest.raises(UsageError, match=message):
         Sites().shown(name, *settings)
 
 
-def test_the_printed_takeover_maps_each_guest_and_sets_onboot_only_after_its_start() -> None:
+def test_printed_site_lost_maps_vmid_storage_and_bridge_and_sets_onboot_only_after_the_start() -> None:
     page = Sites().printed("site-lost", "new_vmids=103=203")
 
     assert lines(page, "create 203")[0].endswith(
@@ -180,7 +182,7 @@ def test_the_printed_takeover_maps_each_guest_and_sets_onboot_only_after_its_sta
     assert lines(page, "ping") == ["! ping -c 3 192.0.2.1"]
 
 
-def test_the_printed_takeover_neither_restores_over_nor_starts_the_standbys_own_guest(tmp_path: Path) -> None:
+def test_printed_site_lost_neither_overwrites_nor_starts_a_standby_guest_with_the_same_vmid(tmp_path: Path) -> None:
     page, shell = Sites().printed("site-lost"), Shell(tmp_path)
     shell.file("etc/pve/.vmlist", '{"version": 100, "ids": {\n"103": { "node": "dr01" }}}')
     shell.program("qm", f"echo smbios1: uuid={uuid(999)}")
@@ -190,7 +192,7 @@ def test_the_printed_takeover_neither_restores_over_nor_starts_the_standbys_own_
     assert not shell.passes(step_of(page, "Start guest 103"), "the restored one")
 
 
-def test_the_printed_takeover_names_what_it_could_not_read() -> None:
+def test_printed_site_lost_reports_a_missing_backup_and_a_missing_backup_storage() -> None:
     sites = Sites()
     sites.prod.vm(104, "pve01", vm(104))
 
@@ -211,7 +213,7 @@ def test_site_return_touches_only_the_guests_that_have_run_on_the_standby() -> N
     assert list(command_errors(runbook, ChildCommands(ns).parse, ["pve01", "pve02"])) == []
 
 
-def test_site_return_stops_at_its_first_step_for_a_guest_of_the_standby(tmp_path: Path) -> None:
+def test_site_return_stops_at_its_first_step_for_a_guest_that_belongs_to_the_standby(tmp_path: Path) -> None:
     runbook, shell = Sites().take_over().shown("site-return", "vmids=103", *RETURN), Shell(tmp_path)
     shell.program("qm", f"echo smbios1: uuid={uuid(999)}")
 
@@ -219,14 +221,14 @@ def test_site_return_stops_at_its_first_step_for_a_guest_of_the_standby(tmp_path
 
 
 @pytest.mark.parametrize("settings", [(), ("vmids=VMIDS",)])
-def test_site_return_does_not_run_without_guests(settings: Sequence[str]) -> None:
+def test_site_return_requires_the_vmids_parameter_if_no_guest_was_taken_over(settings: Sequence[str]) -> None:
     context = load_runbook_context(Sites().fleet(), "site-return", (*settings, *RETURN), "en")
 
     with pytest.raises(UsageError, match="requires the parameter vmids"):
         require_all_parameters(context.runbook, context.resolve_parameters())
 
 
-def test_site_return_does_not_take_unread_holds_for_none() -> None:
+def test_site_return_is_refused_when_the_list_of_held_guests_cannot_be_read() -> None:
     sites = Sites().take_over()
     sites.answer("held-guests", "", 124)
 
@@ -234,7 +236,7 @@ def test_site_return_does_not_take_unread_holds_for_none() -> None:
         sites.shown("site-return", *RETURN)
 
 
-def test_the_printed_return_sets_the_old_disks_and_replicas_aside_before_the_restore() -> None:
+def test_printed_site_return_renames_the_old_disks_and_replicas_before_the_restore() -> None:
     step = step_of(Sites().printed("site-return", *RETURN), "Restore guest 100")
 
     actions = ["mv /etc/pve/local", "zfs rename", "zfs rename", "qm create", "pvesr enable", "qm start", "ha-manager"]
@@ -243,7 +245,7 @@ def test_the_printed_return_sets_the_old_disks_and_replicas_aside_before_the_res
     assert step.native[3].line.endswith("--storage local-zfs --onboot 0 --net0 virtio=BC:24:11:00:01:00,bridge=vmbr0")
 
 
-def test_the_printed_return_says_what_is_missing_while_the_old_site_is_off() -> None:
+def test_printed_site_return_uses_a_node_placeholder_while_the_original_site_is_offline() -> None:
     step = step_of(Sites().take_over().lose_prod().printed("site-return", *RETURN), "Restore guest 103")
 
     assert "prod could not be read" in " ".join(step.prose)
@@ -254,7 +256,9 @@ def test_the_printed_return_says_what_is_missing_while_the_old_site_is_off() -> 
     ("config", "zstd", "status"),
     [(f"{MAC} onboot:_0", 0, 0), (f"{MAC} onboot:_0", 1, 1), (f"{MAC} onboot:_1", 0, 1), ("other onboot:_0", 0, 1)],
 )
-def test_the_printed_return_refuses_a_wrong_archive(tmp_path: Path, config: str, zstd: int, status: int) -> None:
+def test_printed_site_return_rejects_an_archive_that_is_corrupt_foreign_or_has_onboot_set(
+    tmp_path: Path, config: str, zstd: int, status: int
+) -> None:
     (line,) = lines(Sites().printed("site-return", "vmids=102", *RETURN), "zstd -qt")
     shell = Shell(tmp_path)
     shell.program("pvesm", f"[ $1 = list ] && echo offsite:backup/a.tar.zst || printf '%s\\n' {config} | tr _ ' '")
@@ -265,7 +269,9 @@ def test_the_printed_return_refuses_a_wrong_archive(tmp_path: Path, config: str,
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "settings"), [("site-lost", ()), ("site-return", RETURN)])
-def test_shellcheck_accepts_the_printed_commands(name: str, settings: Sequence[str]) -> None:
+def test_shellcheck_accepts_the_printed_commands_of_site_lost_and_site_return(
+    name: str, settings: Sequence[str]
+) -> None:
     sites, shellcheck = Sites(), ShellCheck({"PATH": "/usr/bin:/bin"})
     runbook = load_runbook_context(sites.fleet(), name, (), "en").runbook
 
@@ -275,7 +281,7 @@ def test_shellcheck_accepts_the_printed_commands(name: str, settings: Sequence[s
 
 
 @pytest.mark.slow
-def test_the_list_suggests_each_runbook_for_the_standby() -> None:
+def test_runbook_list_suggests_site_lost_after_a_site_loss_and_site_return_after_a_takeover() -> None:
     lost = "fab -H @dr runbook.run site-lost --set source=prod"
 
     assert Sites().suggested() == Sites().suggested("prod") == []
@@ -285,9 +291,11 @@ def test_the_list_suggests_each_runbook_for_the_standby() -> None:
         assert command.startswith("fab -H @dr runbook.run site-return --set source=prod --set final_backups=")
 
 
-def test_a_command_for_another_cluster_gets_the_flags_after_its_task(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runbook_command_for_another_cluster_gets_confirmation_flags_after_the_task_name(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     started: list[Sequence[str]] = []
-    monkeypatch.setattr(ChildCommands, "run", lambda self, _fleet, words: started.append((*self.options, *words)) or 0)
+    monkeypatch.setattr(ChildCommands, "run", lambda self, _fleet, argv: started.append((*self.options, *argv)) or 0)
     io = ClusterIO(None, ChildCommands(ns), SimpleNamespace(entries=[]), None, ChangeOptions(yes=True), ())
 
     io.run_command(FilledStep("1", "Restore", ours=(("-H", "@prod", "guest.restore", "100"),)), 0, "text")
@@ -296,6 +304,6 @@ def test_a_command_for_another_cluster_gets_the_flags_after_its_task(monkeypatch
 
 
 @pytest.mark.parametrize("name", ["site-lost", "site-return"])
-def test_a_rehearsal_is_refused_before_a_lab_is_built(name: str) -> None:
+def test_rehearsal_of_a_two_cluster_runbook_is_refused_before_a_lab_is_built(name: str) -> None:
     with pytest.raises(Refused, match="involves two clusters"):
         rehearse_runbook(Sites().fleet(), ChildCommands(ns), name, ())

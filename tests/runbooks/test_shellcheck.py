@@ -14,7 +14,7 @@ from tests.support.fleets import fleet_of
 from tests.support.runbooks import written
 from tests.support.world import World
 
-installed = pytest.mark.skipif(not shutil.which("shellcheck"), reason="ShellCheck is not installed")
+needs_shellcheck = pytest.mark.skipif(not shutil.which("shellcheck"), reason="ShellCheck is not installed")
 VARIABLE_OF_ANOTHER_LINE = '```console\npve01# export disk=/srv\npve01# ls "$disk"\n{}```\n'
 
 
@@ -24,7 +24,7 @@ def errors(body: str, shellcheck: ShellCheck | None = None) -> list[str]:
     return list(lint_errors(written(f"## Step\n{body}"), values, lambda _: {}, None, check))
 
 
-@installed
+@needs_shellcheck
 @pytest.mark.parametrize(
     ("body", "code"),
     [
@@ -34,19 +34,19 @@ def errors(body: str, shellcheck: ShellCheck | None = None) -> list[str]:
         ("- after: listed: `pve01# ls /etc/{pve,ceph}` shows `local`\n", "SC3009"),
     ],
 )
-def test_a_shell_mistake_is_reported_once_with_its_step(body: str, code: str) -> None:
+def test_runbook_lint_reports_a_shellcheck_warning_once_with_the_step_title(body: str, code: str) -> None:
     (error,) = errors(body)
 
     assert error.startswith(f"own.md: Step: ShellCheck {code}: ")
 
 
-@installed
-def test_a_comment_disables_a_warning() -> None:
+@needs_shellcheck
+def test_shellcheck_disable_comment_in_a_runbook_suppresses_the_warning() -> None:
     assert errors(VARIABLE_OF_ANOTHER_LINE.format("# shellcheck disable=SC2010,SC2154\n")) == []
 
 
-@installed
-def test_a_template_value_is_not_reported_as_a_constant() -> None:
+@needs_shellcheck
+def test_runbook_lint_does_not_report_a_rendered_template_value_as_a_shell_constant() -> None:
     line = '[ {{ nodes[0] }} = pve01 ] && for name in {{ nodes[:1] }}; do echo "$name"; done'
 
     assert errors(f"```console\npve01# {line}\n```\n") == []
@@ -56,7 +56,9 @@ def test_a_template_value_is_not_reported_as_a_constant() -> None:
     ("script", "problem"),
     [("", "ShellCheck is not installed"), ("echo out of memory >&2; exit 1", "ShellCheck failed: out of memory")],
 )
-def test_a_missing_or_failing_shellcheck_is_named(tmp_path: Path, script: str, problem: str) -> None:
+def test_missing_or_failing_shellcheck_is_recorded_as_a_problem_instead_of_a_lint_error(
+    tmp_path: Path, script: str, problem: str
+) -> None:
     if script:
         (tmp_path / "shellcheck").write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / "shellcheck").chmod(0o755)

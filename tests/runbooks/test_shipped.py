@@ -1,4 +1,4 @@
-"""The shipped runbooks on clusters in memory, and an operator's own beside them."""
+"""Test how the shipped runbooks are suggested, printed and linted, alone and together with an operator's runbooks."""
 
 from __future__ import annotations
 
@@ -25,34 +25,34 @@ from tests.support.world import World
 Command = Callable[..., Ran]
 
 
-def offered(world: World) -> list[str]:
-    return [one.command for one in list_runbooks(fleet_of(world), "en").runbooks if one.fits]
+def suggested_commands(world: World) -> list[str]:
+    return [row.command for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits]
 
 
-def without(world: World, *dead: str) -> World:
+def with_dead_nodes(world: World, *dead: str) -> World:
     for name in dead:
         world.kill(name)
     return world
 
 
-def test_a_cluster_that_is_well_needs_none() -> None:
-    assert offered(inhabited()) == []
+def test_no_runbook_is_suggested_for_a_healthy_cluster() -> None:
+    assert suggested_commands(inhabited()) == []
 
 
 @pytest.mark.slow
-def test_a_dead_node_comes_before_what_follows_from_it() -> None:
-    assert offered(with_a_dead_node()) == [
+def test_lost_node_runbook_is_suggested_first_when_a_node_is_dead() -> None:
+    assert suggested_commands(with_a_dead_node()) == [
         "fab runbook.run lost-node --set node=pve02",
         "fab runbook.run node-does-not-boot --set node=pve02",
     ]
-    assert offered(without(with_ceph(), "pve03")) == [
+    assert suggested_commands(with_dead_nodes(with_ceph(), "pve03")) == [
         "fab runbook.run lost-node --set node=pve03",
         "fab runbook.run node-does-not-boot --set node=pve03",
         "fab runbook.run ceph-dead-host --set node=pve03",
     ]
 
 
-def test_a_rejected_key_offers_disk_full_which_starts_at_the_console() -> None:
+def test_rejected_ssh_key_suggests_the_disk_full_runbook_starting_with_the_login_repair() -> None:
     world = inhabited()
     world["pve03"].unreachable = UnreachableReason.AUTH_REJECTED
 
@@ -61,7 +61,7 @@ def test_a_rejected_key_offers_disk_full_which_starts_at_the_console() -> None:
             show_runbook(fleet_of(world), "disk-full", settings=[f"node={node}"], language="en").runbook.steps[0].title
         )
 
-    assert offered(world) == ["fab runbook.run disk-full --set node=pve03"]
+    assert suggested_commands(world) == ["fab runbook.run disk-full --set node=pve03"]
     assert (first_step("pve03"), first_step("pve01")) == ("Restore the SSH login", "Find what uses the space")
 
 
@@ -73,27 +73,29 @@ def test_a_rejected_key_offers_disk_full_which_starts_at_the_console() -> None:
         ("pve03", 5, ["replication-broken", "disk-full"]),
     ],
 )
-def test_a_full_pool_comes_before_a_job_that_has_an_end_there(full: str, order: list[str], fails: int) -> None:
+def test_disk_full_is_suggested_before_replication_broken_if_the_job_source_or_target_is_full(
+    full: str, order: list[str], fails: int
+) -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", tried=60, fails=fails, error="out of space")
     pool = "Name Type Status Total Used Available %\ntank zfspool active 1000 990 10 99.00%\n"
     world[full].overrides["room-storages"] = (0, pool, "")
 
-    assert [one.split()[2] for one in offered(world)] == order
+    assert [suggestion.split()[2] for suggestion in suggested_commands(world)] == order
 
 
 @pytest.mark.slow
-def test_lost_quorum_has_one_for_each_kind_of_cluster() -> None:
+def test_suggested_lost_quorum_runbook_depends_on_the_node_count_and_the_qdevice() -> None:
     with_device = inhabited(2)
     with_device.device = Device()
     with_device.device.states.update(pve01="stopped")
 
-    assert offered(without(inhabited(), "pve02", "pve03")) == ["fab runbook.run lost-quorum"]
-    assert offered(without(inhabited(2), "pve02")) == ["fab runbook.run lost-quorum-two-nodes"]
-    assert offered(without(with_device, "pve02")) == ["fab runbook.run lost-quorum-qdevice"]
+    assert suggested_commands(with_dead_nodes(inhabited(), "pve02", "pve03")) == ["fab runbook.run lost-quorum"]
+    assert suggested_commands(with_dead_nodes(inhabited(2), "pve02")) == ["fab runbook.run lost-quorum-two-nodes"]
+    assert suggested_commands(with_dead_nodes(with_device, "pve02")) == ["fab runbook.run lost-quorum-qdevice"]
 
 
-def test_a_storage_that_is_not_online() -> None:
+def test_storage_hangs_runbook_is_suggested_for_an_inactive_nfs_storage() -> None:
     world = inhabited()
     world["pve01"].overrides["room-storages"] = (
         0,
@@ -101,14 +103,14 @@ def test_a_storage_that_is_not_online() -> None:
         "",
     )
 
-    assert offered(world) == ["fab runbook.run storage-hangs --set storage=nas"]
+    assert suggested_commands(world) == ["fab runbook.run storage-hangs --set storage=nas"]
 
 
-def test_the_native_commands_move_what_the_failover_would() -> None:
+def test_native_failover_commands_of_lost_node_move_only_the_guests_that_have_a_replica() -> None:
     steps = show_runbook(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
 
-    (step,) = (one for one in steps if one.ours and one.ours[0][0] == "guest.failover")
-    assert [str(one) for one in step.native] == [
+    (step,) = (candidate for candidate in steps if candidate.ours and candidate.ours[0][0] == "guest.failover")
+    assert [str(native) for native in step.native] == [
         "pve03# pvesr disable 200-0",
         "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "
         "! zfs list -o name,keystatus rpool/data/vm-200-disk-0 | grep -w unavailable && "
@@ -121,14 +123,14 @@ def test_the_native_commands_move_what_the_failover_would() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SHIPPED)
-def test_both_languages_print_the_same_commands_and_a_shell_takes_them(name: str) -> None:
+def test_shipped_runbook_prints_the_same_valid_shell_commands_in_english_and_french(name: str) -> None:
     fleet = fleet_of(with_ceph())
     english, french = (
         [
-            one.line
+            native.line
             for copy in printable_runbook(fleet, name, settings=(), language=language).copies
             for step in copy.steps
-            for one in (*step.native, *(it.test for it in (*step.when, *step.before, *step.after)))
+            for native in (*step.native, *(condition.test for condition in (*step.when, *step.before, *step.after)))
         ]
         for language in ("en", "fr")
     )
@@ -140,35 +142,40 @@ def test_both_languages_print_the_same_commands_and_a_shell_takes_them(name: str
 
 @pytest.fixture
 def command(tmp_path: Path) -> Command:
-    """Of an operator none of whose nodes answers."""
+    """Return a function that runs pvefleet with a hosts.toml whose nodes are all unreachable."""
     nodes = "".join(f'clusters.one.nodes.pve0{number}.address = "127.0.0.1:{number}"\n' for number in (1, 2, 3))
     (tmp_path / "hosts.toml").write_text(nodes)
     (tmp_path / "runbooks").mkdir()
-    places = {"HOME": tmp_path, "PVEFLEET_HOSTS": tmp_path / "hosts.toml", "PVEFLEET_STATE": tmp_path / "state"}
-    return partial(pvefleet, **{name: str(place) for name, place in places.items()})
+    paths = {"HOME": tmp_path, "PVEFLEET_HOSTS": tmp_path / "hosts.toml", "PVEFLEET_STATE": tmp_path / "state"}
+    return partial(pvefleet, **{name: str(path) for name, path in paths.items()})
 
 
-def test_lint_finds_no_mistake_in_them(command: Command) -> None:
-    said = json.loads(command("runbook.lint", "--json").out)
+def test_runbook_lint_finds_no_errors_in_the_shipped_runbooks(command: Command) -> None:
+    document = json.loads(command("runbook.lint", "--json").out)
 
-    assert (said["exit_code"], said["files"], said["mistakes"]) == (0, 2 * len(SHIPPED), [])
+    assert (document["exit_code"], document["files"], document["mistakes"]) == (0, 2 * len(SHIPPED), [])
 
 
-def test_lint_finds_what_does_not_exist_and_what_a_translation_does_otherwise(command: Command, tmp_path: Path) -> None:
-    ours = "fab cluster.stats\nfab cluster.status --jsn\nfab node.drain pve09"
-    text = FRONT.format('fits = ["NOD-E-9999"]\n') + f"## a\n```sh\n{ours}\n```\n```console\npve07# true\n```\n"
+def test_runbook_lint_reports_unknown_tasks_options_nodes_and_codes_and_a_diverging_translation(
+    command: Command, tmp_path: Path
+) -> None:
+    pvefleet_commands = "fab cluster.stats\nfab cluster.status --jsn\nfab node.drain pve09"
+    text = (
+        FRONT.format('fits = ["NOD-E-9999"]\n')
+        + f"## a\n```sh\n{pvefleet_commands}\n```\n```console\npve07# true\n```\n"
+    )
     (tmp_path / "runbooks/own.md").write_text(text)
     (tmp_path / "runbooks/own.fr.md").write_text(text.replace("true", "false"))
 
-    ran = command("runbook.lint", "own")
+    result = command("runbook.lint", "own")
 
-    assert ran.exit == 5
-    for mistake in ("did you mean cluster.status?", "--jsn", "no node pve09", "no node pve07", "code NOD-E-9999"):
-        assert mistake in ran.out
-    assert "own.fr.md: line 8: the commands or conditions differ from own.md" in ran.out
+    assert result.exit == 5
+    for message in ("did you mean cluster.status?", "--jsn", "no node pve09", "no node pve07", "code NOD-E-9999"):
+        assert message in result.out
+    assert "own.fr.md: line 8: the commands or conditions differ from own.md" in result.out
 
 
-def test_ones_own_takes_the_place_of_a_shipped_one_and_a_broken_one_hides_no_other(
+def test_user_runbook_overrides_a_shipped_one_and_a_broken_file_does_not_hide_the_others(
     command: Command, tmp_path: Path
 ) -> None:
     (tmp_path / "runbooks/lost-node.md").write_bytes(
@@ -178,29 +185,31 @@ def test_ones_own_takes_the_place_of_a_shipped_one_and_a_broken_one_hides_no_oth
 
     listed = json.loads(command("runbook.list", "--json").out)
 
-    assert [one["name"] for one in listed["runbooks"] if one["own"]] == ["lost-node"]
+    assert [row["name"] for row in listed["runbooks"] if row["own"]] == ["lost-node"]
     assert (len(listed["runbooks"]), len(listed["unreadable"])) == (len(SHIPPED), 1)
     assert "1. Call" in command("runbook.show", "lost-node", "--language", "fr").out
 
 
-def test_it_prints_while_no_node_answers_and_runs_nothing(command: Command) -> None:
+def test_runbook_can_be_printed_but_not_run_while_no_node_is_reachable(command: Command) -> None:
     printed = command("runbook.print", "lost-quorum")
-    ran = command("runbook.run", "lost-node", "--set", "node=pve02", "--yes")
+    result = command("runbook.run", "lost-node", "--set", "node=pve02", "--yes")
 
     assert (printed.exit, printed.out.count("\n# No quorum on pve0")) == (0, 2)
     assert "based on hosts.toml only" in printed.out
-    assert ran.exit == 3
-    assert "no changes were made: could not check whether pve01 has quorum" in " ".join(ran.err.split())
+    assert result.exit == 3
+    assert "no changes were made: could not check whether pve01 has quorum" in " ".join(result.err.split())
 
 
 @pytest.mark.parametrize("task", ["run.report", "runbook.drill", "cluster.status"])
-def test_a_page_says_so_while_no_node_answers(command: Command, task: str) -> None:
-    ran = command(task, "--html")
+def test_html_report_names_the_nodes_and_exits_11_when_no_node_is_reachable(command: Command, task: str) -> None:
+    result = command(task, "--html")
 
-    assert (ran.exit, "pve03" in ran.out, "Traceback" in ran.err) == (11, True, False)
+    assert (result.exit, "pve03" in result.out, "Traceback" in result.err) == (11, True, False)
 
 
-def test_a_page_from_a_black_box_goes_by_the_jobs_and_says_so(command: Command) -> None:
+def test_runbook_printed_from_a_black_box_uses_the_replication_jobs_and_notes_unread_zfs_pools(
+    command: Command,
+) -> None:
     box = Path(__file__).parents[1] / "fixtures/offline/v1/blackbox.zip"
 
     page = command("runbook.print", "lost-node", "--set", "node=pve03", "--offline", str(box)).out

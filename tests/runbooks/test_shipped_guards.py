@@ -1,4 +1,4 @@
-"""The native lines of the shipped runbooks, run in a shell with stand-ins for the programs of a node."""
+"""Run the native commands of the shipped runbooks in a shell with stubs of a node's programs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:
 
 
 @pytest.mark.slow
-def test_every_destructive_line_tests_a_precondition_first() -> None:
+def test_every_destructive_command_in_a_shipped_runbook_tests_a_precondition_first() -> None:
     world = with_ceph()
     world.guest(200, {"pve03": 60})
     fleet = fleet_of(world)
@@ -56,7 +56,7 @@ def test_every_destructive_line_tests_a_precondition_first() -> None:
 @pytest.mark.parametrize(
     ("owner", "owner_has_disk", "renamed"), [("pve03", True, True), ("pve03", False, False), ("pve02", True, False)]
 )
-def test_an_old_disk_is_renamed_only_if_the_guest_has_its_disk_elsewhere(
+def test_lost_node_renames_an_old_disk_only_if_the_guest_has_its_disk_on_another_node(
     shell: Shell, owner: str, *, owner_has_disk: bool, renamed: bool
 ) -> None:
     world = FailoverWorld()
@@ -88,7 +88,9 @@ def test_lost_node_ends_the_imports_on_all_replica_nodes_right_after_the_power_o
 
 
 @pytest.mark.parametrize(("status", "killed"), [(0, "-STOP pvesm\n-9 zfs\n-9 pvesm\n"), (1, "-STOP pvesm\n")])
-def test_receive_is_killed_only_while_its_import_is_paused(shell: Shell, status: int, killed: str) -> None:
+def test_lost_node_kills_zfs_receive_only_while_its_pvesm_import_is_paused(
+    shell: Shell, status: int, killed: str
+) -> None:
     shell.program("pkill", f"printf '%s ' \"$1\"; echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
 
     result = shell.run(printed_line(replicated_guest(), "lost-node", "pkill", "node=pve02"))
@@ -100,7 +102,9 @@ def test_receive_is_killed_only_while_its_import_is_paused(shell: Shell, status:
     ("pgrep", "key", "result"),
     [("false", "available", "moved"), ("true", "-", "STOP"), ("false", "unavailable", "STOP")],
 )
-def test_guest_moves_only_with_its_key_and_without_an_import(shell: Shell, pgrep: str, key: str, result: str) -> None:
+def test_lost_node_moves_a_guest_only_if_its_zfs_key_is_loaded_and_no_import_is_running(
+    shell: Shell, pgrep: str, key: str, result: str
+) -> None:
     programs = {"corosync-quorumtool": "true", "pgrep": pgrep, "zfs": f"echo disk {key}", "mv": "echo moved"}
     for name, script in programs.items():
         shell.program(name, script)
@@ -112,7 +116,7 @@ def test_guest_moves_only_with_its_key_and_without_an_import(shell: Shell, pgrep
 @pytest.mark.parametrize(
     ("listing", "result"), [("rpool/data", "ran"), ("", "STOP"), ("rpool/data rpool/data/vm-200-disk-0", "STOP")]
 )
-def test_failback_does_not_take_an_unlisted_pool_for_empty(
+def test_lost_node_failback_stops_if_the_pool_cannot_be_listed_or_still_has_the_old_disk(
     shell: Shell, command: str, listing: str, result: str
 ) -> None:
     shell.program("zfs", f"printf '%s\\n' {listing}")
@@ -136,7 +140,7 @@ def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
         steps(world, "storage-hangs", "storage=local-zfs")
 
 
-def test_a_storage_is_disabled_only_if_it_is_inactive_on_every_node(shell: Shell) -> None:
+def test_storage_hangs_runbook_disables_a_storage_only_if_it_is_inactive_on_every_node(shell: Shell) -> None:
     (disable,) = (step for step in steps(inhabited(), "storage-hangs", "storage=nas") if "--disable 1" in repr(step))
 
     assert [check.test.node for check in disable.when] == ["pve01", "pve02", "pve03"]
@@ -146,7 +150,9 @@ def test_a_storage_is_disabled_only_if_it_is_inactive_on_every_node(shell: Shell
 
 
 @pytest.mark.parametrize("name", ["lost-quorum", "lost-quorum-two-nodes"])
-def test_no_line_stops_the_unit_that_refuses_a_manual_stop(shell: Shell, name: str) -> None:
+def test_lost_quorum_runbooks_do_not_try_to_stop_pve_guests_which_refuses_a_manual_stop(
+    shell: Shell, name: str
+) -> None:
     shell.program("systemctl", 'case "$*" in stop*pve-guests*) exit 4 ;; esac')
 
     assert shell.run(printed_line(inhabited(), name, "systemctl stop", "node=pve01")).returncode == 0

@@ -30,7 +30,9 @@ def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
     ("name", "parameter"),
     [("storage-hangs", "storage"), ("change-corosync-addresses", "addresses"), ("restore-node", "folder")],
 )
-def test_shell_syntax_in_a_parameter_is_not_run(name: str, parameter: str, language: str) -> None:
+def test_shell_syntax_in_a_parameter_of_a_shipped_runbook_is_not_executed(
+    name: str, parameter: str, language: str
+) -> None:
     lines = native_lines(name, f"{parameter}={','.join(['nas;marker;x'] * 3)}", language=language)
 
     affected = [line for line in lines if "marker" in line]
@@ -39,7 +41,7 @@ def test_shell_syntax_in_a_parameter_is_not_run(name: str, parameter: str, langu
         assert "marker" not in list(shlex.shlex(line, posix=True, punctuation_chars=True)), line
 
 
-def test_addresses_may_have_spaces_after_their_commas(tmp_path: Path) -> None:
+def test_corosync_address_runbook_accepts_spaces_after_the_commas_in_the_address_list(tmp_path: Path) -> None:
     def nodelist(*hosts: int) -> str:
         entry = "  node {{\n    name: pve0{0}\n    ring0_addr: 10.77.0.{0}\n    ring1_addr: 10.78.0.{1}\n  }}\n"
         return "".join(entry.format(number, host) for number, host in enumerate(hosts, 1))

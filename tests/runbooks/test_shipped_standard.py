@@ -24,7 +24,7 @@ DIRECTORY = Path(__file__).parents[2] / "runbooks"
 MAX_CHECK_LENGTH = 120
 TEMPLATE = re.compile(r"\{\{.*?\}\}|\{%.*?%\}")
 PROGRAM = re.compile(r"grep -\w*q|\b(?:until|while|for \w+ in|awk|perl|python3)\b| \| .* \| ")
-"""What makes a check a program to copy instead of a command whose output a person reads."""
+"""Matches shell constructs that turn a check into a script, instead of a command whose output a person reads."""
 
 every_runbook = pytest.mark.parametrize("name", SHIPPED)
 
@@ -36,7 +36,7 @@ def parsed(name: str, language: str = "en") -> Runbook:
 
 
 @cache
-def cluster() -> dict[str, Any]:
+def template_values() -> dict[str, Any]:
     world = with_ceph()
     world.guest(200, {"pve03": 60})
     return {**load_runbook_context(fleet_of(world), "lost-node", (), "en").templates.values, "on_paper": True}
@@ -44,7 +44,7 @@ def cluster() -> dict[str, Any]:
 
 @every_runbook
 @pytest.mark.parametrize("language", ["en", "fr"])
-def test_a_runbook_starts_with_symptoms_impact_and_prerequisites(name: str, language: str) -> None:
+def test_every_shipped_runbook_starts_with_symptoms_impact_duration_and_prerequisites(name: str, language: str) -> None:
     runbook = parsed(name, language)
 
     assert all((runbook.when, runbook.touches, runbook.takes, runbook.prerequisites))
@@ -52,7 +52,7 @@ def test_a_runbook_starts_with_symptoms_impact_and_prerequisites(name: str, lang
 
 
 @every_runbook
-def test_every_step_says_what_to_expect_and_what_to_do_otherwise(name: str) -> None:
+def test_every_shipped_runbook_step_states_its_expected_result_and_what_to_do_otherwise(name: str) -> None:
     def has_result(step) -> bool:
         only_checks = step.before and not (step.human or step.ours or step.native)
         return bool(step.after or step.expect or only_checks)
@@ -61,10 +61,10 @@ def test_every_step_says_what_to_expect_and_what_to_do_otherwise(name: str) -> N
 
 
 @every_runbook
-def test_every_check_is_a_short_command_with_a_stated_result(name: str) -> None:
+def test_every_check_in_a_shipped_runbook_is_a_short_command_with_a_stated_result(name: str) -> None:
     runbook = parsed(name)
     written = [CHECK.fullmatch(item.text) for step in runbook.steps for item in (*step.when, *step.before, *step.after)]
-    resolved = resolve_parameters(runbook, templates_for(runbook, cluster(), str), {}, rehearsing=True)
+    resolved = resolve_parameters(runbook, templates_for(runbook, template_values(), str), {}, rehearsing=True)
     commands = {
         check.command
         for step in fill_runbook(runbook, resolved, all_steps=True).steps
@@ -79,5 +79,5 @@ def test_every_check_is_a_short_command_with_a_stated_result(name: str) -> None:
 
 
 @every_runbook
-def test_the_french_runbook_has_the_same_commands_and_checks(name: str) -> None:
+def test_french_version_of_a_shipped_runbook_has_the_same_commands_and_checks(name: str) -> None:
     assert list(translation_errors(parsed(name), parsed(name, "fr"))) == []

@@ -1,4 +1,4 @@
-"""What the loss of a whole site would cost each guest, as its standby predicts it."""
+"""Test runbook.drill for a lost site: the standby cluster's prediction of each guest's recovery."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def config(vmid: int, more: str = "") -> str:
 
 @dataclass
 class Sites:
-    """The cluster prod, and its standby, which has the name lab."""
+    """The cluster prod and its standby, which is named lab."""
 
     prod: RestoreWorld = field(default_factory=RestoreWorld)
     standby: StandbyWorld = field(default_factory=StandbyWorld)
@@ -79,7 +79,7 @@ class Sites:
 
     def drill(self, lost: str = "prod", **options: Any) -> DrillReport:
         report = run_drill(self.fleet(), lost, **options)
-        assert [why for why in map(objection, report.findings) if why] == []
+        assert [problem for problem in map(objection, report.findings) if problem] == []
         return report
 
 
@@ -99,7 +99,7 @@ def rows(report: DrillReport) -> dict[int, GuestDrill]:
 
 
 def config_backup(directory: Path, *vmids: int) -> str:
-    """Write what cluster.backup keeps of these guests."""
+    """Write a configuration backup of these guests in the format of cluster.backup, and return its path."""
     guests = directory / "etc/pve/nodes/pve01/qemu-server"
     guests.mkdir(parents=True)
     for vmid in vmids:
@@ -110,7 +110,7 @@ def config_backup(directory: Path, *vmids: int) -> str:
 
 
 @pytest.mark.parametrize("lost", ["prod", "@prod"])
-def test_a_ready_standby_gets_no_finding_while_the_originals_run(sites: Sites, lost: str) -> None:
+def test_site_drill_reports_no_findings_for_a_prepared_standby_while_production_runs(sites: Sites, lost: str) -> None:
     report = sites.drill(lost)
 
     (row,) = report.guests
@@ -119,7 +119,7 @@ def test_a_ready_standby_gets_no_finding_while_the_originals_run(sites: Sites, l
     assert row.target in sites.standby.nodes
 
 
-def test_the_standby_can_be_a_single_host_that_has_no_drill_for_a_node() -> None:
+def test_standalone_standby_host_supports_a_site_drill_but_refuses_a_node_drill() -> None:
     sites = Sites()
     sites.standby.newcomer("solo")
     sites.standby.listed[:], sites.standby.boots["solo"] = ["solo"], 1
@@ -134,13 +134,15 @@ def test_the_standby_can_be_a_single_host_that_has_no_drill_for_a_node() -> None
 
 
 @pytest.mark.parametrize(("rpo", "expected"), [(HOUR, []), (HOUR - 1, ["DRL-W-0002"]), (HOUR / 3, ["DRL-E-0003"])])
-def test_only_the_backup_objective_of_the_lost_cluster_applies(sites: Sites, rpo: float, expected: list[str]) -> None:
+def test_site_drill_applies_only_the_backup_rpo_of_the_lost_cluster(
+    sites: Sites, rpo: float, expected: list[str]
+) -> None:
     sites.policy = Policy(backup_rpo_seconds=rpo, rpo_seconds=1, rto_seconds=1)
 
     assert [finding.code for finding in sites.drill().findings] == expected
 
 
-def test_a_guest_without_a_backup_is_lost_unless_it_needs_none(sites: Sites) -> None:
+def test_site_drill_reports_a_guest_without_a_backup_as_lost_unless_it_is_exempt_or_a_template(sites: Sites) -> None:
     sites.guest(101, backed_up=False)
     sites.standby.backup(101, node="pve01")
     sites.guest(102, "template: 1\n", backed_up=False)
@@ -153,7 +155,7 @@ def test_a_guest_without_a_backup_is_lost_unless_it_needs_none(sites: Sites) -> 
     assert (codes(report), report.exit_code) == ({("DRL-E-0001", "101")}, 5)
 
 
-def test_excluded_disks_and_disks_added_after_the_backup_are_reported(sites: Sites) -> None:
+def test_site_drill_reports_disks_excluded_from_the_backup_or_added_after_it(sites: Sites) -> None:
     excluded = "scsi1: fast:vm-101-disk-1,backup=0,size=1G\n"
     sites.guest(101, excluded)
     sites.prod.vm(101, "pve01", config(101, f"{excluded}scsi2: fast:vm-101-disk-2,size=1G\n"))
@@ -164,13 +166,13 @@ def test_excluded_disks_and_disks_added_after_the_backup_are_reported(sites: Sit
     assert rows(report)[101].obstacles == ("not in the backup: scsi1, scsi2",)
 
 
-def test_the_backup_of_an_earlier_guest_with_the_vmid_is_reported(sites: Sites) -> None:
+def test_site_drill_reports_a_backup_that_belongs_to_an_earlier_guest_with_the_same_vmid(sites: Sites) -> None:
     sites.prod.vm(100, "pve01", config(100).replace(uuid(100), uuid(7)))
 
     assert codes(sites.drill()) == {("GRS-W-0010", "100")}
 
 
-def troubled() -> Sites:
+def sites_with_blockers() -> Sites:
     sites = Sites(policy=Policy(backup_rpo_seconds=26 * HOUR))
     sites.guest(100)
     sites.guest(101, encrypted="a1:a1:a1:a1:a1:a1:a1:a1")
@@ -183,8 +185,8 @@ def troubled() -> Sites:
     return sites
 
 
-def test_all_blockers_are_reported_together_and_no_fix_changes_a_guest() -> None:
-    report = troubled().drill()
+def test_site_drill_reports_all_blockers_together_and_advises_no_task_that_changes_a_guest() -> None:
+    report = sites_with_blockers().drill()
 
     assert codes(report) == {
         *(("GRS-E-0004", "101"), ("SBY-E-0003", "102"), ("SBY-E-0004", "103"), ("DRL-W-0002", "103")),
@@ -195,11 +197,11 @@ def test_all_blockers_are_reported_together_and_no_fix_changes_a_guest() -> None
     assert tasks <= {"", "guest.backups", "guest.list", "runbook.drill"}
 
 
-def test_the_table_fits_80_columns_and_the_page_and_json_show_the_same(
+def test_site_drill_table_fits_80_columns_and_matches_the_html_and_json_output(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    report = troubled().drill()
+    report = sites_with_blockers().drill()
 
     present(report)
     table = capsys.readouterr().out
@@ -212,7 +214,7 @@ def test_the_table_fits_80_columns_and_the_page_and_json_show_the_same(
     assert '"guests_from": "nodes"' in document
 
 
-def test_the_options_replace_the_table_and_are_part_of_the_advice(sites: Sites) -> None:
+def test_site_drill_options_replace_the_standby_table_and_appear_in_the_advised_commands(sites: Sites) -> None:
     sites.table = None
     record(sites.standby, {100: [result("failed", identity=[uuid(100)])]})
 
@@ -226,7 +228,7 @@ def test_the_options_replace_the_table_and_are_part_of_the_advice(sites: Sites) 
     assert failed_test.fix.endswith(f"-H @lab guest.restore 100 {options} --test")
 
 
-def test_capacity_and_time_add_up_in_startup_order() -> None:
+def test_site_drill_accumulates_used_capacity_and_restore_time_in_startup_order() -> None:
     sites = Sites()
     for vmid in (100, 101, 102):
         sites.guest(vmid, f"memory: 4096\nstartup: order={103 - vmid}\n", node="pve01")
@@ -241,7 +243,7 @@ def test_capacity_and_time_add_up_in_startup_order() -> None:
     assert "memory" in rows(report)[101].obstacles[0]
 
 
-def test_the_restore_test_of_the_standbys_own_guest_with_the_vmid_does_not_count(sites: Sites) -> None:
+def test_site_drill_ignores_the_restore_test_of_a_standby_guest_with_the_same_vmid(sites: Sites) -> None:
     own = result("failed", identity=[uuid(7)])
     record(sites.standby, {100: [result(identity=[uuid(100)]), own]})
 
@@ -250,7 +252,7 @@ def test_the_restore_test_of_the_standbys_own_guest_with_the_vmid_does_not_count
     assert (report.findings, report.guests[0].recovery_seconds, report.guests[0].measured) == ((), 42, True)
 
 
-def test_a_guest_that_was_taken_over_is_no_collision(sites: Sites) -> None:
+def test_site_drill_does_not_report_a_vmid_collision_for_a_guest_that_was_taken_over(sites: Sites) -> None:
     sites.standby.vm(100, "pve01", config(100), status="running")
     takeover = Takeover(100, "prod", 100, (uuid(100),), "nas:backup/a", 0, "1")
     sites.standby.override("takeovers", (0, f"{takeover.text}\n", ""))
@@ -260,7 +262,9 @@ def test_a_guest_that_was_taken_over_is_no_collision(sites: Sites) -> None:
     assert (codes(report), report.guests, report.exit_code) == ({("SBY-I-0020", "prod")}, (), 0)
 
 
-def test_a_configuration_backup_lists_the_guests_of_a_site_that_is_gone(sites: Sites, tmp_path: Path) -> None:
+def test_site_drill_reads_the_guest_list_from_a_config_backup_when_the_site_is_offline(
+    sites: Sites, tmp_path: Path
+) -> None:
     sites.lose_prod()
     path = config_backup(tmp_path, 100, 101)
 
@@ -273,7 +277,7 @@ def test_a_configuration_backup_lists_the_guests_of_a_site_that_is_gone(sites: S
         assert (report.site.guests_from, report.site.guests_at[:10]) == (GuestListSource.CONFIG_BACKUP, "2026-11-20")
 
 
-def test_without_a_list_of_guests_the_result_is_not_ok(sites: Sites) -> None:
+def test_site_drill_warns_when_the_guest_list_of_the_lost_site_is_unavailable(sites: Sites) -> None:
     sites.lose_prod()
 
     report = sites.drill()
@@ -294,7 +298,9 @@ def test_without_a_list_of_guests_the_result_is_not_ok(sites: Sites) -> None:
         ("vmlist", TIMED_OUT),
     ],
 )
-def test_an_unread_source_makes_the_guest_unknown(sites: Sites, source: str, answer: tuple[int, str, str]) -> None:
+def test_site_drill_reports_a_guest_as_unknown_when_a_required_source_cannot_be_read(
+    sites: Sites, source: str, answer: tuple[int, str, str]
+) -> None:
     sites.standby.override(source, answer)
 
     report = sites.drill()
@@ -305,20 +311,22 @@ def test_an_unread_source_makes_the_guest_unknown(sites: Sites, source: str, ans
 
 
 @pytest.mark.parametrize("source", ["backup-jobs", "restore-tests", "room-storages"])
-def test_another_source_that_fails_is_reported(sites: Sites, source: str) -> None:
+def test_site_drill_exits_nonzero_when_backup_jobs_restore_tests_or_storages_cannot_be_read(
+    sites: Sites, source: str
+) -> None:
     sites.standby.override(source, (1, "", "failed"))
 
     assert sites.drill().exit_code
 
 
-def test_an_unlisted_storage_is_reported_if_no_guest_is_known(sites: Sites) -> None:
+def test_site_drill_reports_an_offline_backup_storage_even_if_no_guest_is_known(sites: Sites) -> None:
     sites.lose_prod()
     sites.standby.override("restore-points", (0, "storage nas nfs 1\nerror storage 'nas' is not online\n", ""))
 
     assert ("DRL-W-0006", "pve01") in codes(sites.drill())
 
 
-def test_an_unreachable_standby_exits_11(sites: Sites) -> None:
+def test_site_drill_exits_11_when_the_standby_is_unreachable(sites: Sites) -> None:
     for name in sites.standby.nodes:
         sites.standby.kill(name)
 
@@ -327,7 +335,7 @@ def test_an_unreachable_standby_exits_11(sites: Sites) -> None:
     assert (report.exit_code, report.guests[0].way) == (11, DrillMethod.UNKNOWN)
 
 
-def test_a_job_that_writes_to_the_backups_of_the_other_site_is_reported(sites: Sites) -> None:
+def test_site_drill_reports_a_standby_backup_job_that_writes_to_the_production_backups(sites: Sites) -> None:
     server = "\tserver backup\n\tdatastore all\n\tnamespace"
     storages = f"pbs: nas\n{server} prod\n\npbs: alias\n{server} prod\n\npbs: own\n{server} lab\n\n"
     sites.standby.override("replication-storages", (0, f"{storages}zfspool: local-zfs\n\tpool rpool/data\n", ""))
@@ -337,7 +345,7 @@ def test_a_job_that_writes_to_the_backups_of_the_other_site_is_reported(sites: S
     assert codes(sites.drill()) == {("DRL-W-0007", "same"), ("DRL-W-0007", "alias")}
 
 
-def test_the_drill_for_a_node_does_not_count_the_backups_of_the_other_site(sites: Sites) -> None:
+def test_node_drill_on_the_standby_ignores_the_backups_of_the_production_site(sites: Sites) -> None:
     sites.standby.vm(100, "pve01", vm_config(100))
     listing = "zone +0000\nnas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma vma backup 1000000000 100\n"
     sites.standby.override("backups", (0, listing, ""))
@@ -347,14 +355,14 @@ def test_the_drill_for_a_node_does_not_count_the_backups_of_the_other_site(sites
     assert report.guests[0].way is DrillMethod.NONE
 
 
-def test_the_drill_on_the_source_itself_leads_to_the_standby(sites: Sites) -> None:
+def test_site_drill_started_on_the_production_cluster_refers_the_operator_to_the_standby(sites: Sites) -> None:
     with pytest.raises(UsageError) as error:
         run_drill(sites.fleet("prod"), "prod")
 
     assert error.value.hint.endswith("-H @lab runbook.drill --lost prod")
 
 
-def test_an_unknown_name_and_options_that_do_not_apply_are_reported(sites: Sites, tmp_path: Path) -> None:
+def test_drill_rejects_an_unknown_node_or_cluster_and_options_that_do_not_apply(sites: Sites, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="no node prd"):
         sites.drill("prd")
     with pytest.raises(UsageError, match="require --lost CLUSTER"):

@@ -1,4 +1,4 @@
-"""A runbook never silently loses a step because a source did not answer."""
+"""Check that a runbook never silently omits a step because a fact source timed out."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def timing_out(source: str) -> World:
         ("ha-files", "RBK-E-0002", "/etc/pve/ha"),
     ],
 )
-def test_show_and_print_stop_and_name_the_source(
+def test_runbook_show_and_print_are_refused_and_name_the_source_that_timed_out(
     command: Callable[..., Any], source: str, code: str, named: str
 ) -> None:
     with pytest.raises(Refused) as refusal:
@@ -47,17 +47,17 @@ def test_show_and_print_stop_and_name_the_source(
     assert named in refusal.value.message
 
 
-def test_the_plan_of_a_run_is_refused() -> None:
-    look = load_runbook_context(fleet_of(timing_out("room-machinery")), "lost-node", NODE, "en")
+def test_plan_of_a_runbook_run_is_refused_when_a_required_source_times_out() -> None:
+    context = load_runbook_context(fleet_of(timing_out("room-machinery")), "lost-node", NODE, "en")
 
     with pytest.raises(Refused) as refusal:
-        look.report(look.resolve_parameters())
+        context.report(context.resolve_parameters())
 
     assert refusal.value.exit_code == 3
 
 
 @pytest.mark.parametrize("source", ["room-machinery", "room-storages", "zfs-snapshots"])
-def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) -> None:
+def test_lost_node_keeps_the_failover_step_and_notes_the_reason_when_a_timeout_is_accepted(source: str) -> None:
     fleet = fleet_of(timing_out(source))
 
     report = show_runbook(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
@@ -67,7 +67,7 @@ def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) 
     assert report.next_command.endswith("--accept RBK-W-0001=overloaded")
 
 
-def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewhere() -> None:
+def test_lost_node_does_not_move_a_guest_with_a_local_lvm_disk_when_a_storage_timeout_is_accepted() -> None:
     world = with_a_dead_node()
     world.vm(210, "pve02", "scsi0: local-lvm:vm-210-disk-0,size=4G\n")
     world.vm(211, "pve02", "scsi0: nas:211/vm-211-disk-0.raw,size=4G\n")
@@ -80,7 +80,7 @@ def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewher
     assert ("210.conf" in failover, "211.conf" in failover) == (False, True)
 
 
-def test_a_source_that_protects_data_cannot_be_accepted() -> None:
+def test_runbook_cannot_accept_the_timeout_of_a_source_that_is_needed_to_protect_data() -> None:
     fleet = fleet_of(timing_out("replication-cfg"))
 
     with pytest.raises(UsageError, match="cannot be overridden with --accept"):
@@ -88,7 +88,7 @@ def test_a_source_that_protects_data_cannot_be_accepted() -> None:
 
 
 @pytest.mark.parametrize(("name", "source"), [("pmxcfs-hangs", "guest-configs"), ("lost-node", "ntp")])
-def test_a_source_that_the_runbook_does_not_use_changes_nothing(name: str, source: str) -> None:
+def test_timeout_of_a_source_that_a_runbook_does_not_use_leaves_the_runbook_unchanged(name: str, source: str) -> None:
     healthy, slow = (
         show_runbook(fleet_of(world), name, settings=NODE, language="en").runbook
         for world in (with_a_dead_node(), timing_out(source))

@@ -30,7 +30,7 @@ RUNBOOK = FRONT.format("") + (
 
 @dataclass
 class WatchedNode(Wired):
-    """Records the tests of the runbook, and lets them fail."""
+    """A node that records the runbook's precondition commands and makes them fail."""
 
     tests: list[str] = field(default_factory=list)
 
@@ -68,7 +68,7 @@ def assert_shows_everything(text: str, site: Site) -> None:
         assert expected in text
 
 
-def test_plan_shows_the_path_and_every_command_and_runs_nothing(site: Site) -> None:
+def test_plan_of_a_user_runbook_shows_its_path_and_every_command_and_runs_nothing(site: Site) -> None:
     report = site.run(plan=True)
 
     assert (site.tests, report.exit_code) == ([], ExitCode.OK)
@@ -77,7 +77,7 @@ def test_plan_shows_the_path_and_every_command_and_runs_nothing(site: Site) -> N
     assert "were not tested" in out.getvalue()
 
 
-def test_show_prints_the_path_and_every_command(site: Site) -> None:
+def test_runbook_show_prints_the_path_and_every_command_of_a_user_runbook(site: Site) -> None:
     present(
         show_runbook(site.fleet, "lost-node", settings=(), language="en"), as_json=False, out=(out := io.StringIO())
     )
@@ -85,12 +85,14 @@ def test_show_prints_the_path_and_every_command(site: Site) -> None:
     assert_shows_everything(out.getvalue(), site)
 
 
-def test_plan_of_a_path_advises_the_same_path(site: Site) -> None:
+def test_plan_of_a_runbook_given_by_path_advises_running_the_same_path(site: Site) -> None:
     assert site.run(str(site.file), plan=True).next_command == f"fab runbook.run {site.file}"
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_no_test_runs_without_consent(site: Site, as_json: bool, capsys: pytest.CaptureFixture[str]) -> None:
+def test_precondition_commands_of_a_user_runbook_do_not_run_without_confirmation(
+    site: Site, as_json: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(PvefleetError):
         site.run(as_json=as_json)
 
@@ -98,7 +100,7 @@ def test_no_test_runs_without_consent(site: Site, as_json: bool, capsys: pytest.
     assert_shows_everything(capsys.readouterr().err, site)
 
 
-def test_the_first_condition_still_refuses_the_run_after_consent(site: Site) -> None:
+def test_failed_first_precondition_of_a_user_runbook_refuses_the_run_after_confirmation(site: Site) -> None:
     with pytest.raises(Refused, match="the file exists"):
         site.run(yes=True)
 
@@ -114,7 +116,7 @@ def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("planted", ["file", "directory"])
-def test_a_runbook_planted_by_another_user_is_refused(
+def test_runbook_owned_by_another_user_in_a_world_writable_directory_is_refused_unless_given_by_path(
     site: Site, planted: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = site.file if planted == "file" else site.file.parent
@@ -129,7 +131,9 @@ def test_a_runbook_planted_by_another_user_is_refused(
     assert site.run(str(site.file), plan=True).exit_code is ExitCode.OK
 
 
-def test_a_file_added_to_the_runbooks_of_a_checkout_is_not_shipped(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runbook_added_to_a_checkout_is_not_trusted_like_a_shipped_runbook(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(library_command, "project_root", lambda: site.file.parents[1])
     site.file.rename(site.file.with_name("mine.md"))
 
@@ -138,7 +142,7 @@ def test_a_file_added_to_the_runbooks_of_a_checkout_is_not_shipped(site: Site, m
     assert site.tests == []
 
 
-def test_the_list_of_shipped_runbooks_is_complete() -> None:
+def test_list_of_shipped_runbooks_matches_the_files_in_the_runbooks_directory() -> None:
     files = (Path(__file__).parents[2] / "runbooks").glob("*.fr.md")
 
     assert {file.name.removesuffix(".fr.md") for file in files} == library_command.SHIPPED
