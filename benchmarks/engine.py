@@ -135,7 +135,7 @@ class _Cluster:
     nodes: dict[str, Node] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.facts = assemble(World(self.count).look(COROSYNC))
+        self.facts = assemble(World(self.count).poll(COROSYNC))
         self.nodes = {node.name: _InstantNode(node.name, self) for node in self.facts.nodes}
 
     def site(self) -> RunContext:

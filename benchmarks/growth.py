@@ -53,7 +53,7 @@ def failover_decision(nodes: int, guests: int) -> Work:
     for number in range(guests):
         replicas = {others[number % len(others)]: 120, others[(number + 1) % len(others)]: 60}
         world.guest(100 + number, replicas, "onboot: 1\nmemory: 16\n", disks=2)
-    facts = world.failover()
+    facts = world.failover_facts()
 
     def work() -> int:
         decision = decide_failover(replace(facts), FailoverOptions("pve02"))

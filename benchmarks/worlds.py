@@ -75,7 +75,7 @@ def replication_jobs(directory: Path, *, nodes: int, jobs: int) -> None:
             log="start replication job\nend replication job\n",
         )
     sections = (REPLICATION, GUEST_CONFIGS, HA)
-    recording.save(world.look(*sections), directory)
+    recording.save(world.poll(*sections), directory)
 
 
 def ha_services(directory: Path, *, nodes: int, services: int) -> None:
@@ -90,7 +90,7 @@ def ha_services(directory: Path, *, nodes: int, services: int) -> None:
         world.resource_affinity(
             f"apart{number}", "negative", f"vm:{_FIRST_VMID + number},vm:{_FIRST_VMID + number + 1}"
         )
-    recording.save(world.look(HA, HA_HISTORY), directory)
+    recording.save(world.poll(HA, HA_HISTORY), directory)
 
 
 def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
@@ -118,7 +118,7 @@ def replicated_guests(nodes: int, guests: int) -> DrainWorld:
 def guests_under_ha(directory: Path, *, nodes: int, guests: int) -> None:
     """Record a cluster with the given number of HA guests, on shared storage."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
-    recording.save(shared_ha_guests(nodes, guests).look(*sections), directory)
+    recording.save(shared_ha_guests(nodes, guests).poll(*sections), directory)
 
 
 def snapshots(directory: Path, *, nodes: int, guests: int, each: int) -> None:
@@ -128,7 +128,7 @@ def snapshots(directory: Path, *, nodes: int, guests: int, each: int) -> None:
     for number in range(guests):
         vmid = _FIRST_VMID + number
         world.vm(vmid, names[number % nodes], config(vmid, each), status="running")
-    recording.save(world.look(GUEST_CONFIGS, SNAPSHOT_SIZES), directory)
+    recording.save(world.poll(GUEST_CONFIGS, SNAPSHOT_SIZES), directory)
 
 
 def journals(directory: Path, *, nodes: int, messages: int) -> None:

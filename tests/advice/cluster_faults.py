@@ -152,7 +152,7 @@ def pmxcfs_stays_read_only(cluster: Cluster) -> None:
 
 @fault("pmxcfs-pve03")
 def pmxcfs_is_disconnected(cluster: Cluster) -> None:
-    cluster.model.apart.add("pve03")
+    cluster.model.pmxcfs_disconnected.add("pve03")
 
 
 def _break_pmxcfs(cluster: Cluster, node: str, error: str, repair: str) -> Operator:
@@ -199,7 +199,7 @@ def member_is_missing_from_the_inventory(cluster: Cluster) -> Operator:
 
 @fault("inventory", slow=True)
 def removed_node_left_its_directory(cluster: Cluster) -> None:
-    cluster.model.left.append("pve09")
+    cluster.model.removed_nodes.append("pve09")
     (cluster.stage.pve / "nodes" / "pve09").mkdir()
 
 

@@ -40,7 +40,7 @@ class Cluster(MemoryBackend):
         self.may_lose_writes: set[int] = set()
         model, last = self.model, "pve03" if layout is Layout.THREE_NODES else "pve01"
         model.device = Device() if layout is Layout.QDEVICE else None
-        model.conf = model._conf(3) if model.inside else ""
+        model.conf = model._conf(3) if model.nodelist else ""
         for host in model.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = model.conf
             host.enabled |= {QDEVICE} if model.device else set()

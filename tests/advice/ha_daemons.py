@@ -42,11 +42,11 @@ class HaFiles(Files):
         return self.model.ha.manager
 
     def lrm_status(self, node: str) -> dict[str, Any] | None:
-        return self.model.ha.agents.get(node)
+        return self.model.ha.lrm_statuses.get(node)
 
     def members(self, me: str) -> dict[str, bool]:
         online = [member for member in self.model.members(me) if member.pmxcfs != "stopped"]
-        return {node.name: node in online for node in self.model.inside}
+        return {node.name: node in online for node in self.model.nodelist}
 
     def owner(self, vmid: str) -> tuple[str, str] | None:
         place = self.model.place(int(vmid))
@@ -83,7 +83,7 @@ class HaDaemons:
         self.locks: dict[str, tuple[str, float]] = {}
         self.watchdogs: dict[tuple[str, str], float] = {}
         self.written_at: dict[str, float] = {}
-        self.agents: dict[str, Agent] = {}
+        self.lrm_statuses: dict[str, Agent] = {}
         self.master, self.manager = "", Manager({}, self, _TIMING)
 
     def run_round(self) -> None:
@@ -110,7 +110,7 @@ class HaDaemons:
     def forget(self, name: str) -> None:
         """End the daemons of a node that has lost power. Their locks remain until they expire."""
         self.watchdogs = {client: at for client, at in self.watchdogs.items() if client[0] != name}
-        self.agents.pop(name, None)
+        self.lrm_statuses.pop(name, None)
         self.master = "" if self.master == name else self.master
 
     def stop_crm(self, name: str) -> None:
@@ -142,7 +142,7 @@ class HaDaemons:
             options |= {"node": owner} if (owner := model.owner(int(sid[3:]))) else {}
         members, commands = files.members(name), files.take_commands()
         self.manager.round(
-            RoundInputs(model.now, members, model.ha.agents, resources, from_rules(files.rules()), commands)
+            RoundInputs(model.now, members, model.ha.lrm_statuses, resources, from_rules(files.rules()), commands)
         )
         self.watchdogs[name, CRM] = self.written_at[_MANAGER_LOCK] = model.now
         if (self.manager.disarm or {}).get("state") == "disarmed":
@@ -151,12 +151,12 @@ class HaDaemons:
 
     def _run_lrm(self, name: str) -> None:
         model = self.model
-        agent = self.agents.setdefault(name, Agent(name, _LrmNode(self, name), _TIMING))
+        agent = self.lrm_statuses.setdefault(name, Agent(name, _LrmNode(self, name), _TIMING))
         has_ended = agent.round(model.ha.manager, HaFiles(model, name).resources()) is None
         if model.is_writable(name):
-            model.ha.agents[name], self.written_at[name] = deepcopy(agent.report(model.now)), model.now
+            model.ha.lrm_statuses[name], self.written_at[name] = deepcopy(agent.report(model.now)), model.now
         if has_ended:
-            del self.agents[name]
+            del self.lrm_statuses[name]
             model.hosts[name].active.remove(LRM)
 
     def log(self, message: str, *, warning: bool = False) -> None:
@@ -172,7 +172,7 @@ class HaDaemons:
 
     def set_requested(self, sid: str, state: str) -> None:
         """Change the requested state of a resource."""
-        self.model.obey(["ha-manager", "set", sid, "--state", state])
+        self.model.apply_ha_manager(["ha-manager", "set", sid, "--state", state])
 
 
 class _LrmNode:

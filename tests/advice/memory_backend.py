@@ -44,7 +44,7 @@ class MemoryBackend:
     settings = ""
 
     def __init__(self, folder: Path, model: Model) -> None:
-        self.folder, self.model = folder, model
+        self.directory, self.model = folder, model
         self.stage = ShellStage(folder / "stage", model, lambda *_: None)
         self.simulation = self.stage.simulation
         variables = {"PVEFLEET_HOSTS": str(folder / "hosts.toml"), "PVEFLEET_STATE": str(folder / "state")}
@@ -60,7 +60,7 @@ class MemoryBackend:
         """Run a pvefleet command in this process."""
         nodes = (f'[clusters.lab.nodes.{name}]\naddress = "192.0.2.{name[-1]}"\n' for name in self.model.listed)
         policy = "[clusters.lab]\n[clusters.lab.policy]\nparallel = 1\n"
-        (self.folder / "hosts.toml").write_text(policy + "".join(nodes) + self.settings)
+        (self.directory / "hosts.toml").write_text(policy + "".join(nodes) + self.settings)
         self.wait(1.0)
         argv, exit_code = ["pvefleet", *arguments, "--json"], 0
         with self._in_memory(argv), redirect_stdout(_stream()) as stdout, redirect_stderr(_stream()) as stderr:

@@ -96,7 +96,7 @@ class Model(ReplicationWorld, HaWorld):
         units = {"ssh", PMXCFS, *WEB_DAEMONS, SCHEDULER, WATCHDOG, CRM, LRM, "pve-guests"}
         units |= {COROSYNC} if count > 1 else set()
         self.hosts = {name: Host(set(units), set(units)) for name in self.nodes}
-        self.alone = set() if count > 1 else set(self.nodes)
+        self.standalone_nodes = set() if count > 1 else set(self.nodes)
         self.conf = ""
         self.is_qnetd_running = True
         self.qemu_states: dict[int, str] = {}

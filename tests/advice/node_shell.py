@@ -149,7 +149,7 @@ class ShellStage(Stage):
             model.hosts[name].local_conf = local_conf.read_text()
         for path in set(self.pve.glob("nodes/*/*/*.conf")) - self._written.keys():
             guests.move_config(model, int(path.stem), path.parts[-3])
-        model.left = [former for former in model.left if (self.pve / "nodes" / former).exists()]
+        model.removed_nodes = [former for former in model.removed_nodes if (self.pve / "nodes" / former).exists()]
 
     def _read_run_state(self, name: str) -> None:
         """Read the node's lease and tasks with the product's own shell code."""

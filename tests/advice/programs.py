@@ -95,8 +95,8 @@ def _corosync_tool(simulation: Simulation, node: str, argv: list[str]) -> str | 
         case ["pvecm", "delnode", name]:
             if not model.is_writable(node):
                 raise CommandError("cluster not ready - no quorum?")
-            model.alone.add(name)
-            model.left.append(name)
+            model.standalone_nodes.add(name)
+            model.removed_nodes.append(name)
             model.conf = model._conf(services.conf_version(model.conf) + 1)
             services.sync_conf(model)
         case _:

@@ -59,7 +59,7 @@ def stop_unit(model: Model, name: str, unit: str, error: str = "") -> None:
         host.exits[stopped] = (model.now, error)
     if unit == PMXCFS:
         host.is_pmxcfs_stuck_read_only = False
-        model.apart.discard(name)
+        model.pmxcfs_disconnected.discard(name)
     update_membership(model)
 
 
@@ -89,7 +89,7 @@ def update_membership(model: Model) -> None:
         node.pmxcfs = "hung" if PMXCFS in host.hung else node.pmxcfs if PMXCFS in host.active else "stopped"
     running = [node for node in model.nodes.values() if node.corosync == "running"]
     for node in running:
-        node.part = min(peer.nodeid for peer in running if _are_connected(model, node.name, peer.name))
+        node.partition = min(peer.nodeid for peer in running if _are_connected(model, node.name, peer.name))
     for node in running:
         host, members = model.hosts[node.name], model.members(node.name)
         own, newest = (
@@ -130,7 +130,7 @@ def _update_qdevice(model: Model) -> None:
     model.device.states = ({} if model.is_qnetd_running else dict.fromkeys(model.nodes, "Connect failed")) | stopped
     clients = [name for name in model.nodes if name not in model.device.states and model[name].corosync == "running"]
     winner = max(clients, key=lambda name: len(model.members(name)), default="")
-    model.device.voteless = {name for name in clients if model[name].part != model[winner].part}
+    model.device.voteless = {name for name in clients if model[name].partition != model[winner].partition}
 
 
 def sync_conf(model: Model) -> None:

@@ -96,11 +96,11 @@ class Simulation:
         """Stop a unit cleanly. An LRM ends only after the CRM has frozen its resources."""
         if unit == CRM:
             self.ha.stop_crm(name)
-        if unit != LRM or name not in self.ha.agents:
+        if unit != LRM or name not in self.ha.lrm_statuses:
             services.stop_unit(self.model, name, unit)
             return
-        self.ha.agents[name].stop, deadline = "restart", self.model.now + _LRM_STOP_SECONDS
-        while wait and name in self.ha.agents:
+        self.ha.lrm_statuses[name].stop, deadline = "restart", self.model.now + _LRM_STOP_SECONDS
+        while wait and name in self.ha.lrm_statuses:
             if self.model.now > deadline:
                 raise CommandError(f"{LRM} is still stopping", 124)
             self.advance(ROUND)

@@ -126,7 +126,7 @@ def test_alert_is_delivered_once_although_the_sending_node_dies(cluster: Cluster
 
 
 def test_both_sides_of_a_corosync_partition_send_an_alert_although_ssh_still_works(cluster: Cluster) -> None:
-    cluster.world["pve03"].part = 1
+    cluster.world["pve03"].partition = 1
 
     for name in ("pve01", "pve03", "pve02", "pve03", "pve01"):
         cluster.check(name, 30)

@@ -102,10 +102,10 @@ def test_killed_run_can_be_resumed_locally_on_the_node(stage: SnapshotStage, tmp
             stage.world[name].unreachable = UnreachableReason.NOT_TRIED
         process = stage.process("console", kill_at=kill_at)
         fleet = single_node_fleet(fleet_on(stage, tmp_path).environment, ConsoleNode(process, "pve01"), named=True)
-        site = replace(process.site(), nodes={node.name: node for node in fleet.nodes})
+        site = replace(process.run_context(), nodes={node.name: node for node in fleet.nodes})
         procedure = CreateSnapshots("@all", "before", on=fleet.selected_node_names)
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
-        return process.moments
+        return process.kill_points_passed
 
     kill_points = begin(make_three_guest_stage(tmp_path / "undisturbed"), None)
     with pytest.raises(Killed):
@@ -122,12 +122,12 @@ def test_single_node_fleet_refuses_a_change_that_needs_the_other_nodes(stage: Sn
     with pytest.raises(Refused, match="pve02"):
         run_change(fleet_on_pve01(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
 
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 def test_single_node_fleet_of_a_standalone_node_contains_only_that_node(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", SnapshotWorld())
-    World.newcomer(stage.world, "pve04")
+    World.add_standalone_node(stage.world, "pve04")
     environment = fleet_on(stage, tmp_path / "state").environment
 
     fleet = single_node_fleet(environment, ConsoleNode(stage.process("console"), "pve04"), named=True)

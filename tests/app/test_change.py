@@ -61,7 +61,7 @@ def test_confirmation_prompt_names_the_action_the_node_and_the_cluster(
     stderr = capsys.readouterr().err
     assert stderr.startswith("Plan for lab: restart corosync on pve02, all pre-checks passed\n")
     assert stderr.endswith("\nRestart corosync on pve02 (lab)? [y/N] ")
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 def test_refused_change_states_the_reason_and_suggests_a_diagnostic_command(

@@ -21,7 +21,7 @@ from tests.support.world import World
 def test_rolling_corosync_restart_completes_although_the_wall_clock_jumps(tmp_path: Path, jump: float) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         # The clock jumps while the run waits for the restart.
-        stage.later(1.0, lambda: object.__setattr__(fleet.environment, "set_by", jump))
+        stage.call_later(1.0, lambda: object.__setattr__(fleet.environment, "set_by", jump))
         restarts(stage, name, argv)
 
     fleet = fleet_on(Stage(tmp_path / "stage", World(3), effects), tmp_path / "state")

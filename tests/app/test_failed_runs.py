@@ -30,7 +30,7 @@ def make_failed_run(stage: Stage, procedure: Any, options: ChangeOptions = YES) 
     effects, stage.effects = stage.effects, lambda *_: None
     report = run_change(fleet, procedure, options)
     stage.effects = effects
-    stage.asked.clear()
+    stage.commands_run.clear()
     assert isinstance(report, RunReport)
     assert report.state is RunState.PARTLY, report.steps
     return fleet, report.id
@@ -45,7 +45,7 @@ def test_resume_with_the_id_of_a_failed_run_plans_and_applies_the_change_again(t
 
     assert isinstance(report, RunReport)
     assert (report.state, report.procedure, report.id != failed) == (RunState.DONE, "replication.create", True)
-    assert any(line.startswith("pvesr create-local-job") for _, line in stage.asked)
+    assert any(line.startswith("pvesr create-local-job") for _, line in stage.commands_run)
 
 
 @pytest.mark.slow
@@ -91,11 +91,11 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
     stage = staged(tmp_path)
     fleet = fleet_on(stage, stage.root / "state")
     guests = stage.world["pve03"].vms
-    stage.later(10.0, lambda: guests.update({102: "stopped"}))
+    stage.call_later(10.0, lambda: guests.update({102: "stopped"}))
     failed = run_change(fleet, SetGuests("102", state="ignored"), YES)
     assert isinstance(failed, RunReport)
     assert [step.phase for step in failed.steps] == ["done", "stuck"]
-    stage.asked.clear()
+    stage.commands_run.clear()
 
     with pytest.raises(Refused, match="still fails"):
         resume_run(fleet, failed.id, YES)

@@ -90,12 +90,12 @@ def run_on_terminal(tmp_path: Path) -> Iterator[Callable[..., tuple[str, int]]]:
                     cwd=ROOT,
                     env=environment | {"TERM": term},
                     timeout=60,
-                    stdin=tty.its,
+                    stdin=tty.program_fd,
                     stdout=subprocess.DEVNULL,
-                    stderr=tty.its,
+                    stderr=tty.program_fd,
                     check=False,
                 ).returncode
-                os.write(tty.its, b"end")
+                os.write(tty.program_fd, b"end")
                 assert tty.has("end")
                 return tty.written.removesuffix("end"), code
 

@@ -63,7 +63,7 @@ def test_pasting_each_suggested_resume_command_finishes_a_runbook_without_a_term
     for _ in range(2):
         report = resume_run(fleet, report.id, options_of(report.next_command), commands)
 
-    assert (report.state, stage.asked) == (RunState.DONE, [("pve01", "systemctl reload pveproxy")])
+    assert (report.state, stage.commands_run) == (RunState.DONE, [("pve01", "systemctl reload pveproxy")])
 
 
 def test_suggested_accept_command_keeps_the_options_that_limit_a_failover() -> None:

@@ -65,7 +65,7 @@ def test_unattended_snapshots_are_taken_on_healthy_nodes_when_one_node_is_faulty
 def test_node_that_failed_during_an_unattended_run_does_not_block_the_next_run(tmp_path: Path) -> None:
     """The node missed the end of the first run, so it still holds that run's lease when it returns."""
     stage = staged(tmp_path / "stage", world())
-    stage.later(1.0, lambda: stage.world.kill("pve02"))
+    stage.call_later(1.0, lambda: stage.world.kill("pve02"))
     first = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
     assert any("is still held on pve02" in note for note in first.notes), first

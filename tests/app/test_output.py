@@ -32,7 +32,7 @@ def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
     world.vm(100, "pve01", "memory: 64\n", status="running")
     world.vm(102, "pve02", "memory: 64\n[first]\nsnaptime: 1794990000\n", status="running")
     directory = tmp_path_factory.mktemp("replay") / "rec"
-    recording.save(world.look(*all_sections().values()), directory)
+    recording.save(world.poll(*all_sections().values()), directory)
     return str(directory)
 
 

@@ -34,7 +34,7 @@ def write_recording(directory: Path, *dead: str) -> Path:
     for name in dead:
         world.kill(name)
     fresh = directory.with_name("fresh")
-    recording.save(world.look(*all_sections().values()), fresh)
+    recording.save(world.poll(*all_sections().values()), fresh)
     shutil.rmtree(directory, ignore_errors=True)
     return fresh.rename(directory)
 

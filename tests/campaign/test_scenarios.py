@@ -106,9 +106,9 @@ def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster,
         cluster.expire_dead_connections()
 
     class DuringReplication(Rehearsal):
-        def break_it(self):
+        def inject_runbook_fault(self):
             cluster.stall_replication(recovery.guests)
-            fault = super().break_it()
+            fault = super().inject_runbook_fault()
             cluster.note_power_loss(HOME)
             expiries.append(pool.submit(expire_when_the_node_returns))
             return fault

@@ -113,7 +113,7 @@ def test_an_acme_plugin_journal_and_plan_refer_to_the_data_file_but_not_its_cont
 
 def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_path: Path) -> None:
     stage, plugin = staged(tmp_path / "stage"), AddAcmePlugin(plugin="new", api="cf", data="cf.env")
-    site = replace(stage.process("one", kill_at=None).site(), read_secret=lambda _name: b"CF_Token=hunter2")
+    site = replace(stage.process("one", kill_at=None).run_context(), read_secret=lambda _name: b"CF_Token=hunter2")
 
     def files_with_secret() -> list[str]:
         files = (path for path in stage.root.rglob("*") if path.is_file() and b"hunter2" in path.read_bytes())
@@ -135,7 +135,7 @@ def test_acme_registration_with_external_account_binding_stores_the_key_nowhere(
     registration = RegisterAcmeAccount(
         account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt"
     )
-    site = replace(stage.process("one").site(), read_secret=lambda _name: b"key-id\nswordfish\n")
+    site = replace(stage.process("one").run_context(), read_secret=lambda _name: b"key-id\nswordfish\n")
     planned = planning.plan(registration, site.observe(registration.reads), ())
 
     report = runs.start(planned, site, RUN)

@@ -10,7 +10,7 @@ from tests.support.world import World
 
 def test_the_acme_report_lists_the_cluster_accounts_and_not_those_of_an_unjoined_node() -> None:
     world = World(2)
-    world.newcomer("pve03").overrides["acme"] = (0, f"account own {STAGING}\n", "")
+    world.add_standalone_node("pve03").overrides["acme"] = (0, f"account own {STAGING}\n", "")
     for name in ("pve01", "pve02"):
         world[name].overrides["acme"] = (0, f"account shared {STAGING}\n", "")
     world.listed = ["pve03", "pve01", "pve02"]

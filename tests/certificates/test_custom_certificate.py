@@ -46,7 +46,7 @@ def run(process: Process, procedure: Any, key: str = "") -> RunReport:
 
 
 def with_key(process: Process, key: str) -> RunContext:
-    return replace(process.site(), read_secret=lambda _name: key.encode())
+    return replace(process.run_context(), read_secret=lambda _name: key.encode())
 
 
 def files_containing(stage: CertificateStage, text: str) -> list[str]:
@@ -73,7 +73,7 @@ def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Pa
 
     assert report.state is RunState.REFUSED
     assert "the private key does not match the certificate" in report.steps[0].why
-    assert stage.served["pve02"] == stage.mark("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
     assert files_containing(stage, other.splitlines()[1]) == []
 
 
@@ -88,20 +88,20 @@ def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path
 
     assert report.state is RunState.REFUSED
     assert "or is protected by a passphrase" in report.steps[0].why
-    assert stage.served["pve02"] == stage.mark("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
 
 
 def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem: str) -> None:
     stage = staged(tmp_path / "stage")
-    stage.deaf = ("pve02",)
+    stage.ignores_reload = ("pve02",)
     assert run(stage.process("one"), set_on_pve02(pem), pem).state is RunState.STUCK
-    stage.deaf = ()
+    stage.ignores_reload = ()
 
     report = take_up(stage.process("two"), SetCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.served["pve02"] == stage.mark("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
 
 
 def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_the_node(
@@ -113,21 +113,21 @@ def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_
     backup.mkdir(parents=True)
     for kind in ("pem", "key"):
         (backup / f"pveproxy-ssl.{kind}").write_text((stage.pve / f"nodes/pve02/pveproxy-ssl.{kind}").read_text())
-    stage.deaf = ("pve02",)
-    site = stage.process("two").site()
+    stage.ignores_reload = ("pve02",)
+    site = stage.process("two").run_context()
     plan = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ())
     assert runs.start(plan, site, "20261121-032204-0002").state is RunState.STUCK
-    stage.deaf = ()
+    stage.ignores_reload = ()
 
     report = take_up(stage.process("three"), DeleteCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.mark("pve02", CUSTOM) == stage.served["pve02"] == fingerprint(pem)
+    assert stage.fingerprint_of("pve02", CUSTOM) == stage.served["pve02"] == fingerprint(pem)
 
 
 def test_cert_delete_has_nothing_to_do_on_a_node_without_a_custom_certificate(tmp_path: Path) -> None:
-    site = staged(tmp_path / "stage").process("one").site()
+    site = staged(tmp_path / "stage").process("one").run_context()
 
     report = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ()).report
     assert (report.steps, report.refusals, report.exit_code) == ((), (), 0)

@@ -26,7 +26,7 @@ from tests.support.world import World
 )
 def test_certificate_and_acme_procedures_run_only_on_cluster_members(procedure: Any, nodes: set[str]) -> None:
     world = World(2)
-    world.newcomer("pve03")
+    world.add_standalone_node("pve03")
     world.listed = ["pve03", "pve01", "pve02"]
 
     report = run_change(fleet_of(world), procedure, ChangeOptions(plan=True))
@@ -38,7 +38,7 @@ def test_certificate_and_acme_procedures_run_only_on_cluster_members(procedure: 
 
 def test_renew_certs_refuses_a_named_node_that_has_not_joined_the_cluster() -> None:
     world = World(2)
-    world.newcomer("pve03")
+    world.add_standalone_node("pve03")
 
     report = run_change(fleet_of(world), RenewCertificates(("pve03",)), ChangeOptions(plan=True))
 

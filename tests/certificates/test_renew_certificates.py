@@ -24,31 +24,31 @@ NODES = ("pve01", "pve02", "pve03")
 
 
 def planned(process: Process, procedure: RenewCertificates) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process, procedure: RenewCertificates = ALL) -> RunReport:
-    return runs.start(planned(process, procedure), process.site(), RUN)
+    return runs.start(planned(process, procedure), process.run_context(), RUN)
 
 
 def fingerprints(stage: CertificateStage) -> dict[str, str]:
-    return {name: stage.mark(name, NODE) for name in NODES}
+    return {name: stage.fingerprint_of(name, NODE) for name in NODES}
 
 
 def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    before, authority = fingerprints(stage), stage.mark("pve01", AUTHORITY)
+    before, authority = fingerprints(stage), stage.fingerprint_of("pve01", AUTHORITY)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert all(fingerprints(stage)[name] != before[name] for name in NODES)
     assert stage.served == fingerprints(stage)
-    assert stage.mark("pve01", AUTHORITY) == authority
+    assert stage.fingerprint_of("pve01", AUTHORITY) == authority
 
 
 def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certificate(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", deaf=("pve02",))
+    stage = staged(tmp_path / "stage", ignores_reload=("pve02",))
     before = fingerprints(stage)
 
     report = start(stage.process("one"))
@@ -65,20 +65,20 @@ def test_renew_certs_keeps_a_custom_certificate_in_place_and_served(tmp_path: Pa
     stage = staged(tmp_path / "stage")
     stage.file("pve02", CUSTOM).write_text("FE")
     stage.reload("pve02")
-    stage.mirror()
+    stage.update_world()
 
     assert start(stage.process("one"), RenewCertificates(("pve02",))).state is RunState.DONE
-    assert (stage.mark("pve02", CUSTOM), stage.served["pve02"]) == ("FE", "FE")
+    assert (stage.fingerprint_of("pve02", CUSTOM), stage.served["pve02"]) == ("FE", "FE")
 
 
 def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that_ca(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    old = stage.mark("pve01", AUTHORITY)
+    old = stage.fingerprint_of("pve01", AUTHORITY)
 
     report = start(stage.process("one"), RenewCertificates(authority=True))
 
     assert report.state is RunState.DONE, report.steps
-    new = stage.mark("pve01", AUTHORITY)
+    new = stage.fingerprint_of("pve01", AUTHORITY)
     assert new != old
     assert {stage.file(name, NODE).read_text().split()[1] for name in NODES} == {new}
 

@@ -33,7 +33,7 @@ def test_node_belongs_to_another_cluster_only_if_both_its_authkey_and_its_ca_dif
 def test_quorum_decides_which_of_two_nodes_is_reported_as_belonging_to_another_cluster() -> None:
     world = World(2)
     world["pve01"].overrides["authkey"] = (0, f"{OTHER_AUTHKEY}  /etc/corosync/authkey\n", "")
-    world["pve01"].authority, world["pve01"].part, world.expected = OTHER_CA, 1, 1
+    world["pve01"].authority, world["pve01"].partition, world.expected = OTHER_CA, 1, 1
 
     (finding,) = identity_findings(world.facts())
 

@@ -12,7 +12,7 @@ def codes(world: World) -> list[tuple[str, str]]:
 
 def test_node_whose_pmxcfs_is_disconnected_from_all_peers_gets_a_single_finding() -> None:
     world = World(4)
-    world.apart.add("pve03")
+    world.pmxcfs_disconnected.add("pve03")
 
     found = [finding for finding in status_report(world.facts()).findings if finding.code == "PMX-W-0004"]
 
@@ -29,8 +29,8 @@ def test_stopped_pmxcfs_is_reported_only_as_stopped_and_not_as_disconnected() ->
 
 def test_stale_pmxcfs_member_list_of_a_node_without_quorum_causes_no_pmxcfs_finding() -> None:
     world = World(3)
-    world["pve03"].part = 1
-    world.apart.add("pve03")
+    world["pve03"].partition = 1
+    world.pmxcfs_disconnected.add("pve03")
 
     assert codes(world) == [("QUO-E-0002", "lab")]
 

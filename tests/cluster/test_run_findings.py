@@ -27,8 +27,8 @@ RESTART = RestartCorosync()
 def stage(tmp_path: Path) -> Stage:
     """Return an in-memory cluster on which a run has just been killed midway."""
     stage = Stage(tmp_path, World(3), restarts)
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.asked else None)
-    site = process.site()
+    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
+    site = process.run_context()
     with pytest.raises(Killed):
         runs.start(planning.plan(RESTART, site.observe(RESTART.reads), ()), site, RUN)
     return stage

@@ -47,7 +47,7 @@ def pings(world: World, replies: str) -> None:
 def split(count: int = 3) -> GuestWorld:
     """Return a cluster in which pve02 responds, but is alone in its partition."""
     world = GuestWorld(count)
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     for node in world.nodes.values():
         nics = [
             link(f"eth{number}", f"10.{77 + number}.0.{node.nodeid}")
@@ -292,7 +292,7 @@ def test_refused_guest_start_advises_forced_quorum_only_if_the_missing_node_is_u
     world = PowerWorld()
     world.vm(100, "pve01", status="stopped")
     world.kill("pve03")
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     if is_dead:
         world.kill("pve02")
     start = StartGuests("100")
@@ -306,7 +306,7 @@ def test_refused_guest_start_advises_forced_quorum_only_if_the_missing_node_is_u
 def test_no_follow_up_poll_is_made_unless_a_responding_member_is_absent() -> None:
     world = World()
     assert follow_up_request(world.facts(), has_network=False)[0] == []
-    world.newcomer("pve04")
+    world.add_standalone_node("pve04")
     world.kill("pve03")
     assert follow_up_request(world.facts(), has_network=False)[0] == []
 

@@ -12,8 +12,8 @@ def checked_node_names(world: World) -> list[str]:
 
 def test_unjoined_node_is_excluded_from_the_facts_whether_or_not_it_responds() -> None:
     world = World(3)
-    world.newcomer("pve04")
-    world.newcomer("pve05")
+    world.add_standalone_node("pve04")
+    world.add_standalone_node("pve05")
     world.kill("pve05")
 
     assert checked_node_names(world) == ["pve01", "pve02", "pve03"]
@@ -21,8 +21,8 @@ def test_unjoined_node_is_excluded_from_the_facts_whether_or_not_it_responds() -
 
 def test_unjoined_node_stays_in_the_facts_if_the_caller_asks_to_keep_it() -> None:
     world = World(2)
-    world.newcomer("pve03")
-    world.newcomer("pve04")
+    world.add_standalone_node("pve03")
+    world.add_standalone_node("pve04")
 
     assert [node.name for node in without_unjoined_nodes(world.facts(), keep=["pve04"]).nodes] == [
         "pve01",
@@ -34,7 +34,7 @@ def test_unjoined_node_stays_in_the_facts_if_the_caller_asks_to_keep_it() -> Non
 def test_offline_member_and_removed_node_that_still_has_a_corosync_conf_stay_in_the_facts() -> None:
     world = World(3)
     world.kill("pve02")
-    removed = world.newcomer("pve04")
+    removed = world.add_standalone_node("pve04")
     removed.overrides["conf-local"] = (0, world._conf(3).replace("name: pve03", "name: pve04"), "")
 
     assert checked_node_names(world) == ["pve01", "pve02", "pve03", "pve04"]

@@ -167,7 +167,7 @@ def test_stopping_corosync_is_refused_if_a_member_is_missing_from_hosts_toml() -
 
 def test_stopping_corosync_is_refused_in_a_partitioned_cluster() -> None:
     world = CorosyncWorld(5)
-    world["pve05"].part = 1
+    world["pve05"].partition = 1
     assert stop_refusals(world.facts(), "pve01") == [("VOT-E-0003", "pve01")]
 
 

@@ -116,7 +116,7 @@ def agent_polls(stage: SiteStage, node: str) -> bool:
 def reboot(stage: SiteStage, node: str) -> None:
     lease = stage.root / "nodes" / node / "pvefleet" / "lease"
     held = lease.read_text() if lease.exists() else ""
-    stage.goes_down(node, again=False)
+    stage.shut_down_node(node, again=False)
     if held:
         lease.write_text(held)
     power_on(stage, node)

@@ -30,7 +30,7 @@ def stage(tmp_path: Path) -> SiteStage:
 
 def commands_run(stage: SiteStage, *programs: str) -> list[str]:
     """Return the calls of *programs*, each shortened to the node and the first three arguments."""
-    lines = [(node, line.split()) for node, line in stage.asked]
+    lines = [(node, line.split()) for node, line in stage.commands_run]
     return [f"{node} {' '.join(argv[:3])}" for node, argv in lines if argv[0] in programs]
 
 
@@ -49,8 +49,8 @@ def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_
         "pve02 qm shutdown 100",
         "pve01 qm shutdown 110",
     ]
-    assert "qm shutdown 110 --timeout 240" in [line for _, line in stage.asked]
-    off = [node for node, line in stage.asked if line.startswith("systemd-run")]
+    assert "qm shutdown 110 --timeout 240" in [line for _, line in stage.commands_run]
+    off = [node for node, line in stage.commands_run if line.startswith("systemd-run")]
     assert (sorted(off[:-1]), off[-1]) == (["pve01", "pve02"], "pve03")
 
 
@@ -59,7 +59,7 @@ def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteSt
     run(stage, SHUTDOWN)
     stage.switch_on()
     stage.pass_time(5)
-    stage.asked.clear()
+    stage.commands_run.clear()
 
     report = run(stage, back(stage), 2)
 
@@ -71,7 +71,7 @@ def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteSt
         "pve02 pct start 102",
         "pve01 ha-manager crm-command arm-ha",
     ]
-    assert last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs) is None
+    assert last_shutdown(journal_copies.read_runs(stage.process("later").run_context()).runs) is None
 
 
 @pytest.mark.slow
@@ -82,7 +82,7 @@ def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(s
     for node in stage.world.nodes.values():
         node.pmxcfs = "read-only"
 
-    premise = back(stage).premise(stage.process("early").site().observe(StartCluster.reads))
+    premise = back(stage).premise(stage.process("early").run_context().observe(StartCluster.reads))
 
     assert premise.through == "pve01"
 
@@ -100,7 +100,7 @@ def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_the
 
     stage.switch_on()
     stage.pass_time(5)
-    stage.asked.clear()
+    stage.commands_run.clear()
     report = run(stage, back(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
@@ -138,7 +138,7 @@ def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(sta
 def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(stage: SiteStage) -> None:
     run(stage, ShutdownCluster(nodes=NODES, stop_rest=True))
 
-    assert [line for _, line in stage.asked if line.startswith("pct")] == [
+    assert [line for _, line in stage.commands_run if line.startswith("pct")] == [
         "pct shutdown 102 --timeout 180 --forceStop 1"
     ]
 
@@ -154,7 +154,7 @@ def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(
     with_ceph(stage, "pve02")
     shutdown = ShutdownCluster(nodes=NODES, here="pve01")
 
-    planned = planning.plan(shutdown, stage.process("one").site().observe(SHUTDOWN.reads), ())
+    planned = planning.plan(shutdown, stage.process("one").run_context().observe(SHUTDOWN.reads), ())
 
     assert planned.premise.turns == (("pve03",), ("pve02",), ("pve01",))
 
@@ -201,7 +201,7 @@ def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdow
     stage.pass_time(5)
     stage.place(110, "pve01", "pve03")
     stage.run_guest("pve02", 100)
-    stage.asked.clear()
+    stage.commands_run.clear()
     procedure = back(stage)
     rows = {row.guest: (row.how, row.why) for row in plan(stage, procedure).guests}
 
@@ -237,7 +237,7 @@ def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(sta
 
 def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: SiteStage) -> None:
     stage.world["pve03"].vms[104] = "stopped"
-    stage.asked.clear()
+    stage.commands_run.clear()
 
     planned = plan(stage, StartCluster())
     assert [finding.code for finding in planned.findings] == ["SIT-I-0006"]
@@ -256,8 +256,8 @@ def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_
 
     process = stage.process("two")
     accept = Accept("SIT-W-0001", "pve03", "its power supply is dead")
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), (accept,))
-    report = runs.start(planned, process.site(), "20261121-032104-0002")
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), (accept,))
+    report = runs.start(planned, process.run_context(), "20261121-032104-0002")
 
     assert running(stage).keys() == {100, 102, 110}
     assert report.state is RunState.PARTLY
@@ -269,8 +269,8 @@ def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_
 @pytest.mark.sweep
 def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(SHUTDOWN, process.site().observe(SHUTDOWN.reads), ())
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        planned = planning.plan(SHUTDOWN, process.run_context().observe(SHUTDOWN.reads), ())
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: SiteStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), ShutdownCluster)
@@ -284,7 +284,7 @@ def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_ki
         assert stage.down_with == [], kill_point
         stage.switch_on()
         stage.pass_time(5)
-        stage.asked.clear()
+        stage.commands_run.clear()
         # A process that missed the end of the run closes it, and powers nothing off in doing so.
         take_up(stage.process("three"), ShutdownCluster)
         assert commands_run(stage, "systemd-run", "qm", "pct", "ha-manager") == [], kill_point
@@ -301,15 +301,15 @@ def test_resumed_cluster_start_starts_each_guest_once_at_every_kill_point(tmp_pa
         run(stage, SHUTDOWN)
         stage.switch_on()
         stage.pass_time(5)
-        stage.asked.clear()
+        stage.commands_run.clear()
         return stage
 
     def begin(process: Process) -> None:
         stage = process.stage
         assert isinstance(stage, SiteStage)
         procedure = back(stage)
-        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        runs.start(planned, process.site(), "20261121-032104-0002")
+        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        runs.start(planned, process.run_context(), "20261121-032104-0002")
 
     def check(stage: SiteStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), StartCluster)

@@ -43,7 +43,7 @@ def test_cluster_start_on_another_workstation_waits_for_the_nodes_and_restarts_t
     stage: SiteStage, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shut_down(stage, tmp_path / "one")
-    stage.later(300, stage.switch_on)
+    stage.call_later(300, stage.switch_on)
 
     report = cluster_command.start(fleet_on(stage, tmp_path / "two"), "10", YES)
 
@@ -84,7 +84,7 @@ def test_cluster_start_uses_the_bmc_only_on_the_workstation_that_recorded_the_sh
     """While all nodes are off, another workstation cannot know whether quorum was forced since the shutdown."""
     shut_down(stage, tmp_path / "one")
     fleet = with_bmc(fleet_on(stage, tmp_path / workstation), tmp_path, "pve02")
-    stage.later(300, stage.switch_on)
+    stage.call_later(300, stage.switch_on)
 
     report = cluster_command.start(fleet, "10", YES)
 
@@ -112,7 +112,7 @@ def test_last_node_of_a_cluster_shutdown_records_the_run_as_done_and_releases_th
 @pytest.mark.slow
 def test_cluster_start_times_out_waiting_for_a_node_that_stays_off(stage: SiteStage, tmp_path: Path) -> None:
     shut_down(stage, tmp_path / "one")
-    stage.later(60, lambda: stage.switch_on("pve01", "pve02"))
+    stage.call_later(60, lambda: stage.switch_on("pve01", "pve02"))
     began = stage.now
 
     with pytest.raises(Refused, match="timed out waiting for pve03") as refused:
@@ -143,14 +143,14 @@ def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_po
 ) -> None:
     """The last node lost power before it could close the run, so it still holds the lease."""
     fleet = fleet_on(stage, tmp_path / "one")
-    goes_down = stage.goes_down
+    goes_down = stage.shut_down_node
 
     def go_down_and_kill_after_last_node(node: str, *, again: bool) -> None:
         goes_down(node, again=again)
         if stage.is_dark:
             raise Killed
 
-    stage.goes_down = go_down_and_kill_after_last_node  # type: ignore[method-assign]
+    stage.shut_down_node = go_down_and_kill_after_last_node  # type: ignore[method-assign]
     with pytest.raises(Killed):
         run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     for journal in stage.root.glob("nodes/*/pvefleet/runs/*/journal"):
@@ -158,7 +158,7 @@ def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_po
         journal.write_text("".join(line for line in lines if '"phase":"done","why":"the last' not in line))
     run = next((stage.root / "nodes/pve03/pvefleet/runs").iterdir()).name
     (stage.root / "nodes/pve03/pvefleet/lease").write_text(f"{run}\t1\tsomebody\n")
-    stage.goes_down = goes_down  # type: ignore[method-assign]
+    stage.shut_down_node = goes_down  # type: ignore[method-assign]
     stage.switch_on()
 
     report = cluster_command.start(fleet_on(stage, tmp_path / "two"), "5", YES)
@@ -197,7 +197,7 @@ def test_cluster_shutdown_command_passes_on_all_nodes_and_the_local_host_name(st
 def test_node_that_was_dead_before_the_cluster_shutdown_is_not_waited_for_at_the_start(
     stage: SiteStage, tmp_path: Path
 ) -> None:
-    stage.cluster.ha = HaState(agents=stage.cluster.ha.agents)
+    stage.cluster.ha = HaState(lrm_statuses=stage.cluster.ha.lrm_statuses)
     stage.cluster.armed.clear()
     stage.world.kill("pve03")
     fleet = fleet_on(stage, tmp_path / "one")

@@ -30,9 +30,9 @@ def test_cluster_shutdown_powers_off_no_node_when_one_is_unreachable_at_the_fina
             stage.world.kill(node)
 
     process.at_moment = kill_node
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert [(step.id, step.why) for step in report.steps if step.phase == "refused"] == [
         ("idle", f"{node} is unreachable")
     ]
-    assert not [line for _, line in stage.asked if "poweroff" in line]
+    assert not [line for _, line in stage.commands_run if "poweroff" in line]

@@ -28,7 +28,7 @@ def stage(tmp_path: Path) -> SiteStage:
 def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Path, task: str, blocks: bool) -> None:
     stage = site_back(tmp_path)
     stage.cluster.task("pve03", task, "")
-    facts = stage.process("one").site().observe(SHUTDOWN.reads)
+    facts = stage.process("one").run_context().observe(SHUTDOWN.reads)
 
     assert ("SIT-E-0002:pve03" in plan(stage, SHUTDOWN).refusals) is blocks
     assert checks.nothing_runs(facts, node="pve03").met is not blocks
@@ -36,7 +36,7 @@ def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Pat
 
 def test_cluster_shutdown_disarms_ha_when_a_dead_node_is_accepted(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
-    context = stage.process("one").site()
+    context = stage.process("one").run_context()
     planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), (Accept("SIT-W-0001", "pve03", "dead"),))
     assert planned.report.refusals == ()
 
@@ -83,7 +83,7 @@ def test_ha_is_not_disarmed_while_an_unreachable_node_is_still_a_member(stage: S
 
 def test_ha_disarm_stops_if_a_dead_node_returns_after_planning(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
-    observe = stage.process("one").site().observe
+    observe = stage.process("one").run_context().observe
     (step,) = planning.plan(DisarmHa(), observe(DisarmHa.reads), ()).lanes[0].steps
 
     stage.switch_on("pve03")
@@ -118,7 +118,7 @@ def test_before_pve_9_2_a_dead_or_drained_node_blocks_neither_cluster_shutdown_n
     stage = old_site.old_site(tmp_path)
     stage.cluster.die("pve03") if state == "dead" else stage.cluster.maintenance("pve03")
     accepts = (Accept("SIT-W-0001", "pve03", "dead"),) if state == "dead" else ()
-    context = stage.process("one").site()
+    context = stage.process("one").run_context()
     planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), accepts)
     assert planned.report.refusals == ()
 

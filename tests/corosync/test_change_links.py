@@ -32,13 +32,13 @@ def change(request: pytest.FixtureRequest) -> Change:
 
 
 def plan_change(process: Process, change: Change) -> planning.Planned:
-    return planning.plan(change.procedure, process.site().observe(change.procedure.reads), ())
+    return planning.plan(change.procedure, process.run_context().observe(change.procedure.reads), ())
 
 
 def start(process: Process, change: Change) -> RunReport:
     plan = plan_change(process, change)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def link_networks(stage: ConfStage) -> dict[int, str]:
@@ -65,7 +65,7 @@ def test_link_change_is_applied_on_all_nodes_and_leaves_no_temporary_files(chang
     assert report.state is RunState.DONE, report.steps
     assert link_networks(stage) == change.after
     assert assert_single_config_version(stage) == change.version
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
@@ -93,7 +93,7 @@ def make_resume_check(change: Change) -> Callable[[ConfStage, int], None]:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert link_networks(stage) == change.after, kill_point
             assert assert_single_config_version(stage) == change.version, kill_point
-            assert stage.left_behind() == [], kill_point
+            assert stage.leftover_files() == [], kill_point
 
     return check
 
@@ -105,7 +105,7 @@ def make_undo_check(change: Change) -> Callable[[ConfStage, int], None]:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
             assert link_networks(stage) == change.before, kill_point
             assert_single_config_version(stage)
-            assert stage.left_behind() == [], kill_point
+            assert stage.leftover_files() == [], kill_point
 
     return check
 
@@ -152,7 +152,7 @@ def test_add_link_needs_manual_intervention_if_the_new_link_does_not_connect(tmp
     assert report.exit_code == 21
     (write,) = [step for step in report.steps if step.id.startswith("write/")]
     assert "link 1" in write.why
-    assert stage.left_behind() != []
+    assert stage.leftover_files() != []
 
 
 @pytest.mark.slow
@@ -167,7 +167,7 @@ def test_change_link_tolerates_a_brief_link_outage_between_its_two_reloads(tmp_p
         if not down and any(event.step.startswith("cancel/") and event.phase == "done" for event in process.events):
             down.append(moment)
             stage.world.cut.add(("pve03", 0))
-            stage.later(1.0, lambda: stage.world.cut.discard(("pve03", 0)))
+            stage.call_later(1.0, lambda: stage.world.cut.discard(("pve03", 0)))
 
     process.at_moment = cut_link_briefly
     report = start(process, change)
@@ -175,4 +175,4 @@ def test_change_link_tolerates_a_brief_link_outage_between_its_two_reloads(tmp_p
     assert down
     assert report.state is RunState.DONE, report.steps
     assert link_networks(stage) == change.after
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []

@@ -227,7 +227,7 @@ def test_corosync_report_flags_an_inline_comment_in_corosync_conf_before_the_nex
 def test_corosync_report_shows_the_configuration_without_quorum_or_a_running_corosync() -> None:
     world = CorosyncWorld(3)
     for index, node in enumerate(world.nodes.values()):
-        node.part = index
+        node.partition = index
     report = make_report(world)
     assert ("QUO-E-0001", "lab") in codes(report)
     assert (len(report.settings), len(report.members), report.drift) == (8 + 1, 3, ())

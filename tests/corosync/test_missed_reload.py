@@ -29,11 +29,11 @@ class LossyStage(ConfStage):
         if self.missed_reloads:
             self.missed_reloads -= 1
             self.world["pve03"].config_version = before
-            self.mirror(())
+            self.update_world(())
 
 
 def count_reloads(stage: ConfStage) -> int:
-    return sum(line == "corosync-cfgtool -R" for _, line in stage.asked)
+    return sum(line == "corosync-cfgtool -R" for _, line in stage.commands_run)
 
 
 def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_
     report = start(stage.process("one"), procedure=SET_WINDOW)
 
     assert report.state is RunState.DONE, report.steps
-    assert (versions(stage), count_reloads(stage), stage.left_behind()) == ({4}, 1, [])
+    assert (versions(stage), count_reloads(stage), stage.leftover_files()) == ({4}, 1, [])
 
 
 @pytest.mark.slow

@@ -23,7 +23,7 @@ from tests.support.takeover import take_up
 
 
 def restarted_nodes(stage: ConfStage) -> list[str]:
-    return [name for name, line in stage.asked if line.split() == RESTART]
+    return [name for name, line in stage.commands_run if line.split() == RESTART]
 
 
 def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_refresh_node_refuses_a_node_that_was_removed_from_the_cluster(tmp_path:
     text = stage.record.read_text().replace(f"name: {SLEEPER}", "name: pve09")
     for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
         path.write_text(text)
-    stage.mirror()
+    stage.update_world()
 
     assert f"CHG-E-0003:{SLEEPER}" in planned(stage.process("one")).report.refusals
 
@@ -67,7 +67,7 @@ def test_refresh_node_killed_at_any_point_completes_with_one_restart_when_resume
             assert restarted_nodes(stage) == [SLEEPER], kill_point
             assert stage.world[SLEEPER].corosync == "running", kill_point
             assert files(stage) == ["corosync.conf"] * 3, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, staged, start, check)
 
@@ -82,7 +82,7 @@ def test_undoing_a_killed_refresh_node_releases_the_lease_without_restarting_cor
         if report is not None:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
             assert restarted_nodes(stage) == before, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, staged, start, check)
 
@@ -97,7 +97,7 @@ def another_version(stage: ConfStage) -> None:
 
 def no_quorum(stage: ConfStage) -> None:
     stage.world["pve02"].corosync = "stopped"
-    stage.mirror()
+    stage.update_world()
 
 
 @pytest.mark.parametrize("fault", [another_version, no_quorum])
@@ -116,7 +116,7 @@ def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_t
             fault(stage)
 
     process.at_moment = inject_fault_after_start
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert broken
     assert report.state is RunState.REFUSED, report.steps
@@ -142,7 +142,7 @@ def restore_old_file(stage: ConfStage) -> None:
     """Restore the node's old corosync.conf."""
     own = stage.own(SLEEPER)
     own.write_text(own.read_text().replace("config_version: 4", "config_version: 3"))
-    stage.mirror()
+    stage.update_world()
 
 
 GATE_FAULTS: dict[str, Callable[[ConfStage], object]] = {
@@ -170,7 +170,7 @@ def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_remo
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         procedure = RefreshNodeWithoutGate(SLEEPER, dropped)
-        plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         broken: list[int] = []
 
         def inject_fault_after_write(moment: int, stage: ConfStage = stage, broken: list[int] = broken) -> None:
@@ -180,7 +180,7 @@ def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_remo
                 GATE_FAULTS[gate](stage)
 
         process.at_moment = inject_fault_after_write
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
         assert broken
         assert bool(restarted_nodes(stage)) is bool(dropped), dropped

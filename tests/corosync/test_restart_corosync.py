@@ -33,13 +33,13 @@ def plan_restart(
     process: Process, accepts: tuple[Accept, ...] = (), procedure: RestartCorosync | None = None
 ) -> planning.Planned:
     procedure = procedure or RestartCorosync()
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
     plan = plan_restart(process)
     assert not plan.report.refusals
-    return runs.start(plan, process.site(), run)
+    return runs.start(plan, process.run_context(), run)
 
 
 def take_over_run(
@@ -49,7 +49,7 @@ def take_over_run(
 
 
 def restarted_nodes(stage: Stage) -> list[str]:
-    return [name for name, line in stage.asked if line == RESTART]
+    return [name for name, line in stage.commands_run if line == RESTART]
 
 
 def test_restart_corosync_restarts_every_node_once_and_releases_the_lease(stage: Stage) -> None:
@@ -57,7 +57,7 @@ def test_restart_corosync_restarts_every_node_once_and_releases_the_lease(stage:
 
     assert report.state is RunState.DONE
     assert restarted_nodes(stage) == ["pve01", "pve02", "pve03"]
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
     assert not list((stage.root / "locks").iterdir())
 
 
@@ -87,7 +87,7 @@ def test_restart_corosync_killed_at_any_point_and_resumed_restarts_each_node_onc
                 report = start(stage.process("four"), "20261121-040000-0002")
         assert report is None or report.state is RunState.DONE, kill_point
         assert restarted_nodes(stage) == nodes, kill_point
-        assert not journal_copies.read_runs(stage.process("five").site()).leases, kill_point
+        assert not journal_copies.read_runs(stage.process("five").run_context()).leases, kill_point
 
     assert branches.sweep(tmp_path, lambda directory: Stage(directory, World(4), restarts), start, check) > 40
 
@@ -103,7 +103,7 @@ def test_undoing_a_killed_restart_corosync_restarts_no_further_node(tmp_path: Pa
             takeover.give_up_stray_leases(stage.process("three"))
         assert report is None or report.state is RunState.UNDONE, kill_point
         assert restarted_nodes(stage) == before, kill_point
-        assert not journal_copies.read_runs(stage.process("four").site()).leases, kill_point
+        assert not journal_copies.read_runs(stage.process("four").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, lambda directory: Stage(directory, World(3), restarts), start, check)
 
@@ -175,29 +175,29 @@ def test_restart_corosync_is_refused_if_the_cluster_changed_between_plan_and_loc
     stage.world["pve03"].started += 1
 
     with pytest.raises(Refused, match="has changed since the plan"):
-        runs.start(plan, process.site(), "20261121-032104-0001")
+        runs.start(plan, process.run_context(), "20261121-032104-0001")
 
-    assert stage.asked == []
-    assert not journal_copies.read_runs(process.site()).leases
+    assert stage.commands_run == []
+    assert not journal_copies.read_runs(process.run_context()).leases
 
 
 def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_meanwhile(stage: Stage) -> None:
     """The cluster changes right after the poll, so only a run that polls again notices the change."""
     process, procedure = stage.process("one"), RestartCorosync()
     for disturbed in (False, True):
-        poller = Poller(process.site())
+        poller = Poller(process.run_context())
         plan = planning.plan(procedure, poller.poll(procedure.reads), ())
         stage.world["pve03"].started += 1
         if disturbed:
             other = lease.Lease("20261121-032105-0002", 1, "somebody@else")
-            site = process.site()
+            site = process.run_context()
             lease_nodes = [site.nodes["pve02"]]
             lease.take(other, lease_nodes, site.on_nodes, quorate=())
             lease.release(other, lease_nodes, site.on_nodes)
             with pytest.raises(Refused, match="has changed since the plan"):
-                runs.start(plan, process.site(), "20261121-032106-0003", poller=poller)
+                runs.start(plan, process.run_context(), "20261121-032106-0003", poller=poller)
         else:
-            assert runs.start(plan, process.site(), "20261121-032104-0001", poller=poller).state is RunState.DONE
+            assert runs.start(plan, process.run_context(), "20261121-032104-0001", poller=poller).state is RunState.DONE
 
 
 def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(stage: Stage) -> None:
@@ -275,7 +275,7 @@ def test_restart_corosync_restarts_a_node_despite_a_fault_only_if_its_gate_is_re
         plan = plan_restart(process, procedure=RestartCorosyncWithoutGate(dropped=drop))
         process.at_moment = lambda _moment, stage=stage: _inject_fault_after_start(stage, GATE_FAULTS[gate])
         try:
-            report = runs.start(plan, process.site(), "20261121-032104-0001")
+            report = runs.start(plan, process.run_context(), "20261121-032104-0001")
         except Refused:
             pass
         else:
@@ -290,12 +290,12 @@ def test_fault_while_a_restarted_node_settles_prevents_the_restart_of_the_next_n
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         restarts(stage, name, argv)
-        stage.later(7.5, lambda: GATE_FAULTS[gate](stage.world))
+        stage.call_later(7.5, lambda: GATE_FAULTS[gate](stage.world))
 
     process = Stage(tmp_path, World(3), effects).process("one")
     plan = plan_restart(process, procedure=RestartCorosync(nodes=("pve02", "pve01", "pve03")))
 
-    report = runs.start(plan, process.site(), "20261121-032104-0001")
+    report = runs.start(plan, process.run_context(), "20261121-032104-0001")
 
     assert report.state in (RunState.STOPPED, RunState.STUCK)
     assert len(restarted_nodes(process.stage)) == 1

@@ -53,18 +53,18 @@ def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_file
     assert report.state is RunState.DONE
     assert token(stage) == "5000"
     assert versions(stage) == {4}
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
 def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_change_only(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     start(stage.process("one"))
-    assert are_link_timers_current(stage.process("two").site().observe(SET.reads)).met
-    assert [name for name, line in stage.asked if line == "corosync-cfgtool -R"] == ["pve01"]
+    assert are_link_timers_current(stage.process("two").run_context().observe(SET.reads)).met
+    assert [name for name, line in stage.commands_run if line == "corosync-cfgtool -R"] == ["pve01"]
 
     start(stage.process("two"), "20261121-032104-0002", SetTotem(("join=60",)))
-    assert sum(line == "corosync-cfgtool -R" for _, line in stage.asked) == 1
+    assert sum(line == "corosync-cfgtool -R" for _, line in stage.commands_run) == 1
 
 
 def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
@@ -79,7 +79,7 @@ def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
 def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(tmp_path: Path) -> None:
     process = staged(tmp_path / "stage").process("one")
 
-    report = runs.start(planned(process, SetTotem(("netmtu=1400",))), process.site(), RUN)
+    report = runs.start(planned(process, SetTotem(("netmtu=1400",))), process.run_context(), RUN)
 
     advice = "Restart corosync on one node at a time to apply netmtu=1400."
     assert report.next == (advice, "fab cluster.restart-corosync")
@@ -99,7 +99,7 @@ def check_resume(stage: ConfStage, kill_point: int) -> None:
     assert report.state is RunState.DONE, (kill_point, report.steps)
     assert token(stage) == "5000", kill_point
     assert versions(stage) == {4}, kill_point
-    assert stage.left_behind() == [], kill_point
+    assert stage.leftover_files() == [], kill_point
 
 
 def check_undo(stage: ConfStage, kill_point: int) -> None:
@@ -108,7 +108,7 @@ def check_undo(stage: ConfStage, kill_point: int) -> None:
         assert report.state is RunState.UNDONE, (kill_point, report.steps)
         assert token(stage) is None, kill_point
         assert len(versions(stage)) == 1, kill_point
-        assert stage.left_behind() == [], kill_point
+        assert stage.leftover_files() == [], kill_point
 
 
 @pytest.mark.sweep
@@ -150,7 +150,7 @@ def test_undoing_set_totem_after_the_write_restores_the_old_values_with_a_higher
     assert "corosync-cfgtool -R" in report.next[0], "link timers need another reload to follow the old token"
     assert token(stage) is None
     assert versions(stage) == {5}
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
@@ -173,7 +173,7 @@ def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollb
     for path in stage.root.glob("nodes/*/units/*"):
         path.unlink()
     stage._reloaded(edit.version + 1)
-    stage.mirror()
+    stage.update_world()
 
     stopped = take_over_run(stage.process("two"))
     assert stopped is not None
@@ -203,7 +203,7 @@ def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(t
     assert report is not None
     assert report.state is RunState.CLEANED, report.steps
     assert versions(stage) == {3}
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(tmp_path: Path) -> None:
@@ -225,10 +225,10 @@ def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: 
     stage._reloaded(7)
 
     with pytest.raises(Refused, match="has changed since the plan"):
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
     assert versions(stage) == {7}
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_armed(tmp_path: Path) -> None:
@@ -238,7 +238,7 @@ def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_arme
     (directory / "plan").write_text("version 9\n")
     (directory / "deadline").write_text("9999999999\n")
     (stage.node("pve03") / "units" / "pvefleet-fallback.timer").touch()
-    stage.mirror()
+    stage.update_world()
 
     assert planned(stage.process("one")).report.refusals == ("CHG-E-0002:pve03",)
 
@@ -300,10 +300,10 @@ def test_set_totem_writes_corosync_conf_despite_a_fault_only_if_its_gate_is_remo
             journals = [path.read_text() for path in stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")]
             if any('"arm/4","phase":"done"' in text for text in journals):
                 GATE_FAULTS[gate](stage.world)
-                stage.mirror()
+                stage.update_world()
 
         process.at_moment = inject_fault_after_arming
-        report = runs.start(plan, process.site(), RUN)
+        report = runs.start(plan, process.run_context(), RUN)
 
         assert (report.state is RunState.DONE) is (dropped in ONLY_DETECTED_BY_GATE)
         assert (token(stage) == "5000") is bool(dropped), (dropped, report.steps)
@@ -342,7 +342,7 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
     assert resumed is not None
     assert resumed.state is RunState.DONE
     assert token(stage) == "5000"
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
@@ -356,11 +356,11 @@ def test_set_totem_tolerates_a_brief_link_outage_between_its_steps(tmp_path: Pat
         if not down and any(event.step.startswith(after_step) and event.phase == "done" for event in process.events):
             down.append(moment)
             stage.world.cut.add(("pve03", 1))
-            stage.later(1.0, lambda: stage.world.cut.discard(("pve03", 1)))
+            stage.call_later(1.0, lambda: stage.world.cut.discard(("pve03", 1)))
 
     process.at_moment = cut_link_briefly
     report = start(process)
 
     assert down
     assert report.state is RunState.DONE, report.steps
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []

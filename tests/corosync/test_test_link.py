@@ -30,8 +30,8 @@ from tests.support.takeover import take_up
 
 def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
     assert stage.world.cut == set(), kill_point
-    assert stage.left_behind() == [], kill_point
-    assert not journal_copies.read_runs(stage.process("witness").site()).leases, kill_point
+    assert stage.leftover_files() == [], kill_point
+    assert not journal_copies.read_runs(stage.process("witness").run_context()).leases, kill_point
 
 
 def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_link_failover_test_cuts_no_link_if_a_fault_appears_after_the_plan(tmp_p
             BREAKS[gate](stage)
 
     process.at_moment = inject_fault_after_start
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.REFUSED
     assert stage.cuts == 0

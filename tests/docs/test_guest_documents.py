@@ -31,7 +31,7 @@ def test_guest_and_snapshot_list_json_match_their_schemas_with_any_number_of_dea
     for name in dead:
         world.kill(name)
     out = io.StringIO()
-    present(build(world.listing(), parse("@all")), as_json=True, out=out)  # type: ignore[operator]
+    present(build(world.guest_facts(), parse("@all")), as_json=True, out=out)  # type: ignore[operator]
 
     schema = json.loads((DOCS / "schemas" / f"{command}.json").read_text())
     document = json.loads(out.getvalue())

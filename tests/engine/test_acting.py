@@ -30,7 +30,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[list[str]]]:
     """Run the commands, and return the execution and, for each round, the nodes that worked at the same time."""
-    site, rounds = stage.process("one").site(), list[list[str]]()
+    site, rounds = stage.process("one").run_context(), list[list[str]]()
     on_nodes = site.on_nodes
 
     def record_round(work: object, nodes: Sequence[Node], seconds: float) -> object:
@@ -57,7 +57,7 @@ def test_a_parallel_step_contacts_each_node_once_in_a_single_round(stage: Stage)
     execution, rounds = execute_step(stage, parallel=True)
 
     assert (execution.answer, rounds) == (None, [["pve01", "pve02"]])
-    assert sorted(node for node, _ in stage.asked) == ["pve01", "pve01", "pve02"]
+    assert sorted(node for node, _ in stage.commands_run) == ["pve01", "pve01", "pve02"]
 
 
 @pytest.mark.parametrize("offline", ["pve01", "pve02"])

@@ -30,7 +30,7 @@ RESTART = RestartCorosync()
 
 
 def start(process: Process, run: str) -> None:
-    site = process.site()
+    site = process.run_context()
     runs.start(planning.plan(RESTART, site.observe(RESTART.reads), ()), site, run)
 
 
@@ -38,7 +38,7 @@ def start(process: Process, run: str) -> None:
 def first(tmp_path: Path) -> Stage:
     """Return a cluster in which a run was killed midway."""
     stage = Stage(tmp_path / "first", World(3), restarts)
-    process = stage.process("ours", at_moment=lambda _: process.die() if stage.asked else None)
+    process = stage.process("ours", at_moment=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process, RUN)
     return stage
@@ -56,7 +56,7 @@ def second(tmp_path: Path) -> Stage:
 
 def process_for(stage: Stage, origin: Stage) -> Process:
     """Return a process that works on *stage* from the workstation that started the run in *origin*."""
-    return Process(stage, origin.process("ours").folder)
+    return Process(stage, origin.process("ours").runs_directory)
 
 
 def copy_node_state(node: str, source: Stage, target: Stage) -> None:
@@ -76,12 +76,14 @@ def downgrade_to_format_1(stage: Stage) -> None:
 
 def force_resume(process: Process, known: KnownRuns) -> None:
     (run,) = known.foreign_runs
-    site = process.site()
+    site = process.run_context()
     runs.resume(run, RESTART, site, last_epoch(run.entries) + 1, list(site.nodes.values()))
 
 
 def test_a_run_of_another_cluster_with_the_same_name_is_listed_as_foreign(first: Stage, second: Stage) -> None:
-    in_first, in_second = (journal_copies.read_runs(process_for(stage, first).site()) for stage in (first, second))
+    in_first, in_second = (
+        journal_copies.read_runs(process_for(stage, first).run_context()) for stage in (first, second)
+    )
 
     assert [run.header.id for run in in_first.runs] == [RUN]
     assert in_first.runs[0].judgement.match is ClusterMatch.OURS
@@ -93,9 +95,9 @@ def test_resume_refuses_a_run_of_another_cluster_and_runs_no_command(first: Stag
     process = process_for(second, first)
 
     with pytest.raises(Refused, match="is from another cluster: it belongs to the cluster with authkey aaaaaaaaaaaa"):
-        force_resume(process, journal_copies.read_runs(process.site()))
+        force_resume(process, journal_copies.read_runs(process.run_context()))
 
-    assert second.asked == []
+    assert second.commands_run == []
 
 
 def test_a_lease_that_a_node_brought_from_another_cluster_is_reported_and_blocks_changes(
@@ -104,7 +106,7 @@ def test_a_lease_that_a_node_brought_from_another_cluster_is_reported_and_blocks
     copy_node_state("pve02", first, second)
     process = process_for(second, first)
 
-    known = journal_copies.read_runs(process.site())
+    known = journal_copies.read_runs(process.run_context())
     with pytest.raises(Refused, match=f"pve02 holds the lease of run {RUN} .* is from another cluster") as caught:
         start(process, NEXT)
 
@@ -120,7 +122,7 @@ def test_the_lease_of_a_node_that_still_belongs_to_another_cluster_is_not_report
     second.world["pve02"].overrides["authkey"] = (0, f"{first.world.key}  /etc/corosync/authkey\n", "")
     second.world["pve02"].authority = first.world["pve02"].authority
 
-    known = journal_copies.read_runs(process_for(second, first).site())
+    known = journal_copies.read_runs(process_for(second, first).run_context())
 
     assert (known.runs, known.foreign_leases) == ((), ())
     assert [run.header.id for run in known.foreign_runs] == [RUN]
@@ -129,7 +131,7 @@ def test_the_lease_of_a_node_that_still_belongs_to_another_cluster_is_not_report
 def test_resuming_a_format_1_journal_adds_the_cluster_fingerprint_to_every_copy(first: Stage) -> None:
     downgrade_to_format_1(first)
     process = first.process("two")
-    (before,) = journal_copies.read_runs(process.site()).runs
+    (before,) = journal_copies.read_runs(process.run_context()).runs
 
     report = take_up(process, RestartCorosync)
 
@@ -140,14 +142,16 @@ def test_resuming_a_format_1_journal_adds_the_cluster_fingerprint_to_every_copy(
     headers = [*first.root.glob("nodes/*/pvefleet/runs/*/header"), *first.root.glob("machine-two/*/header")]
     assert len(headers) == 4
     assert {read_header(header.read_text()).fingerprint.authkey for header in headers} == {first.world.key}
-    assert journal_copies.read_runs(process_for(first, first).site()).runs[0].judgement.match is ClusterMatch.OURS
+    assert (
+        journal_copies.read_runs(process_for(first, first).run_context()).runs[0].judgement.match is ClusterMatch.OURS
+    )
 
 
 def test_a_format_1_journal_that_no_node_has_is_treated_as_foreign(first: Stage, second: Stage) -> None:
     """An open run leaves its lease on every node, but only the workstation has the journal of this run."""
     downgrade_to_format_1(first)
 
-    known = journal_copies.read_runs(process_for(second, first).site())
+    known = journal_copies.read_runs(process_for(second, first).run_context())
 
     assert known.runs == ()
     assert "none of its nodes (pve01, pve02, pve03) has its journal" in known.foreign_runs[0].judgement.reason
@@ -162,7 +166,7 @@ def test_a_journal_without_a_fingerprint_is_foreign_if_cluster_name_or_nodes_dif
         written = replace(read_header(header.read_text()), cluster=cluster, nodes=nodes)
         header.write_text(written.line + "\n")
 
-    known = journal_copies.read_runs(first.process("two").site())
+    known = journal_copies.read_runs(first.process("two").run_context())
 
     assert (known.runs, len(known.foreign_runs)) == ((), 1)
 

@@ -165,7 +165,9 @@ def stage_with_python_shim(directory: Path, text: str) -> ConfStage:
 
 def start(stage: ConfStage) -> runs.RunReport:
     process, procedure = stage.process("one"), SetTotem(("token=5000",))
-    return runs.start(planning.plan(procedure, process.site().observe(procedure.reads), ()), process.site(), NAME)
+    return runs.start(
+        planning.plan(procedure, process.run_context().observe(procedure.reads), ()), process.run_context(), NAME
+    )
 
 
 @pytest.mark.slow
@@ -174,7 +176,7 @@ def test_every_node_makes_a_backup_named_after_the_run_before_corosync_conf_chan
 
     report = start(stage)
 
-    assert [call for call in stage.asked if call[1].startswith("backup")] == [
+    assert [call for call in stage.commands_run if call[1].startswith("backup")] == [
         (name, f"backup {NAME} cluster.set-totem") for name in ("pve01", "pve02", "pve03")
     ]
     assert any(f"/var/lib/pvefleet/backups/{NAME}" in note for note in report.notes)
@@ -204,7 +206,7 @@ def test_every_membership_change_backs_up_the_nodes_before_any_other_command(tmp
 
     start_run(stage.process("one"))
 
-    assert stage.asked[: len(nodes)] == [(node, f"backup {name}") for node in nodes]
+    assert stage.commands_run[: len(nodes)] == [(node, f"backup {name}") for node in nodes]
 
 
 EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport]]] = {
@@ -229,6 +231,6 @@ def test_a_change_is_refused_and_leaves_nothing_behind_if_the_node_backup_fails(
     with pytest.raises(Refused, match="No space left on device"):
         start(stage)
 
-    known = journal_copies.read_runs(stage.process("two").site())
+    known = journal_copies.read_runs(stage.process("two").run_context())
     assert (known.runs, known.leases) == ((), ())
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []

@@ -18,7 +18,7 @@ def make_stage(directory: Path) -> Stage:
 def write_files(process: Process) -> None:
     """Pass four kill points, and write a file after each of them."""
     for number in range(4):
-        process.moment()
+        process.pass_kill_point()
         (process.stage.root / f"written-{number}").touch()
 
 

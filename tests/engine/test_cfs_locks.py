@@ -23,7 +23,7 @@ SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
 def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
     """Run a procedure, and return its report and its messages about locks."""
     process = stage.process("one")
-    site = process.site()
+    site = process.run_context()
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
     return report, [event.why for event in process.events if event.event == "waiting" and "priv/lock" in event.why]
 
@@ -77,7 +77,7 @@ def test_a_gate_is_checked_again_after_waiting_for_a_cfs_lock(tmp_path: Path) ->
     assert isinstance(stage.world, HaCluster)
     manager = stage.world.ha.manager
     stage.leave_stale_lock("domain-ha", program="ha-manager")
-    stage.later(60.0, lambda: manager.update(disarm={"mode": "freeze", "state": "disarmed"}))
+    stage.call_later(60.0, lambda: manager.update(disarm={"mode": "freeze", "state": "disarmed"}))
 
     report, _ = run(stage, SET_RESTARTS)
 

@@ -69,12 +69,12 @@ def test_a_damaged_local_journal_neither_hides_other_runs_nor_blocks_new_ones(tm
 
     def write_run(run: str) -> Path:
         journal_copies.write_header(
-            process.folder, Header(FORMAT, run, "p", "lab", "{}", "{}", ("pve01",), "me", "now")
+            process.runs_directory, Header(FORMAT, run, "p", "lab", "{}", "{}", ("pve01",), "me", "now")
         )
         journal_copies.append_entries(
-            process.folder, run, [Entry(1, 1, "", "a", "done", "well"), Entry(1, 2, "", "", RunState.DONE)]
+            process.runs_directory, run, [Entry(1, 1, "", "a", "done", "well"), Entry(1, 2, "", "", RunState.DONE)]
         )
-        return process.folder / run
+        return process.runs_directory / run
 
     damaged = [write_run(f"20251121-{number:06d}-0001") for number in range(3)]
     for path, text in ((damaged[0] / "header", b"procedure"), (damaged[1] / "journal", b"well")):
@@ -83,7 +83,7 @@ def test_a_damaged_local_journal_neither_hides_other_runs_nor_blocks_new_ones(tm
     (damaged[2] / "journal").mkdir()
     write_run("20261121-000000-0001")
 
-    known = journal_copies.read_runs(process.site())
+    known = journal_copies.read_runs(process.run_context())
 
     assert [run.header.id for run in known.runs] == ["20261121-000000-0001", "20251121-000001-0001"]
     assert known.damaged == (

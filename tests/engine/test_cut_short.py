@@ -75,10 +75,10 @@ def starter_for(procedure: Procedure[Any]) -> Callable[[Process], RunReport]:
     """Return a function that plans *procedure* and starts its run."""
 
     def start(process: Process) -> RunReport:
-        site = process.site()
+        site = process.run_context()
         plan = planning.plan(procedure, site.observe(procedure.reads), ())
         assert plan.report.refusals == ()
-        return runs.start(plan, site, f"20261121-032104-{process.folder.name}")
+        return runs.start(plan, site, f"20261121-032104-{process.runs_directory.name}")
 
     return start
 
@@ -133,7 +133,7 @@ CHANGES = {
             lambda directory: snapshot_stage(directory, deleting.world(1), lock="snapshot"),
             starter_for(UnlockGuest("100")),
             "pve01",
-            lambda stage: stage.left_behind() == [],
+            lambda stage: stage.leftover_files() == [],
             resumable=False,
         ),
         Change(
@@ -182,7 +182,7 @@ def test_a_change_recovers_after_its_script_is_interrupted_between_any_two_comma
         else:
             assert change.is_applied(stage), position
         stage.pass_time(120)
-        assert stage.left_behind() == [], position
+        assert stage.leftover_files() == [], position
     assert (SWEPT.total() > resumed) == change.resumable
 
 

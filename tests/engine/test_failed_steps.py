@@ -41,7 +41,7 @@ INCOMPLETE_SCENARIOS = frozenset(
 
 
 def context(stage: Stage, scenario: Scenario, name: str) -> RunContext:
-    return replace(stage.process(name).site(), read_secret=lambda _name: scenario.secret.encode())
+    return replace(stage.process(name).run_context(), read_secret=lambda _name: scenario.secret.encode())
 
 
 def with_failing_commands(plan: Planned, step_id: str) -> Planned:

@@ -69,12 +69,12 @@ class Interleavings(RuleBasedStateMachine):
     @property
     def isolated(self) -> bool:
         """Whether pve02 is isolated from the other nodes."""
-        return self.stage.world["pve02"].part == 1
+        return self.stage.world["pve02"].partition == 1
 
     @property
     def moved(self) -> bool:
         """Whether any guest is on a node other than pve02."""
-        return set(self.stage.places.values()) != {"pve02"}
+        return set(self.stage.owners.values()) != {"pve02"}
 
     @property
     def left_open(self) -> bool:
@@ -90,7 +90,7 @@ class Interleavings(RuleBasedStateMachine):
         self.stage.die() if cut else self.stage.isolate()
         self._change("failover", kill, events)
 
-    @precondition(lambda self: (self.stage.dead or self.isolated) and "pve02" in self.stage.places.values())
+    @precondition(lambda self: (self.stage.dead or self.isolated) and "pve02" in self.stage.owners.values())
     @rule(kill=KILL_POINT, events=CONCURRENT_EVENTS)
     def fail_over_again(self, kill: int, events: Mapping[int, str]) -> None:
         """Start a second failover, as an operator would who does not know about the first."""
@@ -103,7 +103,7 @@ class Interleavings(RuleBasedStateMachine):
         process = self._process(kill, events)
 
         def action() -> None:
-            site = process.site()
+            site = process.run_context()
             known = journal_copies.read_runs(site)
             for run in open_runs(known):
                 epoch = max([last_epoch(run.entries), *(lease.epoch for lease in known.leases)]) + 1
@@ -134,7 +134,7 @@ class Interleavings(RuleBasedStateMachine):
     @invariant()
     def nothing_runs_twice(self) -> None:
         """Check that no guest has run on two nodes at any time so far."""
-        assert self.stage.twice == []
+        assert self.stage.double_starts == []
 
     @invariant()
     def nothing_is_lost_or_doubled(self) -> None:
@@ -152,7 +152,7 @@ class Interleavings(RuleBasedStateMachine):
             procedure = replace(procedure, begun=str(self.processes))
 
         def action() -> None:
-            site = process.site()
+            site = process.run_context()
             plan = planning.plan(procedure, site.observe(procedure.reads), ())
             if plan.report.steps and not plan.report.refusals:
                 runs.start(plan, site, f"20261121-0321{self.processes:02d}-0001")
@@ -184,7 +184,7 @@ class Interleavings(RuleBasedStateMachine):
 
     def _return(self) -> None:
         if self.stage.dead:
-            self.stage.come_back()
+            self.stage.power_on_node()
         else:
             self.stage.heal()
 
@@ -200,7 +200,7 @@ def test_undo_of_a_failover_keeps_guest_writes_that_a_later_snapshot_hides() -> 
     history = Interleavings()
     history.begin()
     history.incident(cut=1, broken=101, kill=NEVER, events={})
-    assert history.stage.runs == {100: "pve03"}, "the undo needs a guest that has run"
+    assert history.stage.running_on == {100: "pve03"}, "the undo needs a guest that has run"
 
     history.stage.write()
     history.shut_down_and_snapshot_guests()

@@ -27,7 +27,7 @@ def journal(phase: str) -> Callable[[Stage], None]:
 
 
 def act(stage: Stage) -> None:
-    stage.asked.append(("pve01", "systemctl restart corosync"))
+    stage.commands_run.append(("pve01", "systemctl restart corosync"))
 
 
 def undisturbed(directory: Path, *actions: Callable[[Stage], None]) -> KillPoints:
@@ -36,7 +36,7 @@ def undisturbed(directory: Path, *actions: Callable[[Stage], None]) -> KillPoint
     points = KillPoints(stage)
     for action in actions:
         action(stage)
-        points.process.moment()
+        points.process.pass_kill_point()
     return points
 
 

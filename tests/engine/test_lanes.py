@@ -63,7 +63,7 @@ class Crates:
         self.peak_concurrency[node] = max(
             self.peak_concurrency[node], sum(node_of(other) == node for other in self.working)
         )
-        stage.later(self.seconds, lambda: self._end(crate))
+        stage.call_later(self.seconds, lambda: self._end(crate))
 
     def _end(self, crate: str) -> None:
         self.working.discard(crate)
@@ -153,14 +153,14 @@ def make_stage(directory: Path, crates: Crates) -> Stage:
     stage = Stage(directory, World(3), crates.effects)
     Pack.crates = crates
     for crate, seconds in crates.busy.items():
-        stage.later(seconds, partial(crates.busy.pop, crate))
+        stage.call_later(seconds, partial(crates.busy.pop, crate))
     return stage
 
 
 def start(process: Process, procedure: Pack) -> RunReport:
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def phases(report: RunReport) -> dict[str, str]:
@@ -178,7 +178,7 @@ def test_lanes_run_up_to_the_per_node_limit_and_share_round_trips(tmp_path: Path
     assert crates.started == dict.fromkeys(crates.packed, 1)
     assert crates.peak_concurrency == {"pve01": 2, "pve02": 2, "pve03": 2}
     # One script packs each crate. Lanes that end together share one journal write on each of the three nodes.
-    scripts = process.moments // 2
+    scripts = process.kill_points_passed // 2
     assert scripts < 30 + 3 * 30
 
 
@@ -192,7 +192,7 @@ def test_a_failed_lane_is_reported_and_does_not_stop_other_lanes(tmp_path: Path)
     assert report.exit_code is ExitCode.NEEDS_HANDS
     assert phases(report) == {f"crate{n}": "stuck" if n == 1 else "done" for n in range(9)}
     assert next(step.why for step in report.steps if step.phase == "stuck") == "crate1 has burst"
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
 def test_no_further_lane_starts_after_a_failure_if_the_procedure_sets_stops_all(tmp_path: Path) -> None:
@@ -229,7 +229,7 @@ def test_a_blocked_lane_waits_up_to_its_gate_timeout_while_other_lanes_continue(
 
 def test_a_plan_without_a_gate_timeout_is_refused_if_no_lane_can_start(tmp_path: Path) -> None:
     stage = make_stage(tmp_path / "stage", Crates(busy=dict.fromkeys(("crate0", "crate1"), 50.0)))
-    facts = stage.process("one").site().observe(frozenset())
+    facts = stage.process("one").run_context().observe(frozenset())
 
     assert len(planning.plan(Pack(2), facts, ()).report.refusals) == 2
     assert planning.plan(Pack(3), facts, ()).report.refusals == ()
@@ -260,9 +260,9 @@ def test_ctrl_c_pauses_the_run_on_all_nodes_and_a_resume_completes_it(tmp_path: 
         if event.phase == Phase.DONE:
             raise KeyboardInterrupt
 
-    plan = planning.plan(Pack(9), process.site().observe(frozenset()), ())
+    plan = planning.plan(Pack(9), process.run_context().observe(frozenset()), ())
     with pytest.raises(Interrupted, match="no further step starts"):
-        runs.start(plan, replace(process.site(), on_event=interrupt), RUN)
+        runs.start(plan, replace(process.run_context(), on_event=interrupt), RUN)
 
     pause_files = [
         stage.root / "nodes" / name / "pvefleet" / "runs" / RUN / "pause" for name in ("pve01", "pve02", "pve03")
@@ -278,7 +278,7 @@ def test_ctrl_c_pauses_the_run_on_all_nodes_and_a_resume_completes_it(tmp_path: 
 def test_starting_a_run_prunes_old_closed_runs_and_keeps_open_ones(tmp_path: Path) -> None:
     stage = make_stage(tmp_path / "stage", Crates())
     process = stage.process("one")
-    directories = [stage.root / "nodes" / "pve01" / "pvefleet" / "runs", process.folder]
+    directories = [stage.root / "nodes" / "pve01" / "pvefleet" / "runs", process.runs_directory]
     for directory in directories:
         for number in range(MAX_KEPT_RUNS + 4):
             entry = Entry(1, 1, "", "", RunState.STOPPED if number == 1 else RunState.DONE)
@@ -299,7 +299,7 @@ def test_parallel_lanes_run_no_command_twice_when_killed_at_any_point_and_resume
     points = KillPoints(undisturbed)
     start(points.process, Pack(4))
 
-    for kill_point in points.each(points.process.moments):
+    for kill_point in points.each(points.process.kill_points_passed):
         crates = Crates()
         stage = make_stage(tmp_path / f"killed-{kill_point}", crates)
         with pytest.raises(Killed):

@@ -21,8 +21,8 @@ def run_with_late_node(process: Process) -> RunReport:
     stage = process.stage
     stage.world["pve02"].unreachable = UnreachableReason.TIMEOUT
     plan = planned(process, "100,101")
-    stage.later(0.2, lambda: setattr(stage.world["pve02"], "unreachable", None))
-    return runs.start(plan, process.site(), RUN)
+    stage.call_later(0.2, lambda: setattr(stage.world["pve02"], "unreachable", None))
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def lease_file(stage: Stage) -> Path:
@@ -37,7 +37,7 @@ def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
     assert report.state is RunState.DONE, report.steps
     for name in ("pve01", "pve03"):
         stage.world[name].unreachable = UnreachableReason.TIMEOUT
-    known = journal_copies.read_runs(stage.process("two").site())
+    known = journal_copies.read_runs(stage.process("two").run_context())
     assert [(run.closed, "pve02" in run.header.nodes) for run in known.runs] == [(True, True)]
     assert not known.leases
 
@@ -50,7 +50,7 @@ def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_pa
         run_with_late_node(process)
     assert lease_file(stage).exists()
 
-    assert "pve02" in journal_copies.read_runs(stage.process("two").site()).runs[0].header.nodes
+    assert "pve02" in journal_copies.read_runs(stage.process("two").run_context()).runs[0].header.nodes
     report = take_up(stage.process("three"), CreateSnapshots)
 
     assert report is not None

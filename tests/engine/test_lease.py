@@ -23,7 +23,7 @@ RUNS = ("20261121-032104-0001", "20261121-032104-0002")
 @pytest.mark.parametrize("closed", [True, False])
 def test_a_leftover_cluster_lock_blocks_a_new_lease_only_while_its_run_is_open(tmp_path: Path, closed: bool) -> None:
     stage = Stage(tmp_path / "stage", World(1), restarts)
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
     nodes = list(site.nodes.values())
     first, second = (Lease(run, 1, "somebody@somewhere") for run in RUNS)
     lease.take(first, nodes, site.on_nodes, quorate=("pve01",))
@@ -46,7 +46,7 @@ def test_a_leftover_cluster_lock_blocks_a_new_lease_only_while_its_run_is_open(t
 
 def test_lease_idle_time_is_the_shortest_time_that_any_node_reports(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), restarts)
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
     nodes = list(site.nodes.values())
 
     def idle_seconds(number: int) -> float:

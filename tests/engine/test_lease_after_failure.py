@@ -36,7 +36,7 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
 
     def build_step(name: str) -> Step:
         def is_done(_facts: ClusterFacts) -> Verdict:
-            ran = not step.act or ("pve01", f"systemctl start {name}") in stage.asked
+            ran = not step.act or ("pve01", f"systemctl start {name}") in stage.commands_run
             return MET if ran and "fails" not in name else failed_permanently(f"{name} has no effect")
 
         command = Command("pve01", ("systemctl", "start", name), 5.0)
@@ -77,7 +77,7 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
         def recovery(self, premise: NoPremise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
             return (f"acted: {', '.join(sorted(acted))}",), "fab node.undrain pve01"
 
-    site = stage.process("first").site()
+    site = stage.process("first").run_context()
     report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
     if abort:
         report = runs.clean(journal_copies.read_runs(site).runs[0], Scripted(), site, 2, tuple(site.nodes.values()))

@@ -137,7 +137,7 @@ def test_resume_waits_for_its_running_task_and_then_removes_its_lock(fail: Fail)
     run.operator.type(run.advice)
 
     assert (run.operator.last.state, run.fault.commands_during_task) == (RunState.DONE, [])
-    assert run.stage.left_behind() == []
+    assert run.stage.leftover_files() == []
 
 
 @pytest.mark.slow
@@ -154,10 +154,10 @@ def test_resume_does_not_remove_a_guest_lock_that_the_run_does_not_own(
         run.stage.world.task("pve01", "qmrollback", 100)
     else:
         lock(run, "pve01", 100, "backup")
-    run.stage.asked.clear()
+    run.stage.commands_run.clear()
 
     run.operator.type(run.advice)
 
     assert run.operator.last.state is not RunState.DONE
-    assert run.stage.asked == []
-    assert "pve01: 100 is locked" in run.stage.left_behind()
+    assert run.stage.commands_run == []
+    assert "pve01: 100 is locked" in run.stage.leftover_files()

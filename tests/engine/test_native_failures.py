@@ -106,7 +106,7 @@ def failed_runs(
 def run_undisturbed(name: str, directory: Path) -> Any:
     """Return the in-memory cluster after a run without a failure."""
     stage = SCENARIOS[name].make_stage(directory / "undisturbed")
-    context = replace(stage.process("first").site(), read_secret=lambda _name: SCENARIOS[name].secret.encode())
+    context = replace(stage.process("first").run_context(), read_secret=lambda _name: SCENARIOS[name].secret.encode())
     assert runs.start(SCENARIOS[name].plan(stage), context, RUN).state is RunState.DONE
     return stage
 
@@ -133,7 +133,7 @@ def test_advice_after_a_failed_native_command_leads_to_the_goal_or_the_initial_s
             again = replace(again, key="again") if name == "cluster.start" else again
             run.operator.change(again, (*run.accept, "SNT-W-0026=taken by the first run"))
             assert run.operator.last.exit_code is ExitCode.OK, f"the change cannot be repeated\n{run.transcript}"
-        assert getattr(run.stage, "twice", []) == []
+        assert getattr(run.stage, "double_starts", []) == []
 
 
 @pytest.mark.sweep
@@ -153,6 +153,6 @@ def test_undo_reports_success_only_if_the_cluster_is_back_at_the_start(
 
 @pytest.mark.parametrize("name", sorted(CHANGES))
 def test_the_sweep_covers_every_native_command_that_has_leftovers(tmp_path: Path, name: str) -> None:
-    calls = (native_call(shlex.split(line)) for _, line in run_undisturbed(name, tmp_path).asked)
+    calls = (native_call(shlex.split(line)) for _, line in run_undisturbed(name, tmp_path).commands_run)
 
     assert {verb_of(call) for call in calls if leftovers_of(call)} <= set(map(verb_of, CALLS.get(name, ())))

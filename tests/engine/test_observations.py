@@ -17,7 +17,7 @@ BOTH = frozenset({HA, TASKS})
 
 def test_cached_facts_are_reused_only_while_fresh_and_for_the_sections_read(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
-    poller = Poller(stage.process("one").site())
+    poller = Poller(stage.process("one").run_context())
 
     assert poller.cached(frozenset()) is None
     facts = poller.poll(BOTH)
@@ -30,7 +30,7 @@ def test_cached_facts_are_reused_only_while_fresh_and_for_the_sections_read(tmp_
 
 def test_cached_facts_are_rejected_if_another_run_may_have_acted_since_the_poll_began(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(2), restarts)
-    poller = Poller(stage.process("one").site())
+    poller = Poller(stage.process("one").run_context())
     facts = poller.poll(BOTH)
     stage.pass_time(0.2)
 
@@ -39,7 +39,7 @@ def test_cached_facts_are_rejected_if_another_run_may_have_acted_since_the_poll_
 
 
 def test_cached_facts_are_discarded_after_invalidation_or_a_failed_poll(tmp_path: Path) -> None:
-    site = Stage(tmp_path / "stage", World(2), restarts).process("one").site()
+    site = Stage(tmp_path / "stage", World(2), restarts).process("one").run_context()
     poller = Poller(site)
 
     poller.poll(BOTH)

@@ -21,12 +21,12 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def plan(stage: Stage) -> planning.Planned:
-    procedure, poller = RestartCorosync(), Poller(stage.process("one").site())
+    procedure, poller = RestartCorosync(), Poller(stage.process("one").run_context())
     return planning.plan_with_retry(procedure, poller.poll(procedure.reads), (), poller)
 
 
 def test_planning_does_not_refuse_for_a_link_failure_that_clears_within_seconds(stage: Stage) -> None:
-    stage.later(2.0, lambda: stage.world.cut.discard(("pve03", 1)))
+    stage.call_later(2.0, lambda: stage.world.cut.discard(("pve03", 1)))
 
     assert plan(stage).report.refusals == ()
 

@@ -25,7 +25,7 @@ HEADER = Header(FORMAT, OLD, "guest.restore", "lab", "{}", "{}", ("pve01", "pve0
 def with_old_lease(directory: Path, state: str | None, epoch: int = 1) -> RunContext:
     """Return a cluster in which pve02 holds the old lease, and only the journal on pve01 has the run's *state*."""
     stage = Stage(directory, World(2), restarts)
-    context = stage.process("one").site()
+    context = stage.process("one").run_context()
     lease.take(Lease(OLD, epoch, OWNER), [context.nodes["pve02"]], context.on_nodes, quorate=())
     if state:
         runs = stage.root / "nodes/pve01/pvefleet/runs"

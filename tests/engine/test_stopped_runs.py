@@ -37,20 +37,20 @@ def stage(tmp_path: Path) -> SnapshotStage:
     """Return an in-memory cluster with a failed, open rollback."""
     stage = cluster(tmp_path)
     process = stage.process("rollback")
-    assert runs.start(planned(process, back()), process.site(), RUN).state is RunState.STUCK
+    assert runs.start(planned(process, back()), process.run_context(), RUN).state is RunState.STUCK
     stage.fails.clear()
     return stage
 
 
 def change(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
-    site = stage.process(f"change-{number}").site()
+    site = stage.process(f"change-{number}").run_context()
     plan = planning.plan(procedure, site.observe(procedure.reads), accepts)
     assert plan.report.refusals == ()
     return runs.start(plan, site, f"20261121-040000-000{number}")
 
 
 def lease_holders(stage: SnapshotStage) -> list[str]:
-    leases = journal_copies.read_runs(stage.process("reader").site()).leases
+    leases = journal_copies.read_runs(stage.process("reader").run_context()).leases
     return [held.node for held in leases if held.run == RUN]
 
 
@@ -63,7 +63,7 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
     assert (stage.root / "locks/pvefleet/owner").read_text() == f"{RUN}\n"
     resumed = take_up(stage.process("resume"), RollbackGuest)
     assert resumed is not None
-    assert (resumed.state, stage.left_behind()) == (RunState.DONE, [])
+    assert (resumed.state, stage.leftover_files()) == (RunState.DONE, [])
 
 
 def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stopped_run(stage: SnapshotStage) -> None:
@@ -114,7 +114,7 @@ def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stag
 
 
 def test_a_resume_that_has_just_taken_the_lease_blocks_unlocking_another_guest(stage: SnapshotStage) -> None:
-    site = stage.process("resume").site()
+    site = stage.process("resume").run_context()
     lease.take(Lease(RUN, 2, site.owner), [site.nodes["pve03"]], site.on_nodes, quorate=())
 
     with pytest.raises(LeaseHeld):
@@ -127,9 +127,9 @@ def test_a_run_whose_process_may_be_alive_blocks_unlocking_another_guest(tmp_pat
     stage = cluster(tmp_path)
     process = stage.process("rollback", kill_at=20)
     with pytest.raises(Killed):
-        runs.start(planned(process, back()), process.site(), RUN)
+        runs.start(planned(process, back()), process.run_context(), RUN)
     stage.pass_time(60.0)
-    assert len(journal_copies.read_runs(stage.process("reader").site()).runs) == 1
+    assert len(journal_copies.read_runs(stage.process("reader").run_context()).runs) == 1
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
@@ -140,7 +140,7 @@ def kill_rollback(directory: Path, workstation: str) -> SnapshotStage:
     stage = cluster(directory)
     process = stage.process(workstation, kill_at=20)
     with pytest.raises(Killed):
-        runs.start(planned(process, back()), process.site(), RUN)
+        runs.start(planned(process, back()), process.run_context(), RUN)
     stage.pass_time(60.0)
     return stage
 
@@ -155,7 +155,7 @@ def test_a_run_killed_on_this_workstation_does_not_block_unlocking_another_guest
 def test_a_live_run_on_this_workstation_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
 
-    with journal_copies.mark_active(stage.process("change-2").folder, RUN), pytest.raises(LeaseHeld):
+    with journal_copies.mark_active(stage.process("change-2").runs_directory, RUN), pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
@@ -164,7 +164,7 @@ def test_a_killed_run_resumed_on_another_workstation_blocks_unlocking_another_gu
     with pytest.raises(Killed):
         take_up(stage.process("elsewhere", kill_at=22), RollbackGuest)
     stage.pass_time(60.0)
-    assert journal_copies.read_runs(stage.process("reader").site()).runs[0].entries[-1].epoch == 2
+    assert journal_copies.read_runs(stage.process("reader").run_context()).runs[0].entries[-1].epoch == 2
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))

@@ -124,7 +124,7 @@ class TestVantagePoints:
 
     def test_an_isolated_peer_does_not_count_as_a_vantage_point(self) -> None:
         cluster = world()
-        cluster["pve03"].part = 1
+        cluster["pve03"].partition = 1
         deaf = {vantage.name: vantage.deaf for vantage in gather_evidence(cluster).vantages}
         assert deaf["pve03"] == "has no corosync link to any other node, so its probes do not count"
 
@@ -279,7 +279,7 @@ class TestWatchdog:
 
     def test_a_node_with_an_idle_lrm_gives_no_watchdog_evidence(self) -> None:
         cluster = world()
-        cluster.ha.agents["pve02"]["state"] = "wait_for_agent_lock"
+        cluster.ha.lrm_statuses["pve02"]["state"] = "wait_for_agent_lock"
         assert level(gather_evidence(cluster)) is Level.E1
 
     def test_disarmed_ha_gives_no_watchdog_evidence(self) -> None:

@@ -88,7 +88,7 @@ def test_sufficient_evidence_does_not_wait_for_a_stalled_peer(tmp_path: Path) ->
 def test_a_sign_of_life_is_not_discarded_by_a_retry(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 0, 1, 1)
     cluster.peers[0].answers["ping-0-0"] = ("0", "", "")
-    cluster.stage.later(1, cluster.peers[0].answers.clear)
+    cluster.stage.call_later(1, cluster.peers[0].answers.clear)
     assert cluster.poll().proofs[0].alive
 
 
@@ -109,6 +109,6 @@ def test_a_sign_of_life_at_the_end_of_the_first_round_is_not_discarded(
 ) -> None:
     cluster = Cluster(tmp_path, 5, 5, 5)
     monkeypatch.setattr(cluster.monitor, "seconds_until_ready", lambda *_: 3.0)
-    cluster.stage.later(1, lambda: setattr(cluster.stage.world["pve04"], "unreachable", None))
-    cluster.stage.later(4, lambda: cluster.stage.world.kill("pve04"))
+    cluster.stage.call_later(1, lambda: setattr(cluster.stage.world["pve04"], "unreachable", None))
+    cluster.stage.call_later(4, lambda: cluster.stage.world.kill("pve04"))
     assert cluster.poll().proofs[0].alive

@@ -63,7 +63,7 @@ def test_power_off_warns_about_a_run_that_may_be_active_on_the_node() -> None:
 
 def test_an_isolated_node_is_in_no_quorate_membership_before_a_power_off() -> None:
     world = World(3)
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     assert quorate_viewers(world.facts(), ENTRY) == ()
 
 

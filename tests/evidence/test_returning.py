@@ -66,7 +66,7 @@ REMOVED = {"pve04": "pve02"}
 
 
 def remove_from_node_list(world: Cluster) -> None:
-    world.alone.add("pve02")
+    world.standalone_nodes.add("pve02")
 
 
 @dataclass(frozen=True)
@@ -116,7 +116,7 @@ DANGERS = {
         "REM-W-0006:pve02", remove_from_node_list, (recorded_run("cluster.remove", **REMOVED),)
     ),
     "removed by hand": Danger(
-        "REM-W-0006:pve02", lambda world: (remove_from_node_list(world), world.left.append("pve02"))
+        "REM-W-0006:pve02", lambda world: (remove_from_node_list(world), world.removed_nodes.append("pve02"))
     ),
     "removed, and one that missed it still lists it": Danger(
         "REM-W-0006:pve02", two_left_without_quorum, (recorded_run("cluster.remove", **REMOVED),)

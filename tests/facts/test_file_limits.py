@@ -43,7 +43,7 @@ def refused(reason: str) -> Iterator[None]:
 
 @pytest.fixture
 def recording_dir(tmp_path: Path) -> Path:
-    recording.save(GuestWorld(1).look(GUEST_CONFIGS), tmp_path / "rec")
+    recording.save(GuestWorld(1).poll(GUEST_CONFIGS), tmp_path / "rec")
     return tmp_path / "rec"
 
 

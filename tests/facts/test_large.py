@@ -82,7 +82,7 @@ def test_identical_corosync_conf_files_of_all_nodes_are_parsed_once() -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="ru_maxrss is in KiB on Linux alone")
 def test_status_of_32_nodes_and_1280_guests_stays_below_the_memory_limit(tmp_path: Path) -> None:
     world = make_large_world(32, 1280)
-    recording.save(world.look(GUESTS, HA, REPLICATION), tmp_path / "rec")
+    recording.save(world.poll(GUESTS, HA, REPLICATION), tmp_path / "rec")
     fab = Path(sys.executable).with_name("fab")
 
     result = subprocess.run(

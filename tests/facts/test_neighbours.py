@@ -53,7 +53,7 @@ def test_bmc_source_prints_the_bmc_address_only_if_ipmitool_is_installed(
 def test_a_node_whose_sources_timed_out_is_not_taken_for_a_standalone_node(sources: tuple[str, ...]) -> None:
     world = World(3)
     world["pve01"].overrides = dict.fromkeys(sources, (124, "", ""))
-    reading = world.look().outcomes[0].value
+    reading = world.poll().outcomes[0].value
     assert reading is not None
 
     with pytest.raises(TimedOut, match="pve01 could not be read"):

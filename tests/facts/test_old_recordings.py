@@ -45,8 +45,8 @@ def replay(directory: Path) -> Fleet:
 
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
     sections = [section for section in all_sections().values() if section not in (CEPH, CEPH_STOP)]
-    recording.save(Cluster(3).look(*sections), tmp_path / "old")
-    recording.save(Cluster(3).look(*all_sections().values()), tmp_path / "new")
+    recording.save(Cluster(3).poll(*sections), tmp_path / "old")
+    recording.save(Cluster(3).poll(*all_sections().values()), tmp_path / "new")
 
     old, new = (run_checks(replay(tmp_path / name))[1] for name in ("old", "new"))
 
@@ -57,7 +57,7 @@ def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_
 
 @pytest.mark.parametrize("command", REPORTS)
 def test_a_report_replays_a_recording_that_has_only_the_base_section(command: str, tmp_path: Path) -> None:
-    recording.save(Cluster(3).look(), tmp_path / "old")
+    recording.save(Cluster(3).poll(), tmp_path / "old")
 
     report = REPORTS[command](replay(tmp_path / "old"))
 
@@ -68,7 +68,7 @@ def test_a_report_replays_a_recording_that_has_only_the_base_section(command: st
 
 @pytest.mark.slow
 def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> None:
-    recording.save(Cluster(1).look(*all_sections().values()), tmp_path / "old")
+    recording.save(Cluster(1).poll(*all_sections().values()), tmp_path / "old")
     frame_file = tmp_path / "old/look.json"
     frame = json.loads(frame_file.read_text())
     exits = frame["nodes"][0]["exits"]

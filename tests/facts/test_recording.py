@@ -21,7 +21,7 @@ from tests.support.world import World
 
 
 def save_recording(world: World, directory: Path) -> cluster_facts.RawFacts:
-    raw_facts = world.look(GUESTS)
+    raw_facts = world.poll(GUESTS)
     recording.save(raw_facts, directory)
     return raw_facts
 
@@ -41,7 +41,7 @@ def test_replayed_recording_gives_the_same_status_report_as_the_live_facts(tmp_p
 
 def test_recording_preserves_the_type_message_and_hint_of_node_errors(tmp_path: Path) -> None:
     world = World(3)
-    raw_facts = world.look(GUESTS)
+    raw_facts = world.poll(GUESTS)
     errors = (TimedOut("pve01", "slow", seconds=3.0), OutcomeUnknown("pve02", "lost", hint="look"))
     outcomes = tuple(Outcome(e.node, None, e, 0.5) for e in errors) + raw_facts.outcomes[2:]
     from dataclasses import replace
@@ -86,7 +86,7 @@ def test_recording_redacts_guest_passwords_and_gives_the_same_guest_list(tmp_pat
     world.vm(101, "pve02", "memory: 128\ncipassword: secret")
     world.vm(102, "pve03", "memory: 256\n")
     world["pve02"].overrides["guest-configs"] = (0, b"everything\n\x1f\x8bcipassword: secret", "")
-    raw_facts = world.look(GUEST_CONFIGS, GUESTS)
+    raw_facts = world.poll(GUEST_CONFIGS, GUESTS)
 
     recording.save(raw_facts, tmp_path / "rec")
     loaded = recording.load(tmp_path / "rec", frozenset({GUEST_CONFIGS}))

@@ -79,7 +79,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
     world = cluster_with_secrets()
     world.ct(102, "pve02", "lxc.mount.entry: //nas/a mnt cifs password=PLANTED 0 0\n\n[s]\n#password%3A PLANTED\n")
     world["pve01"].overrides["ssh-keys"] = (0, 'accepts environment="A=PLANTED" ssh-rsa AAAAB3 root@pve02\n', "")
-    raw_facts = world.look(*all_sections().values())
+    raw_facts = world.poll(*all_sections().values())
 
     recording.save(raw_facts, tmp_path / "rec")
     box = zipfile.ZipFile(io.BytesIO(recording.as_zip(raw_facts, rpo_seconds=None)))
@@ -91,7 +91,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
 
 
 def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
-    raw_facts = cluster_with_secrets().look(*all_sections().values())
+    raw_facts = cluster_with_secrets().poll(*all_sections().values())
     recording.save(raw_facts, tmp_path / "rec")
 
     live, replayed = cluster.assemble(raw_facts), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
@@ -101,7 +101,7 @@ def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
 
 
 def test_snapshot_config_diff_still_shows_which_redacted_values_differ(tmp_path: Path) -> None:
-    recording.save(cluster_with_secrets().look(GUEST_CONFIGS), tmp_path / "rec")
+    recording.save(cluster_with_secrets().poll(GUEST_CONFIGS), tmp_path / "rec")
 
     facts = cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
 
@@ -116,7 +116,7 @@ def test_only_the_owner_can_read_a_recording(tmp_path: Path, exists: bool) -> No
     if exists:
         directory.mkdir(mode=0o755)
 
-    recording.save(Cluster(2).look(), directory)
+    recording.save(Cluster(2).poll(), directory)
     recording.add_output(directory, "pve01", "replication-log-100-0", b"log\n")
 
     modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (directory, *directory.rglob("*"))}

@@ -92,7 +92,7 @@ def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_i
 
 def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage: FailoverStage) -> None:
     stage.cluster.guest(103, {"pve03": -40})
-    stage.cluster.ha.agents.pop("pve02")
+    stage.cluster.ha.lrm_statuses.pop("pve02")
 
     plan = planned(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
 

@@ -28,7 +28,7 @@ def world() -> FailoverWorld:
 
 
 def decide(world: FailoverWorld, *accepted: str, lost: str = "pve02", **options: object) -> Decision:
-    return decide_failover(world.failover(), FailoverOptions(lost, **options), frozenset(accepted))  # type: ignore[arg-type]
+    return decide_failover(world.failover_facts(), FailoverOptions(lost, **options), frozenset(accepted))  # type: ignore[arg-type]
 
 
 def reasons_to_stay(decision: Decision) -> dict[int, str]:
@@ -120,7 +120,7 @@ def test_failover_reports_differing_replica_ages_and_settings_tied_to_the_dead_n
     mentioned = f"folder pve02\nline jobs.cfg\tvzdump: nightly\tnode pve02\n{own}"
     for name in ("pve01", "pve03"):
         world[name].overrides["mentions"] = (0, mentioned, "")
-    facts = replace(world.failover(), proofs=(proof("pve02"),))
+    facts = replace(world.failover_facts(), proofs=(proof("pve02"),))
 
     findings = {finding.code: finding for finding in failover_findings(facts, FailoverOptions("pve02"))}
 
@@ -162,7 +162,7 @@ def test_mixed_shared_and_replicated_disks_block_a_failover_until_accepted(world
 
 
 def test_failover_reserves_memory_for_the_guests_that_ha_recovers(world: FailoverWorld) -> None:
-    free = {node.name: node.memory for node in candidate_nodes(world.failover(), FailoverOptions("pve02"))}
+    free = {node.name: node.memory for node in candidate_nodes(world.failover_facts(), FailoverOptions("pve02"))}
     gib = int(free["pve03"] / 2**30) + 1
     world.guest(100, {"pve03": 1}, f"onboot: 1\nmemory: {(gib - 2) * 1024}\n")
     assert [guest.vmid for guest in decide(world).going] == [100]
@@ -258,7 +258,7 @@ def test_an_ha_guest_that_ha_does_not_recover_fails_over_once_that_is_accepted(
 def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 900})
     world.add("vm:100", "pve02", state="error", exists=False)
-    facts = replace(world.failover(), proofs=(proof("pve02"),))
+    facts = replace(world.failover_facts(), proofs=(proof("pve02"),))
 
     codes = {
         finding.code
@@ -271,7 +271,7 @@ def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: Fa
 
 def test_failover_skips_a_guest_that_already_runs_on_another_node(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 1})
-    world["pve01"].ghosts.add(100)
+    world["pve01"].unconfigured_vms.add(100)
 
     assert reasons_to_stay(decide(world)) == {100: "the guest is already running on pve01"}
 
@@ -308,14 +308,14 @@ def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: Fa
 def test_failover_reenables_replication_to_another_replica_only_if_it_is_unmodified(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 60, "pve01": 400})
     going = decide(world).going
-    assert jobs_to_disable(world.failover(), going).held == ("100-1",)
+    assert jobs_to_disable(world.failover_facts(), going).held == ("100-1",)
 
     for modify_replica in (
         lambda: world.pools.volume("pve01", "vm-100-disk-0", written=4096),
         lambda: world.pools.snapshot("vm-100-disk-0", "before-the-update", 50, "pve01"),
     ):
         modify_replica()
-        assert jobs_to_disable(world.failover(), going).stopped == ("100-0", "100-1")
+        assert jobs_to_disable(world.failover_facts(), going).stopped == ("100-0", "100-1")
         world.pools.volume("pve01", "vm-100-disk-0", written=0)
 
 
@@ -333,7 +333,7 @@ def test_an_earlier_isolation_of_a_survivor_does_not_reduce_the_estimated_data_l
     set_membership_history(world, "pve01", (9000, "1 2 3"), (5000, "1"), (500, "1 3"))
     set_membership_history(world, "pve03", (9000, "1 2 3"), (5000, "2 3"), (DEAD_FOR, "3"), (500, "1 3"))
 
-    assert left_membership_at(world.failover(), "pve02") == int(NOW) - DEAD_FOR
+    assert left_membership_at(world.failover_facts(), "pve02") == int(NOW) - DEAD_FOR
     assert [guest.lost for guest in decide(world).going] == [120]
 
 
@@ -373,7 +373,7 @@ def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_
     (guest,) = decide(world).going
     assert (guest.lost, guest.lost_at_most) == (14, 33 + DEAD_FOR)
 
-    del world.ha.agents["pve02"]
+    del world.ha.lrm_statuses["pve02"]
     (guest,) = decide(world).going
     assert guest.lost == 28 - 22, "token, consensus and 3 s more, twice"
     (with_known_time,) = decide(world, died=NOW - DEAD_FOR).going
@@ -382,20 +382,20 @@ def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_
 
 def test_data_loss_is_unknown_if_a_replica_postdates_the_failure_and_no_lrm_status_exists(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": -40})
-    del world.ha.agents["pve02"]
+    del world.ha.lrm_statuses["pve02"]
 
     assert "cannot be calculated" in reasons_to_stay(decide(world))[100]
 
 
 def test_lowered_expected_votes_and_pmxcfs_local_mode_count_as_forced_quorum(world: FailoverWorld) -> None:
-    assert not is_quorum_forced(world.failover())
+    assert not is_quorum_forced(world.failover_facts())
 
     world.expected = 2
-    assert is_quorum_forced(world.failover())
+    assert is_quorum_forced(world.failover_facts())
 
     world.expected = None
     world["pve03"].overrides["members"] = (0, '{"nodename": "pve03", "version": 3}', "")
-    assert is_quorum_forced(world.failover()), "pmxcfs in local mode"
+    assert is_quorum_forced(world.failover_facts()), "pmxcfs in local mode"
 
 
 def test_failover_facts_are_collected_with_one_round_trip_per_node(
@@ -410,6 +410,6 @@ def test_failover_facts_are_collected_with_one_round_trip_per_node(
         return outcome(name, work)
 
     monkeypatch.setattr(world, "_outcome", counted)
-    world.failover()
+    world.failover_facts()
 
     assert contacted == ["pve01", "pve02", "pve03"]

@@ -52,7 +52,7 @@ def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(
 
     assert plan.report.refusals == (() if accepted else ("FOV-W-0024:pve04",))
     if accepted:
-        assert runs.start(plan, process.site(), RUN).state is RunState.DONE
+        assert runs.start(plan, process.run_context(), RUN).state is RunState.DONE
 
 
 def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_dead_node(stage: FailoverStage) -> None:
@@ -65,13 +65,13 @@ def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_de
         102: ("", None, None),
     }
 
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.DONE
-    assert stage.runs == {100: "pve03", 101: "pve03"}
-    assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
+    assert stage.running_on == {100: "pve03", 101: "pve03"}
+    assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
     assert jobs_off(stage) == {"100-0", "101-0"}, "the job to pve01 stays enabled"
-    starts = [line for _, line in stage.asked if " start " in line]
+    starts = [line for _, line in stage.commands_run if " start " in line]
     assert starts == ["qm start 101", "qm start 100"]
     assert any("102" in line for line in report.next)
 
@@ -86,7 +86,7 @@ def test_the_time_of_the_power_off_limits_the_worst_case_loss(stage: FailoverSta
 
 def test_the_failover_confirmation_says_so_when_the_data_loss_is_unknown(stage: FailoverStage) -> None:
     stage.cluster.guest(103, {"pve03": -40})
-    stage.cluster.ha.agents.pop("pve02")
+    stage.cluster.ha.lrm_statuses.pop("pve02")
 
     report = planned(
         stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "it is a test machine")
@@ -104,7 +104,7 @@ def test_a_failover_with_forced_quorum_advises_cluster_compare_afterwards(stage:
 def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: FailoverStage) -> None:
     report = start(stage.process("one"))
 
-    (known,) = journal_copies.read_runs(stage.process("two").site()).runs
+    (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
     procedure = runs.procedure_of(known.header, Failover)
     later = build_run_report(known.header, known.entries, runs.lanes_of(known.header, procedure), procedure)
 
@@ -120,7 +120,7 @@ def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stag
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert stage.runs == {100: "pve03"}
+    assert stage.running_on == {100: "pve03"}
     assert "guest 101 failed to start: no such bridge" in report.steps[-2].why
 
     stage.fails()
@@ -137,7 +137,7 @@ def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: Failove
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, 21)
     assert any(step.phase == "stuck" and "the QEMU status of VM 101 is io-error" in step.why for step in report.steps)
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
 def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: FailoverStage) -> None:
@@ -150,8 +150,8 @@ def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: Failo
     report = start(stage.process("two"), FAILOVER, accept)
 
     assert report.state is RunState.DONE
-    assert stage.runs == {100: "pve03", 101: "pve03"}
-    assert ("pve01", "ha-manager set vm:100 --state ignored") in stage.asked
+    assert stage.running_on == {100: "pve03", 101: "pve03"}
+    assert ("pve01", "ha-manager set vm:100 --state ignored") in stage.commands_run
 
 
 @pytest.mark.slow
@@ -180,7 +180,7 @@ def test_undo_does_not_move_back_a_guest_whose_writes_a_later_snapshot_hides(sta
 
     assert report is not None
     assert "guest 100 may have run on pve03, because rpool/data/vm-100-disk-0 has changed" in said(report)
-    assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
+    assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
 @pytest.mark.slow
@@ -194,7 +194,7 @@ def test_failover_waits_for_a_stale_replication_lock_but_not_indefinitely(
 
     assert report.state is state
     assert ("got lock request timeout" in said(report)) == (state is RunState.STUCK)
-    assert bool(stage.runs) == (state is RunState.DONE)
+    assert bool(stage.running_on) == (state is RunState.DONE)
 
 
 FAILURE_BY_COMMAND = {
@@ -220,8 +220,8 @@ def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
 
     assert report.state is RunState.STUCK
     assert said(report).endswith(FAILURE_BY_COMMAND[command])
-    assert stage.runs == {101: "pve03"}
-    assert stage.places[100] == ("pve03" if "unlock" in command else "pve02")
+    assert stage.running_on == {101: "pve03"}
+    assert stage.owners[100] == ("pve03" if "unlock" in command else "pve02")
 
     stage.refuses("nothing")
     stage.fails()
@@ -230,8 +230,8 @@ def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
     assert cleaned.state is RunState.CLEANED
     if "unlock" not in command:
         again = planned(stage.process("three"), replace(FAILOVER, begun="2"))
-        assert runs.start(again, stage.process("three").site(), f"{RUN}2").state is RunState.DONE
-        assert stage.runs == {100: "pve03", 101: "pve03"}
+        assert runs.start(again, stage.process("three").run_context(), f"{RUN}2").state is RunState.DONE
+        assert stage.running_on == {100: "pve03", 101: "pve03"}
 
 
 def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: FailoverStage) -> None:
@@ -239,7 +239,7 @@ def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: F
 
     assert start(stage.process("one")).state is RunState.DONE
 
-    lines = [line for _, line in stage.asked if line.endswith(" 101")]
+    lines = [line for _, line in stage.commands_run if line.endswith(" 101")]
     assert lines == ["qm unlock 101", "qm start 101"]
 
 
@@ -255,8 +255,8 @@ def test_the_failover_plan_shows_that_a_missing_iso_is_ejected_before_the_start(
 def test_failover_with_start_policy_none_moves_guests_without_starting_them(stage: FailoverStage) -> None:
     report = start(stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off))
 
-    assert (report.state, stage.runs) == (RunState.DONE, {})
-    assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
+    assert (report.state, stage.running_on) == (RunState.DONE, {})
+    assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
 def test_failover_honors_the_startup_delay_of_the_previously_started_guest(
@@ -276,7 +276,7 @@ def test_failover_honors_the_startup_delay_of_the_previously_started_guest(
 
 REFUSALS: dict[str, tuple[Callable[[FailoverStage], object], str]] = {
     "a sign of life": (lambda stage: setattr(stage, "proofs", (proof("pve02", suffices=False),)), "EVD-E-0001:pve02"),
-    "a member": (lambda stage: stage.come_back(), "FOV-E-0001:pve02"),
+    "a member": (lambda stage: stage.power_on_node(), "FOV-E-0001:pve02"),
     "nobody looked": (lambda stage: setattr(stage, "proofs", (proof("pve07"),)), "FOV-E-0002:pve02"),
     "no quorum": (lambda stage: stage.world.kill("pve03"), "FOV-E-0003:lab"),
     "views differ": (
@@ -310,29 +310,29 @@ def test_failover_is_refused_when_no_guest_can_be_moved(tmp_path: Path) -> None:
 def count_kill_points(directory: Path) -> int:
     undisturbed = staged(directory / "calm").process("one")
     start(undisturbed)
-    return undisturbed.moments
+    return undisturbed.kill_points_passed
 
 
 def check_undo(stage: FailoverStage, kill_point: int) -> None:
-    started = bool(stage.runs)
+    started = bool(stage.running_on)
     report = take_up(stage.process("two"), runs.undo, sweep="undone")
     if started:
         assert report is None or report.state is not RunState.UNDONE, kill_point
-        assert stage.places == {**HOME, 100: "pve03", 101: "pve03"}, "a guest that has run is not moved back"
+        assert stage.owners == {**HOME, 100: "pve03", 101: "pve03"}, "a guest that has run is not moved back"
         return
-    assert stage.places == HOME, kill_point
+    assert stage.owners == HOME, kill_point
     assert jobs_off(stage) == set(), kill_point
 
 
 def check_resume_after_node_returns(stage: FailoverStage, kill_point: int) -> None:
     """Resume after the dead node has returned. It keeps the guests that were not moved, and no guest runs twice."""
-    stage.come_back()
+    stage.power_on_node()
     stage.pass_time(10)
     take_up(stage.process("two"), sweep="resumed with the dead node back")
     stage.pass_time(10)
-    assert stage.runs.keys() <= stage.places.keys(), kill_point
-    assert all(stage.places[vmid] == node for vmid, node in stage.runs.items()), kill_point
-    assert 102 in stage.runs, kill_point
+    assert stage.running_on.keys() <= stage.owners.keys(), kill_point
+    assert all(stage.owners[vmid] == node for vmid, node in stage.running_on.items()), kill_point
+    assert 102 in stage.running_on, kill_point
 
 
 CHECKS = {"resumed": resumed, "undone": check_undo, "returned": check_resume_after_node_returns}
@@ -346,7 +346,7 @@ def test_a_failover_killed_at_any_point_is_resumed_or_undone_without_a_guest_run
 ) -> None:
     def check_after_kill(stage: FailoverStage, kill_point: int) -> None:
         CHECKS[check](stage, kill_point)
-        assert stage.twice == [], kill_point
+        assert stage.double_starts == [], kill_point
 
     branches.sweep(tmp_path, staged, start, check_after_kill)
 
@@ -358,12 +358,12 @@ def test_a_failover_killed_after_moving_some_guests_moves_the_rest_on_resume(tmp
         stage = staged(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))
-        if len({stage.places[100], stage.places[101]}) == 2:
+        if len({stage.owners[100], stage.owners[101]}) == 2:
             break
 
     resumed(stage, moment)
 
-    assert stage.twice == []
+    assert stage.double_starts == []
 
 
 @pytest.mark.slow
@@ -376,7 +376,7 @@ def test_a_failover_of_fifty_guests_takes_as_many_round_trips_as_one_of_two(tmp_
         stage = FailoverStage(tmp_path / str(count), world, does)
         process = stage.process("one")
         assert start(process).state is RunState.DONE
-        assert len(stage.runs) == count
-        kill_point_counts.add(process.moments)
+        assert len(stage.running_on) == count
+        kill_point_counts.add(process.kill_points_passed)
 
     assert len(kill_point_counts) == 1, kill_point_counts

@@ -51,7 +51,7 @@ def plan(stage: FailoverStage, procedure: Any, *accepts: Accept) -> PlanReport:
 
 
 def run(stage: FailoverStage, procedure: Any, name: str = "one") -> RunReport:
-    site = stage.process(name).site()
+    site = stage.process(name).run_context()
     planned = planning.plan(procedure, site.observe(procedure.reads), ())
     assert planned.report.refusals == ()
     return runs.start(planned, site, f"20261121-032104-{name}")
@@ -115,7 +115,7 @@ def test_an_unavailable_pool_blocks_the_removal_of_a_replication_target_only(
 ) -> None:
     stage.cluster.pools.unavailable[node, "rpool"] = ""
 
-    assert last_copy.data_survives_node_removal(stage.cluster.failover(), nodes=(node,)).met is is_safe
+    assert last_copy.data_survives_node_removal(stage.cluster.failover_facts(), nodes=(node,)).met is is_safe
 
 
 def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(stage: FailoverStage) -> None:
@@ -229,7 +229,7 @@ def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(wo
 
 def test_salvage_releases_a_reservation_and_its_undo_restores_it(stage: FailoverStage) -> None:
     volume, salvage = stage.cluster.pools.volume("pve02", DISK, reservation=4 * GIB), Salvage("pve02")
-    (lane,) = salvage.lanes(salvage.premise(stage.cluster.failover()))
+    (lane,) = salvage.lanes(salvage.premise(stage.cluster.failover_facts()))
 
     assert (run(stage, salvage).state, volume.reservation) == (RunState.DONE, 0)
     assert lane.steps[0].undo is not None
@@ -284,6 +284,6 @@ def test_the_salvage_hint_for_an_unreadable_owner_never_suggests_an_empty_select
     stage.cluster["pve03"].overrides["zfs-datasets"] = (124, "", "")
 
     with pytest.raises(Refused) as refusal:
-        Salvage("pve02", selector).premise(stage.cluster.failover())
+        Salvage("pve02", selector).premise(stage.cluster.failover_facts())
 
     assert refusal.value.hint.endswith(f"--guests {suggested}")

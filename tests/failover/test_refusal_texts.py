@@ -9,7 +9,7 @@ from tests.support.scenarios.failover import planned, staged
 
 def test_failover_in_a_split_cluster_advises_checking_links_instead_of_forcing_quorum(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    stage.world["pve03"].part = 1
+    stage.world["pve03"].partition = 1
 
     (finding,) = planned(stage.process("one")).report.blocking_findings
 
@@ -22,7 +22,7 @@ def test_failover_in_a_split_cluster_advises_checking_links_instead_of_forcing_q
 
 def test_failover_of_a_running_node_is_refused_and_advises_a_drain(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
-    stage.come_back()
+    stage.power_on_node()
 
     (finding,) = planned(stage.process("one")).report.blocking_findings
 

@@ -48,21 +48,21 @@ def stage(tmp_path: Path) -> FailoverStage:
 
 
 def planned(stage: FailoverStage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def start(stage: FailoverStage, procedure: Any, *, kill_at: int | None = None) -> tuple[RunReport, int]:
     process = stage.process("one", kill_at=kill_at)
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert plan.report.refusals == (), plan.report
-    return runs.start(plan, process.site(), RUN), process.moments
+    return runs.start(plan, process.run_context(), RUN), process.kill_points_passed
 
 
 def test_switchover_starts_a_guest_with_lost_disks_from_its_newest_replica(stage: FailoverStage) -> None:
     report, _ = start(stage, SWITCHOVER)
 
     assert report.state is RunState.DONE
-    assert stage.places == stage.runs == {100: "pve03"}
+    assert stage.owners == stage.running_on == {100: "pve03"}
     assert options(stage, "100-0").get("disable") == "1", "the job would replicate to the former owner"
     assert "disable" not in options(stage, "100-1")
     assert any("fab replication.enable 100-0" in line for line in report.next)
@@ -74,7 +74,7 @@ def test_recovery_from_a_replica_ends_the_imports_on_all_replica_nodes(stage: Fa
 
     start(stage, SWITCHOVER)
 
-    assert stage.runs == {100: "pve03"}
+    assert stage.running_on == {100: "pve03"}
     assert stage.world["pve01"].processes == stage.world["pve03"].processes == {}
 
 
@@ -122,21 +122,21 @@ def test_recovery_from_a_replica_rolls_disks_back_to_their_last_common_snapshot(
     start(stage, SWITCHOVER)
 
     common = stage.cluster.pools.volumes["pve03"][f"{DATA}/vm-100-disk-1"].snapshots[0][0]
-    zfs_commands = [line for _, line in stage.asked if line.startswith("zfs ")]
+    zfs_commands = [line for _, line in stage.commands_run if line.startswith("zfs ")]
     assert zfs_commands == [f"zfs rollback -r {DATA}/vm-100-disk-0@{common}"]
-    assert stage.runs == {100: "pve03"}
+    assert stage.running_on == {100: "pve03"}
 
 
 def test_recovery_from_a_replica_does_not_start_if_the_original_disks_reappear(stage: FailoverStage) -> None:
     """The owner's pool is imported while the operator reads the plan."""
     process = stage.process("one")
-    plan = planning.plan(SWITCHOVER, process.site().observe(SWITCHOVER.reads), ())
+    plan = planning.plan(SWITCHOVER, process.run_context().observe(SWITCHOVER.reads), ())
     copied(stage.cluster, 100, "pve02", age=60)
 
     with pytest.raises(NotNow):
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
-    assert stage.places == {100: "pve02"}
+    assert stage.owners == {100: "pve02"}
 
 
 def test_salvage_does_not_rename_the_last_replica_of_a_guest_with_lost_disks(stage: FailoverStage) -> None:
@@ -154,17 +154,17 @@ def test_deleting_a_job_is_refused_for_the_newest_replica_of_a_lost_disk_only(st
 def test_a_killed_and_resumed_recovery_from_a_replica_leaves_the_guest_on_one_node(tmp_path: Path) -> None:
     undisturbed = make_stage(tmp_path / "calm")
     points = KillPoints(undisturbed)
-    site = points.process.site()
+    site = points.process.run_context()
     runs.start(planning.plan(SWITCHOVER, site.observe(SWITCHOVER.reads), ()), site, RUN)
     for kill_point in points.each():
         stage = make_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             start(stage, SWITCHOVER, kill_at=kill_point)
         report = takeover.take_up(stage.process("two"), Switchover)
-        assert report is None or (report.state, stage.places) == (RunState.DONE, undisturbed.places), kill_point
-        assert stage.places.keys() == {100}, kill_point
-        assert stage.twice == [], kill_point
-        assert stage.runs in ({}, stage.places), kill_point
+        assert report is None or (report.state, stage.owners) == (RunState.DONE, undisturbed.owners), kill_point
+        assert stage.owners.keys() == {100}, kill_point
+        assert stage.double_starts == [], kill_point
+        assert stage.running_on in ({}, stage.owners), kill_point
         assert set(stage.cluster.pools.volumes["pve03"]) == {f"{DATA}/vm-100-disk-0"}, kill_point
 
 
@@ -175,7 +175,7 @@ def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_di
 
     start(stage, SWITCHOVER)
 
-    assert (stage.runs, {volume.written for volume in volumes}) == ({100: "pve03"}, {2**20})
+    assert (stage.running_on, {volume.written for volume in volumes}) == ({100: "pve03"}, {2**20})
 
 
 def test_a_snapshot_that_only_the_former_owner_has_is_not_rolled_back(stage: FailoverStage) -> None:

@@ -58,8 +58,10 @@ def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverSta
 
     report = start(stage.process("one"))
 
-    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
-    assert stage.asked[:3] == [("pve03", f"kill {signal}") for signal in (f"-STOP {pvesm}", f"-9 {zfs}", f"-9 {pvesm}")]
+    assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
+    assert stage.commands_run[:3] == [
+        ("pve03", f"kill {signal}") for signal in (f"-STOP {pvesm}", f"-9 {zfs}", f"-9 {pvesm}")
+    ]
 
 
 def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: FailoverStage) -> None:
@@ -73,7 +75,7 @@ def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: Fai
 
     report = start(stage.process("one"))
 
-    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
+    assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
     assert stage.cluster.pools.volumes["pve03"][DISKS[0]].written == 8192
 
 
@@ -91,7 +93,7 @@ def test_a_recovery_by_ha_during_the_prompt_keeps_the_plan_and_its_import_is_end
     plan = planned(process, FAILOVER)
     configs["pve03", "qemu", 102] = configs.pop(("pve02", "qemu", 102))
 
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.DONE
     assert stage.world["pve03"].processes == {}
@@ -122,7 +124,7 @@ def test_guest_whose_planned_snapshot_is_gone_stays_and_blocks_no_other(stage: F
 
     report = start(stage.process("one"))
 
-    assert stage.runs == {101: "pve03"}
+    assert stage.running_on == {101: "pve03"}
     assert "guest 100 was not moved" in said(report)
 
 
@@ -131,7 +133,7 @@ def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: Failov
     stage.world["pve03"].processes[5_000_000] = (1, f"zfs rollback -r -- {DISKS[0]}@base")
 
     assert start(stage.process("one")).state is RunState.STUCK
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 @pytest.mark.parametrize(("node", "running"), [("pve03", {}), ("pve01", RECOVERED)])
@@ -141,7 +143,7 @@ def test_unread_imports_block_only_on_a_target(stage: FailoverStage, node: str, 
     if not planned(stage.process("plan")).report.refusals:
         assert start(stage.process("one")).state is RunState.DONE
 
-    assert stage.runs == running
+    assert stage.running_on == running
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +177,7 @@ def test_resumed_older_run_ends_the_imports(stage: FailoverStage, after: str) ->
     report = take_up(stage.process("two"))
 
     assert report is not None
-    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
+    assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
     assert stage.world["pve01"].processes == stage.world["pve03"].processes == {}
 
 
@@ -191,7 +193,7 @@ def test_resumed_older_run_refuses_a_changed_replica(
     report = take_up(stage.process("two"))
 
     assert report is not None
-    assert stage.runs == {}
+    assert stage.running_on == {}
     assert "has changed since the plan was made" in said(report)
 
 
@@ -202,7 +204,7 @@ def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: Failov
 
     take_up(stage.process("two"))
 
-    assert stage.runs == RECOVERED
+    assert stage.running_on == RECOVERED
     assert stage.world["pve01"].processes.keys() == set(pids)
 
 
@@ -213,4 +215,4 @@ def test_pending_import_does_not_roll_back_unverified_writes_without_consent(sta
 
     report = start(stage.process("one"))
 
-    assert (report.state, stage.runs, volume.written) == (RunState.DONE, RECOVERED, 57344)
+    assert (report.state, stage.running_on, volume.written) == (RunState.DONE, RECOVERED, 57344)

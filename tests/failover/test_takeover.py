@@ -29,7 +29,7 @@ def world() -> FailoverWorld:
 
 
 def move_guests(world: FailoverWorld) -> Sequence[Relocated]:
-    guests = decide_failover(world.failover(), FailoverOptions("pve02")).going
+    guests = decide_failover(world.failover_facts(), FailoverOptions("pve02")).going
     for vmid in (100, 101):
         world.shared.confs[("pve03", "qemu", vmid)] = world.shared.confs.pop(("pve02", "qemu", vmid))
     return guests

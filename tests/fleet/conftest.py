@@ -22,7 +22,7 @@ class Site:
     """A test network: a directory with a private key and pinned host keys, SSH servers, and nodes that use them."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.directory = folder
         self.by_system_ssh = False
         self.openssh = False
         """Whether entries have ``transport = "openssh"``."""
@@ -62,7 +62,7 @@ class Site:
         """Return a node for each of *entries*. A node connects when it runs its first command."""
         policy = Policy(connect_seconds=seconds)
         clusters = (ClusterEntry("lab", True, entries, policy),)
-        inventory = Inventory(self.folder / "hosts.toml", clusters, (), gateways, self.known_hosts)
+        inventory = Inventory(self.directory / "hosts.toml", clusters, (), gateways, self.known_hosts)
         options.setdefault("passphrase", lambda _path: None)
         if self.by_system_ssh:
             sudo = bool(options.get("sudo", True))

@@ -41,12 +41,12 @@ class Cluster(World):
 
     def leaves(self, name: str) -> None:
         """Make the node a standalone node."""
-        self.alone.add(name)
+        self.standalone_nodes.add(name)
         self[name].corosync = "absent"
 
     def joins(self, name: str) -> None:
         """Make the node a cluster member again."""
-        self.alone.remove(name)
+        self.standalone_nodes.remove(name)
         self[name].corosync = "running"
 
     def address(self, name: str) -> str:
@@ -64,7 +64,7 @@ class Cluster(World):
         if node.pmxcfs != "running":
             return 1, "", "no such directory"
         keys = {
-            member.name: HOST_KEYS[self.vouched.get((node.name, member.name), member.name)] for member in self.inside
+            member.name: HOST_KEYS[self.vouched.get((node.name, member.name), member.name)] for member in self.nodelist
         }
         return 0, "".join(f"{name} {key.get_name()} {key.get_base64()}\n" for name, key in keys.items()), ""
 

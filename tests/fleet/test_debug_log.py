@@ -196,9 +196,9 @@ LocalNode("pve01").run(("true",), timeout=10)
 
 def stderr_of(site: Site, program: str, *arguments: str) -> list[str]:
     """Run a command line against one SSH server, and return the lines of its standard error."""
-    hosts = site.folder / "hosts.toml"
+    hosts = site.directory / "hosts.toml"
     hosts.write_text(f'[clusters.lab.nodes.pve01]\naddress = "{site.server().endpoint}"\nidentity = "id"\n')
-    environment = os.environ | {"PVEFLEET_HOSTS": str(hosts), "PVEFLEET_STATE": str(site.folder / "state")}
+    environment = os.environ | {"PVEFLEET_HOSTS": str(hosts), "PVEFLEET_STATE": str(site.directory / "state")}
     start = (sys.executable, "-m", program) if program == "pvefleet" else (Path(sys.executable).with_name(program),)
     result = subprocess.run(
         (*start, *arguments), cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANGS, check=False

@@ -33,11 +33,11 @@ needs_ssh = pytest.mark.skipif(shutil.which("ssh") is None, reason="ssh is not i
 def hosts(site: Site, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the path of a hosts.toml that does not exist yet. No host key is pinned."""
     site.known_hosts.unlink()
-    monkeypatch.setenv("HOME", str(site.folder))
-    monkeypatch.setenv("PATH", path_with_own_ssh(site.folder / "config.ssh"))
-    (site.folder / "config.ssh").write_text(isolated_defaults(site.folder))
+    monkeypatch.setenv("HOME", str(site.directory))
+    monkeypatch.setenv("PATH", path_with_own_ssh(site.directory / "config.ssh"))
+    (site.directory / "config.ssh").write_text(isolated_defaults(site.directory))
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
-    return site.folder / "config/hosts.toml"
+    return site.directory / "config/hosts.toml"
 
 
 def run_discover(site: Site, hosts: Path, address: object, **options: object) -> DiscoveryReport:
@@ -50,7 +50,7 @@ def run_discover(site: Site, hosts: Path, address: object, **options: object) ->
         "plan": False,
         "yes": True,
     }
-    environment = Environment({"PVEFLEET_HOSTS": str(hosts), "HOME": str(site.folder)}, False)
+    environment = Environment({"PVEFLEET_HOSTS": str(hosts), "HOME": str(site.directory)}, False)
     return discover(empty_fleet(environment), str(address), **{**defaults, "as_json": True, **options})  # type: ignore[arg-type]
 
 
@@ -269,7 +269,7 @@ def test_discover_takes_address_jump_host_and_key_from_the_users_ssh_config(site
     settings = [f"Host jump\nHostName 127.0.0.1\nPort {bastion.endpoint.port}\nUser ops\nIdentityFile {site.identity}"]
     settings += [f"Host box\nHostName {cluster.address('pve01')}\nProxyJump jump\nIdentityFile ~/.ssh/none"]
     settings += [f"Host box\nIdentityFile {site.identity}"]
-    (site.folder / "config.ssh").write_text("\n".join(settings) + "\n")
+    (site.directory / "config.ssh").write_text("\n".join(settings) + "\n")
 
     run_discover(site, hosts, "box", identity="")
 
@@ -286,8 +286,8 @@ def test_discover_takes_address_jump_host_and_key_from_the_users_ssh_config(site
 
 
 def test_discover_writes_no_identity_setting_for_a_default_ssh_key(site: Site, hosts: Path) -> None:
-    (site.folder / ".ssh").mkdir()
-    site.identity.rename(site.folder / ".ssh/id_ecdsa")
+    (site.directory / ".ssh").mkdir()
+    site.identity.rename(site.directory / ".ssh/id_ecdsa")
 
     run_discover(site, hosts, Cluster(site).first.endpoint, identity="")
 

@@ -30,13 +30,13 @@ def run_node_ssh(
     site: Site, hosts: str, *arguments: str, programs: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
     """Run ``node.ssh`` with *hosts* in hosts.toml. If the directory *programs* is given, it replaces the PATH."""
-    file = site.folder / "hosts.toml"
+    file = site.directory / "hosts.toml"
     file.write_text(f'clusters.lab.identity = "id"\n{hosts}')
     path = str(programs or os.environ["PATH"])
     return subprocess.run(
         [sys.executable, "-m", "pvefleet", "-t", "3", "node.ssh", *arguments],
         cwd=ROOT,
-        env={"PATH": path, "HOME": str(site.folder), "PVEFLEET_HOSTS": str(file)},
+        env={"PATH": path, "HOME": str(site.directory), "PVEFLEET_HOSTS": str(file)},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -89,7 +89,7 @@ def test_node_ssh_connects_through_a_peer_if_no_address_is_directly_reachable(si
 @pytest.fixture
 def recorder(site: Site) -> Path:
     """Return a directory with a fake ``ssh`` that prints one argument per line and exits with 9."""
-    directory = site.folder / "bin"
+    directory = site.directory / "bin"
     directory.mkdir()
     (directory / "ssh").write_text("#!/bin/sh\nprintf '%s\\n' \"$@\"\nexit 9\n")
     (directory / "ssh").chmod(0o755)

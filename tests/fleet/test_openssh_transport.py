@@ -38,13 +38,13 @@ INNER = Endpoint("127.0.0.9", 22)
 @pytest.fixture(autouse=True)
 def configure(site: Site, monkeypatch: pytest.MonkeyPatch) -> Configure:
     """Return a function that writes the user's ssh configuration."""
-    config = site.folder / "config"
+    config = site.directory / "config"
     site.openssh = True
     monkeypatch.setenv("PATH", path_with_own_ssh(config))
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
 
     def write(text: str) -> None:
-        config.write_text(text + isolated_defaults(site.folder))
+        config.write_text(text + isolated_defaults(site.directory))
 
     write("")
     return write
@@ -69,7 +69,7 @@ def jump_config(site: Site, jump_host: Endpoint) -> str:
 
 def test_hosts_toml_overrides_only_the_ssh_config_values_that_it_sets(site: Site, configure: Configure) -> None:
     configure("Host a b\nHostName 127.0.0.5\nPort 2200\nUser ops\nHost c\nProxyCommand false\n")
-    file = site.folder / "hosts.toml"
+    file = site.directory / "hosts.toml"
     file.write_text(
         '[clusters.lab]\ntransport = "openssh"\nnodes.a.address = "a"\nnodes.b = { address = "b:22", user = "root" }\n'
         'nodes.c.address = "c"\nnodes.d = { address = "a:23", transport = "fabric" }\n'
@@ -102,7 +102,7 @@ def test_hosts_toml_overrides_only_the_ssh_config_values_that_it_sets(site: Site
 def test_no_ssh_config_setting_makes_ssh_accept_a_host_key_that_is_not_pinned(
     site: Site, configure: Configure, setting: str
 ) -> None:
-    trusted = site.folder / "trusted"
+    trusted = site.directory / "trusted"
     trusted.write_text(key_line("*", "pve02") + "\n")
     configure(setting.format(trusted=trusted))
     server = site.server("pve02")
@@ -116,17 +116,17 @@ def test_openssh_transport_refuses_a_revoked_host_key(site: Site) -> None:
 
 
 def test_ssh_config_settings_for_interactive_sessions_do_not_affect_commands(site: Site, configure: Configure) -> None:
-    touched = site.folder / "touched"
+    touched = site.directory / "touched"
     configure(
         f"RemoteCommand echo tmux\nRequestTTY force\nPermitLocalCommand yes\nLocalCommand touch {touched}\n"
         "RemoteForward 9 127.0.0.1:9\nExitOnForwardFailure yes\nLogLevel QUIET\nControlMaster auto\nControlPersist 5\n"
-        f"ControlPath {site.folder}/master\nForkAfterAuthentication yes\nStdinNull yes\nFingerprintHash md5\n"
+        f"ControlPath {site.directory}/master\nForkAfterAuthentication yes\nStdinNull yes\nFingerprintHash md5\n"
     )
     result = site.node(site.server()).run(("sh", "-c", "cat; echo error >&2"), timeout=5, stdin=b"a\n~.\n")
 
     assert result == CommandResult(0, b"a\n~.\n", b"error\n")
     assert not touched.exists()
-    assert not (site.folder / "master").exists()
+    assert not (site.directory / "master").exists()
 
 
 @pytest.mark.parametrize("command", ["false", "no-such-program", "sleep 30", "sh -c 'echo Connection timed out >&2'"])
@@ -186,8 +186,8 @@ def test_missing_or_hung_ssh_agent_is_reported_as_a_local_key_problem(site: Site
 
 def test_offered_public_keys_include_a_pub_file_named_in_the_ssh_config(site: Site, configure: Configure) -> None:
     key = paramiko.ECDSAKey.generate()
-    (site.folder / "vault.pub").write_text(f"{key.get_name()} {key.get_base64()} comment\n")
-    configure(f"IdentityFile {site.folder}/vault.pub\nIdentitiesOnly yes")
+    (site.directory / "vault.pub").write_text(f"{key.get_name()} {key.get_base64()} comment\n")
+    configure(f"IdentityFile {site.directory}/vault.pub\nIdentitiesOnly yes")
     entry = replace(site.entry("pve01", INNER), identity=None, openssh=SshDestination("pve01"))
 
     assert offered_public_keys(entry) == (f"{key.get_name()} {key.get_base64()}",)
@@ -196,7 +196,7 @@ def test_offered_public_keys_include_a_pub_file_named_in_the_ssh_config(site: Si
 def test_openssh_command_waits_until_the_server_allows_another_session(site: Site) -> None:
     server = site.server()
     node = site.node(server)
-    started = site.folder / "started"
+    started = site.directory / "started"
     first = threading.Thread(target=lambda: node.run(("sh", "-c", f"touch {started}; sleep 2"), timeout=10))
     first.start()
     assert wait_until(started.exists)
@@ -228,11 +228,11 @@ def test_hung_ssh_control_master_is_replaced_and_the_pending_command_is_not_run(
     os.kill(pid, signal.SIGSTOP)
 
     with pytest.raises(Unreachable, match="ssh process for pve01 on this host stopped responding"):
-        node.run(("touch", str(site.folder / "ran")), timeout=60)
+        node.run(("touch", str(site.directory / "ran")), timeout=60)
 
     assert node.run(("echo", "back"), timeout=5).stdout == b"back\n"
     assert wait_until(lambda: has_exited(pid))
-    assert not (site.folder / "ran").exists()
+    assert not (site.directory / "ran").exists()
 
 
 _CONNECT_AND_WAIT = """\
@@ -249,7 +249,7 @@ sys.stdin.read()
 
 
 def test_ssh_control_master_and_its_directory_disappear_after_pvefleet_is_killed(site: Site) -> None:
-    hosts = site.folder / "hosts.toml"
+    hosts = site.directory / "hosts.toml"
     hosts.write_text(
         f'[clusters.lab]\ntransport = "openssh"\nidentity = "id"\nnodes.pve01.address = "{site.server().endpoint}"\n'
     )

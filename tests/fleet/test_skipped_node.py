@@ -24,7 +24,7 @@ def test_unresponsive_node_that_was_removed_is_skipped_and_keeps_its_last_error(
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
-    world.alone.add("pve03")
+    world.standalone_nodes.add("pve03")
 
     filtered = skip_removed_nodes(make_fleet(world), ("pve02", "pve03"), world.facts())
 
@@ -36,7 +36,7 @@ def test_unresponsive_node_that_was_removed_is_skipped_and_keeps_its_last_error(
 def test_node_that_is_still_a_member_or_still_responds_is_not_skipped() -> None:
     world = World(3)
     world.kill("pve03")
-    world.newcomer("pve04")
+    world.add_standalone_node("pve04")
     before = make_fleet(world)
 
     assert skip_removed_nodes(before, ("pve03", "pve04"), world.facts()) is before

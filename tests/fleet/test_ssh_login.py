@@ -102,7 +102,7 @@ class TestHostKeys:
 def test_default_transport_ignores_the_users_ssh_and_fabric_configuration(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    home = site.folder / "home"
+    home = site.directory / "home"
     (home / ".ssh").mkdir(parents=True)
     (home / ".ssh/config").write_text("Host *\n  User nobody\n  HostName 127.0.0.2\n  ProxyCommand false\n")
     (home / ".fabric.yaml").write_text("run:\n  pty: true\n  dry: true\ngateway: nowhere\nuser: nobody\n")

@@ -202,7 +202,7 @@ class TestGateway:
         bastion = site.server("bastion", forwards={("10.0.1.1", 22): server.endpoint})
         entry = site.entry("pve01", Endpoint("10.0.1.1", 22), gateway="bastion")
         gateways = (self.gateway(site, bastion.endpoint),)
-        inventory = Inventory(site.folder / "hosts.toml", (), (), gateways, site.known_hosts)
+        inventory = Inventory(site.directory / "hosts.toml", (), (), gateways, site.known_hosts)
         key = fetch_node_host_key(entry, inventory, passphrase=lambda _path: None)
         assert key.base64 == HOST_KEYS["pve01"].get_base64()
         assert (server.logins, bastion.logins) == (0, 1)
@@ -322,7 +322,7 @@ class TestConnectTimeout:
 
     def test_process_exits_promptly_and_quietly_after_a_login_to_a_frozen_node_times_out(self, site: Site) -> None:
         entry = site.entry("pve01", site.server(greeting="silent").endpoint)
-        hosts = site.folder / "hosts.toml"
+        hosts = site.directory / "hosts.toml"
         hosts.write_text(
             f'[clusters.lab]\nidentity = "{site.identity}"\npolicy.connect_seconds = 0.5\n'
             f'nodes.pve01.address = "{entry.endpoint}"\n'

@@ -29,7 +29,7 @@ def trust_with_rsa_pin(site: Site, server: SshServer, pinned: paramiko.PKey) -> 
     pin = f"pve01 ssh-rsa {pinned.get_base64()}\n"
     site.known_hosts.write_text(pin)
     entry = site.entry("pve01", server.endpoint)
-    inventory = Inventory(site.folder, (ClusterEntry("lab", True, (entry,), Policy()),), (), (), site.known_hosts)
+    inventory = Inventory(site.directory, (ClusterEntry("lab", True, (entry,), Policy()),), (), (), site.known_hosts)
     fleet = empty_fleet(Environment({}, interactive=False))
     fleet = replace(fleet, targets=(entry,), inventory=inventory)
 

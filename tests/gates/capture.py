@@ -48,7 +48,7 @@ class Scenario:
 
     def plan(self, stage: Stage) -> planning.Planned:
         """Plan the procedure, and accept the risks that would refuse it."""
-        facts = stage.process("planner").site().observe(self.procedure.reads)
+        facts = stage.process("planner").run_context().observe(self.procedure.reads)
         report = planning.plan(self.procedure, facts, ()).report
         risks = [
             Accept(finding.code, finding.subject, "part of the scenario")
@@ -144,7 +144,7 @@ def capture_gates(scenario: Scenario, directory: Path) -> Iterator[Gate]:
     steps = [step for lane in plan.lanes for step in lane.steps]
     if not any(part.gate for step in steps for _, part in _gated_parts(step)):
         return
-    context = replace(stage.process("operator").site(), read_secret=lambda _name: scenario.secret.encode())
+    context = replace(stage.process("operator").run_context(), read_secret=lambda _name: scenario.secret.encode())
     # A procedure from the journal cannot be planned again.
     with patch.object(runs, "_replan", return_value=plan):
         before, after = _capture(stage, partial(runs.start, plan, context, RUN, confirmed=plan.report.confirmation))
@@ -169,7 +169,7 @@ def _gated_parts(step: Step) -> Iterator[tuple[str, Step]]:
 
 def _undo(plan: planning.Planned, stage: Stage) -> dict[str, State]:
     """Undo the finished run, and return the state after each undo step."""
-    context = stage.process("operator").site()
+    context = stage.process("operator").run_context()
     (run,) = journal_copies.read_runs(context).runs
     epoch = last_epoch(run.entries) + 1
     return _capture(stage, partial(runs.undo, run, plan.procedure, context, epoch, list(context.nodes.values())))[1]

@@ -81,7 +81,7 @@ def shows_sign_of_life(state: State, node: str) -> None:
 
 
 def other_site_runs_guest(state: State, vmid: int) -> None:
-    state.world.other.come_back()
+    state.world.other.power_on_node()
     state.world.other.set_status("running", vmid)
 
 
@@ -130,7 +130,7 @@ def backup_is_running(state: State, node: str) -> None:
 
 
 def loses_quorum(state: State, node: str) -> None:
-    state.world[node].part = 1
+    state.world[node].partition = 1
 
 
 def loses_quorum_during_poll(state: State, node: str) -> None:
@@ -251,7 +251,7 @@ def watchdog_is_armed(state: State, node: str) -> None:
 
 def lrm_lost_its_lock(state: State, node: str) -> None:
     with _ha(state) as world:
-        world.ha.agents[node]["state"] = "lost_agent_lock"
+        world.ha.lrm_statuses[node]["state"] = "lost_agent_lock"
 
 
 def crm_is_dead(state: State) -> None:
@@ -301,7 +301,7 @@ def ha_resource_is_in_error(state: State, vmid: int) -> None:
 
 def ha_state_is_set(state: State, vmid: int, requested: str) -> None:
     kind = "ct" if _place(state, vmid)[1] == "lxc" else "vm"
-    state.world.obey(["ha-manager", "set", f"{kind}:{vmid}", "--state", requested])
+    state.world.apply_ha_manager(["ha-manager", "set", f"{kind}:{vmid}", "--state", requested])
 
 
 def ha_rules_are_edited(state: State) -> None:
@@ -333,7 +333,7 @@ def guest_runs_on(state: State, node: str, vmid: int) -> None:
     if _place(state, vmid)[1] == "lxc":
         state.world[node].containers[vmid] = "running"
     else:
-        state.world[node].ghosts.add(vmid)
+        state.world[node].unconfigured_vms.add(vmid)
 
 
 def guest_stops(state: State, vmid: int) -> None:

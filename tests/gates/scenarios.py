@@ -89,7 +89,7 @@ def _with_pinned_guest_on_updated_node(stage: Any) -> None:
     stage.world.vm(105, "pve03", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
     for name in ("lists", "mirror"):
         (stage.own("pve03") / "apt" / name).write_text("")
-    stage.mirror("pve03")
+    stage.update_world("pve03")
 
 
 def _with_ha_guest_on_dead_node(stage: Any) -> None:
@@ -141,7 +141,7 @@ def _with_unsupported_disk(stage: Any) -> None:
 
 
 def _with_incomplete_join(stage: Any) -> None:
-    stage.world.alone.discard("pve03")
+    stage.world.standalone_nodes.discard("pve03")
     stage.world.expected += 1
     stage.rewrite()
 

@@ -77,7 +77,7 @@ def test_a_guest_is_not_restored_if_its_node_shows_a_sign_of_life_during_the_run
             stage.proofs = (proof("pve02", suffices=False),)
 
     process = stage.process("operator", at_moment=withdraw_evidence)
-    report = runs.start(scenario.plan(stage), process.site(), RUN)
+    report = runs.start(scenario.plan(stage), process.run_context(), RUN)
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["aside/101"]
-    assert not [line for _, line in stage.asked if line.startswith("qmrestore")]
+    assert not [line for _, line in stage.commands_run if line.startswith("qmrestore")]

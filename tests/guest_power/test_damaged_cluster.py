@@ -41,7 +41,7 @@ def of(build: Callable[[Path], Stage], procedure: Procedure[Any]) -> Scenario:
 
 def restore(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
     stage = restore_stage.staged(folder)
-    return stage, lambda: stage.restores.restore("101")
+    return stage, lambda: stage.restore_world.restore("101")
 
 
 def migrate_through_ha(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
@@ -96,7 +96,7 @@ EXCEPTIONS = (("restore", hung_pmxcfs),)
 
 def outcome(stage: Stage, build: Callable[[], Procedure[Any]], *accepts: Accept) -> str:
     """Plan and run the command. Return why it was refused or has failed; empty after success."""
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
     try:
         procedure = build()
         planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
@@ -122,7 +122,7 @@ def test_damage_on_an_uninvolved_node_does_not_block_a_rescue(command: str, dama
 def test_a_rescue_command_names_its_guests_for_the_lease(command: str, tmp_path: Path) -> None:
     stage, build = COMMANDS[command](tmp_path)
     procedure = build()
-    planned = planning.plan(procedure, stage.process("one").site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), ())
 
     (vmid,) = procedure.rescued_guests(planned.premise)
 
@@ -166,10 +166,10 @@ def test_a_guest_that_runs_on_the_damaged_node_is_not_started_again(
 ) -> None:
     stage, build = COMMANDS[command](tmp_path)
     damage(stage.world)
-    stage.world[DAMAGED].ghosts.add(vmid)
+    stage.world[DAMAGED].unconfigured_vms.add(vmid)
 
     assert f"running on {DAMAGED}" in outcome(stage, build)
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 @pytest.mark.parametrize("command", ["start", "restore", "migrate"])
@@ -179,7 +179,7 @@ def test_the_nodes_with_pmxcfs_must_still_agree_on_the_owner(command: str, tmp_p
     stage.world["pve02"].overrides["vmlist"] = (0, '{\n"version": 1\n}\n', "")
 
     assert re.search("do not (all report the same|agree)", outcome(stage, build))
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 @pytest.mark.parametrize("command", ["start", "restore"])
@@ -229,7 +229,7 @@ def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path
     stage = restore_stage.staged(tmp_path)
     stage.world[node].overrides["zfs-datasets"] = TIMED_OUT
 
-    assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: stage.restores.restore("100", as_id=900))
+    assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: stage.restore_world.restore("100", as_id=900))
 
 
 @pytest.mark.slow
@@ -238,9 +238,9 @@ def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path)
     stage.world["pve02"].pmxcfs = "stopped"
     replica = stage.data("pve02")
 
-    assert outcome(stage, lambda: stage.restores.restore("100")) == ""
+    assert outcome(stage, lambda: stage.restore_world.restore("100")) == ""
     assert stage.data("pve02") == replica
-    assert "disable" in (stage.restores.cfg or "")
+    assert "disable" in (stage.restore_world.cfg or "")
 
 
 def test_a_migration_to_any_node_does_not_silently_avoid_an_unread_replica(tmp_path: Path) -> None:

@@ -39,17 +39,17 @@ RUN = "20261121-032104-0001"
 
 
 def plan(stage: DrainStage, procedure: ChangePower, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
 
 
 def run(process: Process, procedure: ChangePower) -> RunReport:
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), RUN)
+    return runs.start(planned, process.run_context(), RUN)
 
 
 def commands(stage: DrainStage) -> list[str]:
-    return [line for _, line in stage.asked]
+    return [line for _, line in stage.commands_run]
 
 
 def running(stage: DrainStage) -> list[int]:
@@ -117,7 +117,7 @@ def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp
         "qm shutdown 101 --timeout 300",
     ]
 
-    site = stage.process("two").site()
+    site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
     assert runs.undo(known, procedure, site, 2, list(site.nodes.values())).state is RunState.UNDONE
     assert commands(stage)[4:6] == ["qm start 101", "pct start 102"]
@@ -134,7 +134,7 @@ def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_pat
 
     assert failures(report) == {"start/101": "task qmstart failed: bridge 'vmbr9' does not exist; no such bridge"}
     assert (report.exit_code, running(stage)) == (ExitCode.NEEDS_HANDS, [100, 102, 103])
-    assert not journal_copies.read_runs(stage.process("leases").site()).leases
+    assert not journal_copies.read_runs(stage.process("leases").run_context()).leases
 
 
 def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
@@ -215,7 +215,7 @@ def ssh_down(stage: DrainStage) -> None:
 
 def split(stage: DrainStage) -> None:
     for part, node in enumerate(stage.world.nodes.values()):
-        node.part = part
+        node.partition = part
 
 
 def stale_lock(stage: DrainStage) -> None:
@@ -249,8 +249,20 @@ OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str
     (stopped_guests, split, StartGuests("100"), "GST-E-0041", "cluster.status"),
     (guests, lose_quorum, RebootGuests("100"), "GST-E-0041", "cluster.expected 1"),
     (guests, lambda stage: lose_quorum(stage, "pve02"), StopGuests("103"), "GST-E-0041", "cluster.expected 1"),
-    (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StartGuests("100"), "GST-E-0042", "list 100"),
-    (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StopGuests("100"), "GST-E-0042", "list 100"),
+    (
+        stopped_guests,
+        lambda stage: stage.world["pve03"].unconfigured_vms.add(100),
+        StartGuests("100"),
+        "GST-E-0042",
+        "list 100",
+    ),
+    (
+        stopped_guests,
+        lambda stage: stage.world["pve03"].unconfigured_vms.add(100),
+        StopGuests("100"),
+        "GST-E-0042",
+        "list 100",
+    ),
     (stopped_guests, ssh_down, StartGuests("100"), "GST-W-0043", "node.evidence pve03"),
     (guests, stale_lock, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
     (guests, stale_lock_and_dead_node, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
@@ -306,7 +318,7 @@ def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_ru
     stage.world.kill("pve03")
     if has_run_here:
         add_task(stage.world["pve01"], "qmstop", 100, "OK")
-    facts = stage.process("plan").site().observe(StartGuests.reads)
+    facts = stage.process("plan").run_context().observe(StartGuests.reads)
     record = LastSeen("pve03", NOW - 60, "", (LastGuest(100, "web", "running", ()),))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", (record,)))
 
@@ -344,7 +356,7 @@ def test_a_hibernated_vm_is_started_in_spite_of_its_lock(procedure: ChangePower,
 
 def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_path: Path) -> None:
     stage = stopped_guests(tmp_path)
-    stage.later(10.0, lambda: stage.world["pve03"].ghosts.add(100))
+    stage.call_later(10.0, lambda: stage.world["pve03"].unconfigured_vms.add(100))
 
     assert failures(run(stage.process("one"), StartGuests("100,101"))) == {"start/100": "VM 100 is running on pve03"}
     assert commands(stage) == ["qm start 101"]
@@ -352,7 +364,7 @@ def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_
 
 def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -> None:
     stage = guests(tmp_path)
-    stage.later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
+    stage.call_later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
 
     report = run(stage.process("one"), ShutDownGuests("101,103"))
 

@@ -20,12 +20,12 @@ from tests.support.world import NOW
 
 
 def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def run_task(stage: DrainStage, kind: str, vmid: int, *, age: int = 300) -> str:
     """Add a running task, and return the command that ends it."""
-    node = stage.places[vmid]
+    node = stage.owners[vmid]
     upid = f"UPID:{node}:00000BAD:00001234:{int(NOW) - age:08X}:{kind}:{vmid}:root@pam:"
     stage.cluster.tasks[node] = [upid]
     return f"pvesh delete /nodes/{node}/tasks/{upid}"
@@ -46,7 +46,7 @@ def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
     build: Any, kind: str, procedure: Any, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)
-    node, end = stage.places[int(procedure.guests)], run_task(stage, kind, int(procedure.guests))
+    node, end = stage.owners[int(procedure.guests)], run_task(stage, kind, int(procedure.guests))
 
     report = plan(stage, procedure)
 
@@ -110,7 +110,7 @@ def test_a_lock_timeout_during_the_run_names_the_task_that_holds_the_lock_file(t
     error = "can't lock file '/var/lock/qemu-server/lock-100.conf' - got timeout"
     add_task(stage.world["pve01"], "qmstart", 100, error)
     (stage.root / "shims" / "qm").write_text(f'#!/bin/sh\necho "{error}" >&2\nexit 255\n')
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 

@@ -285,7 +285,7 @@ def test_failover_with_was_running_starts_only_the_guests_that_were_running(
 ) -> None:
     wish = replace(failover.FAILOVER.wish, guests="100,101", start=StartPolicy.WAS_RUNNING)
     procedure = replace(failover.FAILOVER, wish=wish)
-    facts = failover.staged(tmp_path / "stage").process("one").site().observe(procedure.reads)
+    facts = failover.staged(tmp_path / "stage").process("one").run_context().observe(procedure.reads)
     summaries = tuple(map(parse_summary, black_box(tmp_path / "box", records).splitlines()))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", summaries))
 

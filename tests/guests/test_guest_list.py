@@ -154,7 +154,7 @@ def test_guest_list_is_limited_to_the_nodes_given_on_the_command_line() -> None:
 
 def test_a_node_selector_accepts_both_the_cluster_name_and_the_inventory_name_of_a_node() -> None:
     world = sample_world()
-    facts = world.listing()
+    facts = world.guest_facts()
     renamed = replace(facts, nodes=tuple(replace(node, name=f"my-{node.name}") for node in facts.nodes))
 
     report = guest_list(renamed, parse("@node-pve01,@node-my-pve02"))
@@ -173,7 +173,7 @@ def test_the_cost_of_guest_list_grows_linearly_with_the_number_of_guests() -> No
         world = GuestWorld(16)
         for number in range(guests):
             world.vm(100 + number, f"pve{number % 16 + 1:02d}", config)
-        poll = world.look(GUEST_CONFIGS, GUESTS)
+        poll = world.poll(GUEST_CONFIGS, GUESTS)
         guest_configs._parsed.cache_clear()
 
         def read() -> None:

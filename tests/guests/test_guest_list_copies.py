@@ -10,7 +10,7 @@ from tests.support.guest_world import Copy, GuestWorld
 
 def isolate_pve03(world: GuestWorld) -> Copy:
     """Isolate pve03 with its own copy of /etc/pve, and return that copy."""
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
     own = Copy(dict(world.shared.confs))
     world.own["pve03"] = own
     return own
@@ -49,7 +49,7 @@ def test_a_guest_running_on_a_node_that_does_not_own_its_configuration_is_critic
     """The configuration was moved while pve02 was isolated. The new owner may or may not have started the guest."""
     world = GuestWorld(3)
     world.vm(100, "pve03")
-    world["pve02"].ghosts.add(100)
+    world["pve02"].unconfigured_vms.add(100)
 
     assert [(finding.code, finding.message) for finding in listed(world).findings] == [
         ("GST-E-0012", "guest 100 is running on pve02, but its configuration is on pve03")
@@ -61,7 +61,7 @@ def test_a_guest_running_on_a_node_that_does_not_own_its_configuration_is_critic
 
 def test_guest_list_reports_a_running_guest_that_has_no_configuration_on_any_node() -> None:
     world = GuestWorld(3)
-    world["pve02"].ghosts.add(122)
+    world["pve02"].unconfigured_vms.add(122)
 
     assert [finding.message for finding in listed(world).findings] == [
         "guest 122 is running on pve02, but its configuration does not exist on any node"
@@ -71,7 +71,7 @@ def test_guest_list_reports_a_running_guest_that_has_no_configuration_on_any_nod
 def test_a_migrating_guest_that_runs_on_source_and_target_produces_no_finding() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve03", status="running")
-    world["pve02"].ghosts.add(100)
+    world["pve02"].unconfigured_vms.add(100)
     world.task("pve03", "qmigrate", 100)
 
     assert codes(listed(world)) == []

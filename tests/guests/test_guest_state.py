@@ -149,7 +149,7 @@ def test_verification_does_not_pass_while_the_guest_has_a_process_on_another_nod
     status: str, promise: GuestPromise
 ) -> None:
     world = with_vm(status)
-    world["pve03"].ghosts.add(100)
+    world["pve03"].unconfigured_vms.add(100)
 
     verdict = verify(world, promise)
 
@@ -229,8 +229,8 @@ class Verify(Procedure[GuestPromise]):
 def run(directory: Path, world: HaWorld, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
     stage = Stage(directory, world, lambda *_: None)
     for seconds, event in events:
-        stage.later(seconds, event)
-    site = stage.process("one").site()
+        stage.call_later(seconds, event)
+    site = stage.process("one").run_context()
     return stage, runs.start(planning.plan(Verify(), site.observe(Verify.reads), ()), site, "20261121-032104-0001")
 
 
@@ -262,7 +262,7 @@ def test_the_verification_step_fails_and_releases_the_lease_when_ha_sets_the_err
     assert report.exit_code is ExitCode.NEEDS_HANDS
     assert "HA state: error" in report.steps[-1].why
     assert stage.now - NOW < guest_state.TIMEOUT
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
 def test_the_verification_step_times_out_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:

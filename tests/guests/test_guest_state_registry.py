@@ -100,7 +100,7 @@ class Scenario:
 
             def effects_and_move(_stage: Stage, node: str, argv: list[str]) -> None:
                 effects(stage, node, argv)
-                stage.later(10.0, lambda: ha_moves(stage, self.vmid, self.ha_moves_to))
+                stage.call_later(10.0, lambda: ha_moves(stage, self.vmid, self.ha_moves_to))
 
             stage.effects = effects_and_move
         return stage
@@ -118,7 +118,7 @@ def disarmed_and_restarting(directory: Path) -> Stage:
 
     def effects_and_start(_stage: Stage, node: str, argv: list[str]) -> None:
         effects(stage, node, argv)
-        stage.later(26.0, lambda: set_status(stage, 100, "running"))
+        stage.call_later(26.0, lambda: set_status(stage, 100, "running"))
 
     stage.effects = effects_and_start
     return stage
@@ -184,7 +184,7 @@ def ha_moves(stage: Stage, vmid: int, target: str) -> None:
 
 
 def guest_commands(stage: Stage) -> int:
-    return sum(bool(re.search(r"\b(qm|pct|ha-manager)\b", line)) for _, line in stage.asked)
+    return sum(bool(re.search(r"\b(qm|pct|ha-manager)\b", line)) for _, line in stage.commands_run)
 
 
 def before_each_poll(process: Process, action: Callable[[], None]) -> Process:

@@ -39,7 +39,7 @@ def add_imports_everywhere(stage: Stage) -> None:
 def plan(stage: Stage, command: str) -> planning.Planned:
     procedure = CASES[command].procedure
     accepts = [Accept("SNT-W-0016", "100", "not needed")] if command == "snapshot.rollback" else []
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts)
 
 
 @pytest.mark.parametrize("command", [*GATED, "node.drain", "node.undrain", "node.reboot", "cluster.start"])
@@ -66,6 +66,6 @@ def test_the_gate_refuses_a_storage_import_that_appears_after_planning(tmp_path:
             add_imports_everywhere(stage)
 
     process.at_moment = import_after_start
-    report = runs.start(plan(stage, command), process.site(), "20261121-032104-0009")
+    report = runs.start(plan(stage, command), process.run_context(), "20261121-032104-0009")
 
     assert any(step.phase == "refused" and "pkill -9" in step.why for step in report.steps), report.steps

@@ -238,7 +238,7 @@ def test_what_if_reports_a_container_as_down_when_ha_cannot_migrate_it() -> None
 
 
 def test_a_recording_without_the_newer_sources_replays_with_unknown_answers() -> None:
-    poll = make_world(CASES["VM hookscript missing"], under_ha=True).look(*drill.DRILL_SECTIONS)
+    poll = make_world(CASES["VM hookscript missing"], under_ha=True).poll(*drill.DRILL_SECTIONS)
     for outcome in poll.outcomes:
         assert outcome.value is not None
         for source in ("room-qemu", "room-files", "room-host-paths"):

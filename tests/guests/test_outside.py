@@ -46,13 +46,13 @@ def add_own_guest(
 
 
 def not_yet_joined(world: GuestWorld) -> str:
-    world.newcomer("pve04")
+    world.add_standalone_node("pve04")
     return "pve04"
 
 
 def removed(world: GuestWorld) -> str:
     """Add a node that was removed from the nodelist and has rebooted with its old cluster configuration."""
-    world.newcomer("pve04").corosync = "stopped"
+    world.add_standalone_node("pve04").corosync = "stopped"
     old = world._conf(2).replace("name: pve03", "name: pve04")
     for source in ("conf-local", "conf-cluster"):
         world["pve04"].overrides[source] = (0, old, "")
@@ -118,7 +118,7 @@ def test_a_guest_on_a_non_member_node_is_listed_apart_from_the_cluster_guest_wit
 
 def test_an_isolated_member_that_still_runs_its_reassigned_guest_is_critical() -> None:
     world = cluster()
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
     world.own["pve03"] = Copy(dict(world.shared.confs))
     world.shared.confs[("pve01", "qemu", 105)] = world.shared.confs.pop(("pve03", "qemu", 105))
     world["pve01"].vms[105] = "running"
@@ -154,7 +154,7 @@ def test_a_reassigned_guest_that_still_runs_on_a_removed_node_is_critical() -> N
     world = cluster()
     removed(world)
     world.own["pve04"] = Copy()
-    world["pve04"].ghosts.add(100)
+    world["pve04"].unconfigured_vms.add(100)
 
     assert ("GST-E-0002", "100") in codes(listed(world))
 
@@ -165,8 +165,8 @@ def test_cluster_guests_of_a_reinstalled_node_are_listed_but_not_selected_for_sn
     add_own_guest(world, "pve03", 101)
 
     report = listed(world)
-    selected = selection.select_guests(world.listing(), "@all", ())
-    findings = list(snapshot_guests.selection_findings(world.listing(), selected))
+    selected = selection.select_guests(world.guest_facts(), "@all", ())
+    findings = list(snapshot_guests.selection_findings(world.guest_facts(), selected))
 
     assert [(guest.vmid, guest.node, guest.state) for guest in report.guests] == [
         (100, "pve01", GuestState.RUNNING),
@@ -199,7 +199,7 @@ def test_a_selector_matches_the_guests_of_a_non_member_node_only_if_that_node_is
     world = cluster()
     not_yet_joined(world)
     add_own_guest(world, "pve04", 100)
-    facts = world.listing()
+    facts = world.guest_facts()
 
     everywhere = selection.select_guests(facts, "100", ())
     on_pve04 = selection.select_guests(facts, "100", ("pve04",))
@@ -217,7 +217,7 @@ def test_selecting_a_vmid_that_only_a_non_member_node_has_fails_with_a_hint_to_n
     add_own_guest(world, "pve04", 150)
 
     with pytest.raises(SelectorError, match="pve04") as refused:
-        selection.select_guests(world.listing(), "150", ())
+        selection.select_guests(world.guest_facts(), "150", ())
 
     assert "-H pve04" in refused.value.hint
     assert [guest.vmid for guest in listed(world, "150").outside] == [150]
@@ -226,7 +226,7 @@ def test_selecting_a_vmid_that_only_a_non_member_node_has_fails_with_a_hint_to_n
 def test_standalone_nodes_with_the_same_vmid_have_their_guests_listed_separately() -> None:
     world = GuestWorld(0)
     for name, vmid in (("pve01", 100), ("pve02", 100), ("pve03", 103)):
-        world.newcomer(name)
+        world.add_standalone_node(name)
         add_own_guest(world, name, vmid)
 
     report = listed(world)
@@ -242,7 +242,7 @@ def test_status_marks_the_guests_of_a_non_member_node_and_keeps_every_cluster_gu
     set_up_anew(world)
     add_own_guest(world, "pve03", 100)
 
-    rows = guest_rows(world.listing())
+    rows = guest_rows(world.guest_facts())
 
     assert [(row.vmid, row.node, row.state, row.outside) for row in rows] == [
         (100, "pve01", GuestState.RUNNING, None),
@@ -257,7 +257,7 @@ def test_volumes_on_a_non_member_node_are_not_reported_as_orphans_of_the_cluster
     add_own_guest(world, "pve04", 150)
     world.pools.snapshot("vm-150-disk-0", "before", 60.0, "pve04")
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    facts = world.listing(*sections)
+    facts = world.guest_facts(*sections)
 
     assert [orphan.vmid for orphan in find_orphans(facts, parse("@all")).orphans] == [150], (
         "without the filter, the volume is an orphan"

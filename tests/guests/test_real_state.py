@@ -45,7 +45,7 @@ def test_status_names_the_storage_of_a_paused_or_frozen_vm_and_quotes_a_failed_s
 
 
 def test_guest_list_reports_only_selected_guests_and_a_paused_vm_still_matches_running() -> None:
-    facts = captured("faults.json").listing(MACHINE_STATES)
+    facts = captured("faults.json").guest_facts(MACHINE_STATES)
 
     report = guest_list(facts, parse("@running,-111"))
 
@@ -54,7 +54,7 @@ def test_guest_list_reports_only_selected_guests_and_a_paused_vm_still_matches_r
 
 
 def test_an_unresponsive_qemu_is_a_warning_but_a_busy_qmp_socket_is_not() -> None:
-    facts = captured("busy-and-wedged.json").listing(MACHINE_STATES)
+    facts = captured("busy-and-wedged.json").guest_facts(MACHINE_STATES)
 
     wedged, busy = guest_list(facts, parse("100,101")), guest_list(facts, parse("112"))
 

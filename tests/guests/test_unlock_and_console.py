@@ -45,7 +45,7 @@ def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     world.vm(100, "pve01", f"lock: {lock}\n")
     if dead:
         world.kill(dead)
-    facts = staged(tmp_path, world).process("plan").site().observe(procedure.reads)
+    facts = staged(tmp_path, world).process("plan").run_context().observe(procedure.reads)
 
     report = planning.plan(procedure, facts, ()).report
 
@@ -57,7 +57,7 @@ def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(t
     world.vm(100, "pve01", "lock: clone\n")
     world.vm(101, "pve02")
     world.task("pve02", "qmclone", 101)
-    facts = staged(tmp_path, world).process("plan").site().observe(RemoveLock.reads)
+    facts = staged(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
 
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
@@ -65,7 +65,7 @@ def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(t
 def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_path: Path) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", "lock: migrate\n")
-    site = staged(tmp_path, world).process("one").site()
+    site = staged(tmp_path, world).process("one").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
     world.kill("pve03")
 
@@ -97,7 +97,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
         candidate for candidate in list_guests(fleet_of(world), "@all").findings if candidate.code == "GST-W-0004"
     )
     procedure = RemoveLock("100")
-    site = staged(tmp_path, world).process("one").site()
+    site = staged(tmp_path, world).process("one").run_context()
 
     plan = planning.plan(procedure, site.observe(procedure.reads), ())
 
@@ -112,7 +112,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
 def console(directory: Path, vmid: str, options: str = "") -> Console:
     stage = guests(directory)
     stage.cluster.shared.confs["pve01", "qemu", 100] += options
-    facts = stage.process("plan").site().observe(frozenset({GUESTS, GUEST_CONFIGS}))
+    facts = stage.process("plan").run_context().observe(frozenset({GUESTS, GUEST_CONFIGS}))
     return console_of(select_single_guest(facts, vmid))
 
 

@@ -32,19 +32,19 @@ NO_BRIDGE = "bridge 'vmbr9' does not exist"
 
 
 def plan(stage: Stage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def run(process: Process, procedure: Any, run_id: str = RUN) -> RunReport:
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), run_id)
+    return runs.start(planned, process.run_context(), run_id)
 
 
 def failure(stage: Stage, report: RunReport) -> str:
     """Return why the run failed, after checking its exit code and that it has released the lease."""
     assert report.exit_code is ExitCode.NEEDS_HANDS, report.steps
-    assert not journal_copies.read_runs(stage.process("leases").site()).leases
+    assert not journal_copies.read_runs(stage.process("leases").run_context()).leases
     return "; ".join(step.why for step in report.steps if step.phase == "stuck")
 
 
@@ -53,7 +53,7 @@ def when(stage: Stage, condition: Callable[[], object], event: Callable[[], None
     if condition():
         event()
     else:
-        stage.later(0.05, lambda: when(stage, condition, event))
+        stage.call_later(0.05, lambda: when(stage, condition, event))
 
 
 def crash(stage: Stage, node: str, vmid: int) -> None:
@@ -95,7 +95,7 @@ def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_mi
         if vmid == 102:
             seconds, arrival = stage._due.pop()
             stage._due.append((seconds + 60, arrival))
-            stage.later(30.0, lambda: crash(stage, "pve01", 100))
+            stage.call_later(30.0, lambda: crash(stage, "pve01", 100))
 
     stage.migrate = slow_container  # type: ignore[method-assign]
 
@@ -113,7 +113,7 @@ def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path
     stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
 
     assert run(stage.process("one"), Migrate("pve01", "102")).state is RunState.DONE
-    assert ("pve02", "pct migrate 102 pve01 --restart 1 --timeout 600") in stage.asked
+    assert ("pve02", "pct migrate 102 pve01 --restart 1 --timeout 600") in stage.commands_run
 
 
 def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_skipped(tmp_path: Path) -> None:
@@ -132,7 +132,7 @@ def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_ski
 
     report = run(stage.process("one"), Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),)))
 
-    node = stage.places[101]
+    node = stage.owners[101]
     assert failure(stage, report) == f"CT 101 is stopped on {node}, expected running on {node}"
 
 
@@ -181,14 +181,14 @@ def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_b
 def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     service = services(stage)["vm:100"]
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.asked else None)
+    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         run(process, MigrateGuest("100", "pve03"))
     stage.pass_time(20.0)
 
     def start_fails() -> None:
         crash(stage, "pve02", 100)
-        stage.later(10.0, lambda: service.update(state="error"))
+        stage.call_later(10.0, lambda: service.update(state="error"))
 
     when(stage, lambda: service["node"] == "pve02", start_fails)
 

@@ -54,7 +54,7 @@ def test_guest_list_prints_the_expected_table_and_findings_at_80_columns(monkeyp
     world = sample_world()
     world.kill("pve02")
 
-    printed = render(guest_list(world.listing(), parse("@all")), monkeypatch)
+    printed = render(guest_list(world.guest_facts(), parse("@all")), monkeypatch)
 
     assert printed.startswith(
         """\
@@ -81,7 +81,7 @@ def test_snapshot_list_prints_the_expected_tree_at_80_columns(monkeypatch: pytes
     world = sample_world()
     world.task("pve02", "vzdump", 101)
 
-    assert render(snapshot_list(world.listing(), parse("@all")), monkeypatch) == (
+    assert render(snapshot_list(world.guest_facts(), parse("@all")), monkeypatch) == (
         """\
 OK  lab: 3 of 3 nodes, no problems found with snapshots
 
@@ -109,12 +109,12 @@ def test_snapshot_list_marks_a_snapshot_as_partly_deleted_or_being_deleted(monke
     world = GuestWorld(1)
     world.vm(100, "pve01", "parent: a\n" + snapshot_section("a", 60, more="snapstate: delete\n"))
     assert "  a                     1m  partly deleted\n" in render(
-        snapshot_list(world.listing(), parse("@all")), monkeypatch
+        snapshot_list(world.guest_facts(), parse("@all")), monkeypatch
     )
 
     world.task("pve01", "qmdelsnapshot", 100)
     assert "  a                     1m  being deleted\n" in render(
-        snapshot_list(world.listing(), parse("@all")), monkeypatch
+        snapshot_list(world.guest_facts(), parse("@all")), monkeypatch
     )
 
 
@@ -128,7 +128,7 @@ def test_guest_and_snapshot_lists_have_no_line_wider_than_the_terminal(
         103, "pve03", "tags: " + ";".join(f"tag{n}" for n in range(40)) + snapshot_section("x" * 40, 1), name="n" * 63
     )
     world.ct(104, "pve03", snapshot_section("s", 1, description="長い説明" * 30), name="c")
-    lines = fitting(render(build(world.listing(), parse("@all")), monkeypatch, width))  # type: ignore[operator]
+    lines = fitting(render(build(world.guest_facts(), parse("@all")), monkeypatch, width))  # type: ignore[operator]
 
     # Commands are not wrapped, so they can be pasted.
     wrapped = [line for line in lines if not line.lstrip().startswith("fab ")]
@@ -141,7 +141,7 @@ def test_guest_list_drops_tags_before_names_and_locks_on_a_narrow_terminal(monke
     world.vm(100, "pve01", "tags: some;long;tags;of;this;guest\nlock: snapshot-delete\n", name="mail-relay")
 
     def first_row(width: int) -> str:
-        lines = render(guest_list(world.listing(), parse("@all")), monkeypatch, width).splitlines()
+        lines = render(guest_list(world.guest_facts(), parse("@all")), monkeypatch, width).splitlines()
         return next(line for line in lines if line.startswith(" 100  "))
 
     assert first_row(80).endswith("mail-relay  pve01  stopped    512M    1  lock snapshot-delete")
@@ -156,7 +156,7 @@ def test_control_characters_in_guest_names_tags_and_descriptions_are_not_printed
         100, "pve01", "tags: a\x1b[2Jb\n" + snapshot_section("s", 60, description="x%1B[31m\x07%0D%0Ay"), name="n\x9bm"
     )
     for build in (guest_list, snapshot_list):
-        printed = render(build(world.listing(), parse("@all")), monkeypatch)
+        printed = render(build(world.guest_facts(), parse("@all")), monkeypatch)
         assert printed.replace("\n", "").isprintable()
 
 
@@ -166,7 +166,7 @@ def test_guest_list_from_a_single_node_states_that_the_other_nodes_were_not_chec
     world = sample_world()
     del world.shared.confs[("pve02", "lxc", 101)]
 
-    printed = render(guest_list(world.listing(here="pve01"), parse("@all")), monkeypatch)
+    printed = render(guest_list(world.guest_facts(here="pve01"), parse("@all")), monkeypatch)
 
     assert "1 of 3 nodes read" in printed
     assert "No problems found from pve01; the other nodes were not checked." in printed
@@ -177,7 +177,7 @@ def test_guest_and_snapshot_list_json_has_null_for_values_that_could_not_be_read
     world.vm(103, "pve03", "broken\n", name="")
     for build, key in ((guest_list, "memory_mib"), (snapshot_list, "snapshots")):
         out = io.StringIO()
-        present(build(world.listing(), parse("103")), as_json=True, out=out)  # type: ignore[operator]
+        present(build(world.guest_facts(), parse("103")), as_json=True, out=out)  # type: ignore[operator]
         assert json.loads(out.getvalue())["guests"][0][key] is None
 
 
@@ -193,7 +193,7 @@ def test_the_cost_of_printing_guest_and_snapshot_lists_grows_linearly_with_the_g
                 "pve01",
                 "parent: b\n" + snapshot_section("a", 99, description="one") + snapshot_section("b", 9, "a"),
             )
-        facts = world.listing()
+        facts = world.guest_facts()
 
         def show() -> None:
             assert render(snapshot_list(facts, parse("@all")), monkeypatch).count("\n  a ") == guests

@@ -33,7 +33,7 @@ def make_proof(node: str, *, suffices: bool = True) -> Proof:
 
 def cut_off(world: HaWorld) -> None:
     """Isolate pve03, which keeps running."""
-    world["pve03"].part = 2
+    world["pve03"].partition = 2
 
 
 def silent(world: HaWorld) -> None:
@@ -83,7 +83,7 @@ def test_ha_arm_and_the_end_of_a_temporary_disarm_use_the_same_gate() -> None:
 
 
 def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
-    site = stage.process("two").site()
+    site = stage.process("two").run_context()
     return planning.plan(procedure, site.observe(procedure.reads), ())
 
 
@@ -97,7 +97,7 @@ def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that
     stage.proofs = (make_proof("pve03"),)
 
     plan = plan_arming(stage, ArmHa((("pve03", "burnt"),)))
-    report = runs.start(plan, stage.process("two").site(), RUN)
+    report = runs.start(plan, stage.process("two").run_context(), RUN)
 
     assert plan.report.confirmation == "pve03 is off"
     assert (report.state, asked(stage)[-1]) == (RunState.DONE, ARM)
@@ -112,17 +112,17 @@ def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
     stage = staged(tmp_path / "stage")
     procedure = RestartCorosync(("pve03",), disarm_ha=True)
     process = stage.process("one")
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     def isolate_after_restart(
         stage: Stage, name: str, argv: list[str], before: Callable[..., None] = stage.effects
     ) -> None:
         before(stage, name, argv)
         if argv[:2] == ["systemctl", "restart"]:
-            stage.later(3.0, lambda: cut_off(stage.world))  # type: ignore[arg-type]
+            stage.call_later(3.0, lambda: cut_off(stage.world))  # type: ignore[arg-type]
 
     stage.effects = isolate_after_restart
-    assert runs.start(plan, process.site(), RUN).state is RunState.STUCK
+    assert runs.start(plan, process.run_context(), RUN).state is RunState.STUCK
 
     report = takeover.take_up(stage.process("two"), RestartCorosync, action)  # type: ignore[arg-type]
 

@@ -184,7 +184,7 @@ def test_ha_status_replays_best_practice_findings_and_warns_if_a_recording_lacks
     world = cluster()
     world.guest(200, THICK)
     for name, sections in (("new", (*SECTIONS, REPLICATION_CONFIG)), ("old", (HA,))):
-        recording.save(world.look(*sections, HA_HISTORY), tmp_path / name)
+        recording.save(world.poll(*sections, HA_HISTORY), tmp_path / name)
     new, old = (ha_status(replay_fleet(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
 
     assert [finding.code for finding in new.findings] == ["HAV-W-0034"]

@@ -20,7 +20,7 @@ def lrm_status_age(name: str, seconds: float) -> Fault:
 
 
 def lrm_status(name: str, **values: str) -> Fault:
-    return lambda world: world.ha.agents[name].update(values)
+    return lambda world: world.ha.lrm_statuses[name].update(values)
 
 
 def crm_status_age(seconds: float) -> Fault:
@@ -103,7 +103,7 @@ CASES: list[tuple[str, Fault, list[tuple[str, str]]]] = [
     ("no manager yet", lambda world: world.ha.manager.pop("master_node"), [("HAV-E-0001", "lab")]),
     ("an agent with guests is silent", lrm_status_age("pve02", 45), [("HAV-E-0002", "pve02")]),
     ("an agent without guests is silent", lrm_status_age("pve03", 45), [("HAV-W-0030", "pve03")]),
-    ("an agent never reported", lambda world: world.ha.agents.pop("pve03"), [("HAV-W-0030", "pve03")]),
+    ("an agent never reported", lambda world: world.ha.lrm_statuses.pop("pve03"), [("HAV-W-0030", "pve03")]),
     ("a guest in error", add("vm:200", "pve01", state="error"), [("HAV-E-0003", "vm:200")]),
     ("a guest in recovery", add("vm:200", "pve01", state="recovery"), [("HAV-E-0004", "vm:200")]),
     ("the lock is lost", lrm_status("pve02", state="lost_agent_lock"), [("HAV-E-0007", "pve02")]),

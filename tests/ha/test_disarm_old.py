@@ -32,14 +32,14 @@ def world(stage: Stage) -> StoppableHa:
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def run(stage: Stage, procedure: Any, process: Process | None = None, number: int = 1) -> RunReport:
     process = process or stage.process(f"one-{number}")
     plan = planned(process, procedure)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), f"{RUN[:-1]}{number}")
+    return runs.start(plan, process.run_context(), f"{RUN[:-1]}{number}")
 
 
 def disarmed_stage(directory: Path) -> Stage:
@@ -62,7 +62,7 @@ def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path
     stage = disarmed_stage(tmp_path / "stage")
 
     assert is_disarmed(stage)
-    assert stage.asked == [
+    assert stage.commands_run == [
         *((node, f"systemctl stop --no-block {AGENT}") for node in NODES),
         *((node, f"systemctl disable --now {AGENT}") for node in NODES),
         *((node, f"systemctl disable --now {MANAGER}") for node in NODES),
@@ -72,13 +72,13 @@ def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path
 
 def test_arm_before_9_2_starts_the_ha_services_in_reverse_order(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
-    stage.asked.clear()
+    stage.commands_run.clear()
 
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
 
     assert is_armed(stage)
     reversed_nodes = NODES[::-1]
-    assert stage.asked == [
+    assert stage.commands_run == [
         (node, f"systemctl enable --now {unit}") for unit in (MANAGER, AGENT) for node in reversed_nodes
     ]
     assert planned(stage.process("three"), ArmHa()).report.steps == ()
@@ -120,7 +120,7 @@ def test_ha_services_stay_stopped_on_a_node_that_reboots_while_ha_is_disarmed(tm
 FAULTS: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
     "dead": (lambda model: model.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
     "cut off": (
-        lambda model: setattr(model["pve03"], "part", 2),
+        lambda model: setattr(model["pve03"], "partition", 2),
         "the corosync membership of pve01 does not include pve03",
     ),
     "moving": (
@@ -306,7 +306,7 @@ def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disa
 
 def test_arm_before_9_2_is_refused_while_a_node_is_isolated(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
-    stage.world["pve03"].part = 2
+    stage.world["pve03"].partition = 2
     assert planned(stage.process("two"), ArmHa()).report.refusals == (
         "ha/arm: pve03 is not confirmed down: it was not checked for signs of life",
     )
@@ -319,7 +319,7 @@ def test_failed_ha_services_do_not_count_as_disarmed_but_a_cleanly_stopped_lrm_d
     assert not systemd_services.are_ha_services_stopped(stage.world.facts(HA)).met
     assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
-    world(stage).states["pve02", AGENT], world(stage).ha.agents["pve02"]["mode"] = "inactive", "restart"
+    world(stage).states["pve02", AGENT], world(stage).ha.lrm_statuses["pve02"]["mode"] = "inactive", "restart"
     assert len(planned(stage.process("one"), ArmHa()).report.steps) == 1
 
 

@@ -21,13 +21,13 @@ RESTART = "systemctl restart corosync"
 
 def planned(process: Process, *, disarm_ha: bool = True) -> planning.Planned:
     procedure = RestartCorosync(disarm_ha=disarm_ha)
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def is_armed(stage: Stage) -> bool:
@@ -72,17 +72,17 @@ def test_a_corosync_restart_with_disarm_ha_is_refused_if_a_node_is_older_than_9_
 
 
 def plan_procedure(stage: Stage, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, stage.process("two").site().observe(procedure.reads), ())
+    return planning.plan(procedure, stage.process("two").run_context().observe(procedure.reads), ())
 
 
 def test_ha_stays_disarmed_after_ha_disarm_until_ha_arm_is_run(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
-    report = runs.start(plan_procedure(stage, DisarmHa()), stage.process("two").site(), RUN)
+    report = runs.start(plan_procedure(stage, DisarmHa()), stage.process("two").run_context(), RUN)
     assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM], False)
     assert plan_procedure(stage, DisarmHa()).report.steps == ()
 
-    report = runs.start(plan_procedure(stage, ArmHa()), stage.process("three").site(), f"{RUN[:-1]}2")
+    report = runs.start(plan_procedure(stage, ArmHa()), stage.process("three").run_context(), f"{RUN[:-1]}2")
     assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
 
 

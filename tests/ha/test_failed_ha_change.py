@@ -19,7 +19,9 @@ def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
     assert run(stage, SetGuests("100", state="started")).exit_code is ExitCode.NEEDS_HANDS
 
     process = stage.process("second")
-    recovered = runs.start(planned(process, RecoverGuest("100", "restart")), process.site(), "20261121-032104-0002")
+    recovered = runs.start(
+        planned(process, RecoverGuest("100", "restart")), process.run_context(), "20261121-032104-0002"
+    )
 
     assert recovered.state is RunState.DONE, recovered.steps
     assert stage.world["pve01"].vms[100] == "running"

@@ -15,7 +15,7 @@ def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> No
     (stage.root / "shims" / "ha-manager").write_text("#!/bin/sh\necho 'update group failed' >&2; exit 255\n")
     process = stage.process("change")
 
-    report = runs.start(planned(process, change("old", prefer="pve01,pve02")), process.site(), RUN)
+    report = runs.start(planned(process, change("old", prefer="pve01,pve02")), process.run_context(), RUN)
 
     assert report.state is not RunState.DONE
-    assert not journal_copies.read_runs(stage.process("look").site()).leases
+    assert not journal_copies.read_runs(stage.process("look").run_context()).leases

@@ -59,7 +59,7 @@ def test_an_ha_settings_change_fails_when_the_guest_does_not_end_in_the_planned_
 
     def leave_guest_in_wrong_state(*arguments: Any) -> None:
         usual_effects(*arguments)
-        stage.later(15.0, lambda: stage.world["pve03"].vms.update({102: status}))
+        stage.call_later(15.0, lambda: stage.world["pve03"].vms.update({102: status}))
 
     stage.effects = leave_guest_in_wrong_state
 

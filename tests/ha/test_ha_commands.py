@@ -62,12 +62,12 @@ def fail_over(process: Process) -> RunReport:
 
 
 def roll_back(process: Process) -> RunReport:
-    return runs.start(returning.planned(process, returning.back()), process.site(), failing.RUN)
+    return runs.start(returning.planned(process, returning.back()), process.run_context(), failing.RUN)
 
 
 def ha_commands_run(stage: Stage) -> list[str]:
     """Return the ha-manager commands that were accepted."""
-    return [line.removeprefix("ha-manager ") for _, line in stage.asked if line.startswith("ha-manager")]
+    return [line.removeprefix("ha-manager ") for _, line in stage.commands_run if line.startswith("ha-manager")]
 
 
 RELEASE_COMMANDS = {
@@ -88,7 +88,7 @@ def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: 
     report = fail_over(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert stage.runs == {100: "pve03", 101: "pve03"}
+    assert stage.running_on == {100: "pve03", 101: "pve03"}
     assert ha_commands_run(stage) == RELEASE_COMMANDS[managed]
     line = "ha-manager add vm:100 --state started --max_restart=3 --failback=0 '--comment=the one db'"
     assert any(note.endswith(line) for note in report.next) is not managed
@@ -122,8 +122,8 @@ def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others
         "guest 100 was not moved from pve02: could not release vm:100 from HA: service 'vm:100' in error state"
         in failing.said(report)
     )
-    assert (stage.runs, stage.places[100]) == ({101: "pve03"}, "pve02")
-    assert not any("rollback" in line and "vm-100-" in line for _, line in stage.asked)
+    assert (stage.running_on, stage.owners[100]) == ({101: "pve03"}, "pve02")
+    assert not any("rollback" in line and "vm-100-" in line for _, line in stage.commands_run)
     cleaned = take_up(stage.process("two"), Failover, runs.undo, sweep="undone")
     assert cleaned is not None
 
@@ -161,7 +161,7 @@ def test_a_failover_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_
 ) -> None:
     def resume_and_check(stage: FailoverStage, kill_point: int) -> None:
         failing.resumed(stage, kill_point)
-        assert stage.twice == [], kill_point
+        assert stage.double_starts == [], kill_point
 
     branches.sweep(tmp_path, lambda directory: failover_stage(directory, managed=managed), fail_over, resume_and_check)
 

@@ -139,7 +139,7 @@ def test_a_strict_ha_rule_without_an_available_node_is_reported_before_any_failu
 def test_the_ha_error_finding_shows_the_lrm_exit_code_and_the_actual_node_of_the_guest() -> None:
     world = usual()
     world.add("vm:200", "pve01", state="error", on="pve03", service={"failed_nodes": ["pve02"]})
-    world.ha.agents["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "started", "exit_code": 3}}
+    world.ha.lrm_statuses["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "started", "exit_code": 3}}
 
     report = ha_report(world.ha_facts())
 
@@ -153,7 +153,7 @@ def test_the_ha_error_finding_shows_the_lrm_exit_code_and_the_actual_node_of_the
 def test_the_ha_error_finding_lists_each_failed_node_once_and_omits_exit_code_0() -> None:
     world = usual()
     world.add("vm:200", "pve01", state="error", service={"failed_nodes": ["pve01", "pve01"]})
-    world.ha.agents["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "error", "exit_code": 0}}
+    world.ha.lrm_statuses["pve01"]["results"] = {"uid200": {"sid": "vm:200", "state": "error", "exit_code": 0}}
 
     assert finding(ha_report(world.ha_facts()), "HAV-E-0003").evidence == ("the start failed on pve01",)
 
@@ -220,7 +220,7 @@ def test_a_node_powered_off_in_maintenance_is_reported_with_an_unresponsive_lrm(
 
 def test_an_armed_watchdog_on_a_node_without_quorum_is_critical() -> None:
     world = usual()
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
 
     report = ha_report(world.ha_facts())
 
@@ -265,7 +265,7 @@ def test_ha_status_reads_from_the_quorate_partition_and_reports_a_stale_ha_file(
     world = usual()
     stale = world.copy("pve01")
     stale.resources = "vm: 100\n\tstate started\n\n"
-    world["pve01"].part = 1
+    world["pve01"].partition = 1
     world.armed.discard("pve01")
 
     report = ha_report(world.ha_facts())

@@ -58,7 +58,7 @@ def cluster() -> HaCluster:
 def test_the_impact_of_an_ha_plan_names_the_guests_that_are_started_stopped_or_moved(
     tmp_path: Path, procedure: Any, impact: tuple[str, ...]
 ) -> None:
-    facts = staged(tmp_path, cluster()).process("plan").site().observe(procedure.reads)
+    facts = staged(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
 
     plan = planning.plan(procedure, facts, ()).report
 

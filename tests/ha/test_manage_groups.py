@@ -40,7 +40,7 @@ def test_ha_add_group_creates_the_group_and_then_assigns_its_guests(tmp_path: Pa
     process = stage.process("one")
     plan = planned(process, add_group("web", guests="100,101", prefer="pve03,pve02", strict=True, failback="no"))
 
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.DONE, report.steps
     assert asked(stage) == [
@@ -99,14 +99,14 @@ def test_an_ha_group_change_can_be_resumed_or_undone_from_every_kill_point(tmp_p
     assert after != before
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, procedure), process.site(), RUN)
+        runs.start(planned(process, procedure), process.run_context(), RUN)
 
     def check(action: Any, expected: Any, stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure), action)
         if report is not None:
             assert report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
             assert group_config(stage) == expected, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path / "resumed", old_cluster, begin, partial(check, runs.resume, after))
     branches.sweep(tmp_path / "undone", old_cluster, begin, partial(check, runs.undo, before))

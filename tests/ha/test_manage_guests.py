@@ -59,9 +59,9 @@ def test_ha_disable_and_enable_keep_the_options_and_the_state_of_a_resource(tmp_
     assert run(stage, DisableGuests("102")).state is RunState.DONE
     assert isinstance(stage.world, HaCluster)
     assert "vm:102" not in stage.world.ha.manager["service_status"]
-    stage.asked.clear()
+    stage.commands_run.clear()
     process = stage.process("two")
-    report = runs.start(planned(process, EnableGuests("102")), process.site(), "20261121-032104-0002")
+    report = runs.start(planned(process, EnableGuests("102")), process.run_context(), "20261121-032104-0002")
 
     assert report.state is RunState.DONE, report.steps
     assert asked(stage) == ["ha-manager set vm:102 --state started"]
@@ -109,7 +109,7 @@ def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_
     process = stage.process("one")
     plan = planned(process, RemoveGuests("102"))
 
-    assert runs.start(plan, process.site(), RUN).state is RunState.DONE
+    assert runs.start(plan, process.run_context(), RUN).state is RunState.DONE
 
     assert [finding.message for finding in plan.report.findings] == [
         "vm:102 will be removed from HA rule apart; the rule will be deleted because too few resources remain",
@@ -143,7 +143,7 @@ def test_undoing_a_killed_ha_remove_restores_the_resource_and_its_rules(tmp_path
     before = ha_config(with_rules(tmp_path / "calm"))
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, RemoveGuests("102")), process.site(), RUN)
+        runs.start(planned(process, RemoveGuests("102")), process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), RemoveGuests, runs.undo)
@@ -191,7 +191,7 @@ def test_ha_add_refuses_the_failback_option_on_version_8(tmp_path: Path) -> None
 @pytest.mark.sweep
 def test_ha_add_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
-        runs.start(planned(process, AddGuests("100,101")), process.site(), RUN)
+        runs.start(planned(process, AddGuests("100,101")), process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), AddGuests)
@@ -199,6 +199,6 @@ def test_ha_add_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert isinstance(stage.world, HaCluster)
             assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, staged, begin, check)

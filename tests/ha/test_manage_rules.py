@@ -247,14 +247,14 @@ def test_an_ha_rule_change_can_be_resumed_or_undone_from_every_kill_point(
     assert after != before
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, procedure), process.site(), RUN)
+        runs.start(planned(process, procedure), process.run_context(), RUN)
 
     def check(action: Any, expected: str, stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure), action)
         if report is not None:
             assert report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
             assert rules(stage) == expected, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path / "resumed", make_stage, begin, partial(check, runs.resume, after))
     branches.sweep(tmp_path / "undone", make_stage, begin, partial(check, runs.undo, before))

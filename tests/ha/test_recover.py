@@ -51,7 +51,7 @@ def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", 
 
 
 def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
-    facts = stage.process("look").site().observe(READS)
+    facts = stage.process("look").run_context().observe(READS)
     diagnosis = diagnose_resource(facts, "100")
     return {method.name or method.command: method for method in recovery_methods(facts, diagnosis)}, list(
         stuck_reasons(facts, diagnosis)
@@ -60,14 +60,14 @@ def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
 
 def plan(stage: Stage, method: str) -> PlanReport:
     procedure = RecoverGuest("100", method)
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def run_recovery(process: Process, method: str) -> RunReport:
     procedure = RecoverGuest("100", method)
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), RUN)
+    return runs.start(planned, process.run_context(), RUN)
 
 
 def service(stage: Stage) -> Any:
@@ -201,7 +201,7 @@ def test_ha_recover_does_not_offer_widen_while_the_guest_still_runs_on_its_fence
 
     assert "widen" not in diagnose(stage)[0]
     assert (
-        is_not_running_anywhere(stage.process("gate").site().observe(READS), vmid=100).why
+        is_not_running_anywhere(stage.process("gate").run_context().observe(READS), vmid=100).why
         == "guest 100 is running on pve02"
     )
 
@@ -210,7 +210,7 @@ def test_ha_recover_has_nothing_to_do_for_a_resource_not_in_error_or_recovery_st
     stage = given_up(tmp_path)
 
     procedure = RecoverGuest("101", "keep")
-    facts = stage.process("one").site().observe(procedure.reads)
+    facts = stage.process("one").run_context().observe(procedure.reads)
 
     assert planning.plan(procedure, facts, ()).report.idle == "HA resource vm:101 web is not in error or recovery state"
 
@@ -287,7 +287,7 @@ def test_a_killed_ha_recover_ends_with_the_guest_running_under_ha_after_resume_u
             return
         assert (service(stage) or {}).get("state") == "started", kill_point
         assert stage.world["pve02"].vms[100] == "running", kill_point
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+        assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, given_up, lambda process: run_recovery(process, method), check)
 

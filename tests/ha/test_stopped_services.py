@@ -25,7 +25,7 @@ NODES = ("pve01", "pve02", "pve03")
 
 
 def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
@@ -97,11 +97,11 @@ def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(
     assert plan(stage, StartGuests("103")).findings[0].commands[0].endswith(" ha.disable 103")
 
     for number, procedure in enumerate((DisableGuests("103"), StartGuests("103"))):
-        site = stage.process(f"process{number}").site()
+        site = stage.process(f"process{number}").run_context()
         planned = planning.plan(procedure, site.observe(procedure.reads), ())
         assert runs.start(planned, site, f"20261121-032104-000{number}").state is RunState.DONE
 
-    assert stage.asked[-1] == ("pve02", "qm start 103")
+    assert stage.commands_run[-1] == ("pve02", "qm start 103")
 
 
 def test_ha_disable_is_not_advised_while_no_crm_can_release_the_resource(tmp_path: Path) -> None:

@@ -239,7 +239,7 @@ def large_world(guests: int) -> HaWorld:
 @pytest.mark.slow
 def test_the_cost_of_the_ha_report_grows_linearly_with_the_number_of_guests(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(guests: int) -> int:
-        poll = large_world(guests).look(HA, HA_HISTORY)
+        poll = large_world(guests).poll(HA, HA_HISTORY)
 
         def show() -> None:
             report = ha_report(assemble(poll))
@@ -256,7 +256,7 @@ def test_a_rule_that_conflicts_with_all_others_gives_short_reasons_at_linear_cos
     def operations(guests: int) -> int:
         world = large_world(guests)
         world.resource_affinity("crowd", "positive", ",".join(f"vm:{1000 + index}" for index in range(guests)))
-        poll = world.look(HA, HA_HISTORY)
+        poll = world.poll(HA, HA_HISTORY)
         report = ha_report(assemble(poll))
         assert {row.verdict.value for row in report.rules} == {"ignored"}
         assert max(len(reason) for row in report.rules for reason in row.reasons) < 200

@@ -58,7 +58,7 @@ class Installation(Model):
         osds = {str(number): names[number // 2] for number in range(2 * len(names))}
         self.ceph = Ceph(names[:3], osds) if profile.storage_type == "rbd" else None
         self.device = Device() if profile.has_qdevice else None
-        self.conf = self._conf(3) if self.inside else ""
+        self.conf = self._conf(3) if self.nodelist else ""
         for host in self.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = self.conf
             host.enabled |= {QDEVICE} if self.device else set()
@@ -75,7 +75,7 @@ class Installation(Model):
         if kind == "zfspool":
             self.pools.snapshot(disk, name, 30, "pve01", "pve02")
         names = {"lvmthin": f"snap_{disk}_{name}", "nfs": f"{vmid}/{disk}.qcow2:{name}", "rbd": f"{disk}@{name}"}
-        for holdings in self.holdings.values():
+        for holdings in self.storage_contents.values():
             holdings["guests", kind] = (*(holdings["guests", kind] or ()), names[kind])
 
     def _add_guests(self) -> None:
@@ -123,7 +123,7 @@ class Installation(Model):
             return f"guests:{name}"
         name = f"{vmid}/{name}.{'raw' if raw else 'qcow2'}" if kind == "nfs" else name
         for node in self.nodes:
-            holdings = self.holdings.setdefault(node, {})
+            holdings = self.storage_contents.setdefault(node, {})
             holdings["guests", kind] = (*(holdings.get(("guests", kind)) or ()), name)
         return f"guests:{name}"
 

@@ -137,7 +137,9 @@ UNREAD = re.compile(r"could not (be )?read|internal error")
 
 
 def run(backend: MemoryBackend, line: str) -> Reply:
-    arguments = shlex.split(line.replace("LAST", list(backend.model.nodes)[-1]).replace("FOLDER", str(backend.folder)))
+    arguments = shlex.split(
+        line.replace("LAST", list(backend.model.nodes)[-1]).replace("FOLDER", str(backend.directory))
+    )
     return backend.pvefleet([*arguments, *(["--plan"] if ns[arguments[0]].changes else [])])
 
 

@@ -52,7 +52,7 @@ def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted
     assert plan(stage, REBOOT).refusals == ("BOT-E-0006:pve02",)
     assert plan(stage, Reboot(("pve03",))).refusals == ()
 
-    context = stage.process("one").site()
+    context = stage.process("one").run_context()
     planned = planning.plan(REBOOT, context.observe(REBOOT.reads), [Accept("BOT-E-0006", NODE, "at the console")])
 
     assert runs.start(planned, context, "20261121-032104-0001").state is RunState.DONE
@@ -60,7 +60,7 @@ def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted
 
 def test_reboot_stops_when_a_boot_failure_appears_after_planning(tmp_path: Path) -> None:
     stage = drain_stage.cluster(tmp_path)
-    stage.later(10, lambda: MISSING_DISK(stage.world))
+    stage.call_later(10, lambda: MISSING_DISK(stage.world))
 
     assert (run(stage, REBOOT).state, boots(stage)[NODE]) == (RunState.STOPPED, 1)
 

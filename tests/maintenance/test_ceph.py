@@ -48,7 +48,7 @@ def record_outages(stage: DrainStage) -> list[tuple[str, bool, bool]]:
     An entry holds the node's name, whether ``noout`` is set, and whether all placement groups are active+clean.
     """
     outages: list[tuple[str, bool, bool]] = []
-    goes_down = stage.goes_down
+    goes_down = stage.shut_down_node
 
     def record_and_go_down(node: str, *, again: bool) -> None:
         alive = {peer.name for peer in stage.world.nodes.values() if peer.unreachable is None}
@@ -56,7 +56,7 @@ def record_outages(stage: DrainStage) -> list[tuple[str, bool, bool]]:
         outages.append((node, "noout" in model.flags, set(model._states(alive)) == {"active+clean"}))
         goes_down(node, again=again)
 
-    stage.goes_down = record_and_go_down  # type: ignore[method-assign]
+    stage.shut_down_node = record_and_go_down  # type: ignore[method-assign]
     return outages
 
 
@@ -79,7 +79,7 @@ def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: DrainStage) -> N
     report = run(stage, Reboot(("pve02",)))
 
     assert report.state is RunState.DONE
-    assert not [line for _, line in stage.asked if line.startswith("ceph ")]
+    assert not [line for _, line in stage.commands_run if line.startswith("ceph ")]
     assert "noout" in ceph(stage).flags
 
 
@@ -94,13 +94,13 @@ def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage:
 
     process.at_moment = set_noout
 
-    assert runs.start(run_plan, process.site(), RUN).state is RunState.DONE
+    assert runs.start(run_plan, process.run_context(), RUN).state is RunState.DONE
     assert "noout" in ceph(stage).flags
 
 
 def _start(process: Process, procedure: Any) -> None:
-    run_plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    runs.start(run_plan, process.site(), RUN)
+    run_plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    runs.start(run_plan, process.run_context(), RUN)
 
 
 @pytest.mark.sweep
@@ -157,7 +157,7 @@ def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: Drai
     def boot_with_degraded_data(node: str) -> None:
         boots_again(node)
         ceph(stage).states = {"active+recovering+degraded": 5}
-        stage.later(900.0, ceph(stage).states.clear)
+        stage.call_later(900.0, ceph(stage).states.clear)
 
     stage.boots_again = boot_with_degraded_data  # type: ignore[method-assign]
 
@@ -223,8 +223,8 @@ def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
 
     process = stage.process("one")
     accepted = Accept("DRN-W-0004", "pve02", "Ceph is broken anyway")
-    run_plan = planning.plan(procedure, process.site().observe(procedure.reads), [accepted])
-    assert runs.start(run_plan, process.site(), RUN).state is RunState.DONE
+    run_plan = planning.plan(procedure, process.run_context().observe(procedure.reads), [accepted])
+    assert runs.start(run_plan, process.run_context(), RUN).state is RunState.DONE
 
 
 def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Path) -> None:
@@ -232,7 +232,7 @@ def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Pa
     ceph(stage).osds = {number: node for number, node in ceph(stage).osds.items() if node != "pve04"}
 
     assert run(stage, Reboot(("pve04",))).state is RunState.DONE
-    assert not [line for _, line in stage.asked if line.startswith("ceph ")]
+    assert not [line for _, line in stage.commands_run if line.startswith("ceph ")]
 
 
 def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(stage: DrainStage) -> None:
@@ -268,7 +268,7 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
                     stage.world[name].overrides["ceph-osds"] = TIMED_OUT
 
         process.at_moment = time_out_osd_query
-        runs.start(run_plan, process.site(), RUN)
+        runs.start(run_plan, process.run_context(), RUN)
 
         acted = {event.step for event in process.events if event.phase == "intent"}
         assert (step in acted) is bool(dropped)
@@ -277,16 +277,16 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
 def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: DrainStage) -> None:
     """Any later process that finds the node online again can run the step that clears the flag."""
     assert run(stage, Shutdown("pve02")).state is RunState.DONE
-    facts = stage.process("away").site().observe(ceph_steps.RECOVERY_READS)
+    facts = stage.process("away").run_context().observe(ceph_steps.RECOVERY_READS)
     noout_nodes = ceph_steps.leftover_noout_nodes(facts)
     step = ceph_steps.unset_noout_when_healthy(noout_nodes)
     assert not first_unmet(step.gate, facts).met
 
     stage.boots_again("pve02")
-    assert first_unmet(step.gate, stage.process("back").site().observe(ceph_steps.RECOVERY_READS)).met
+    assert first_unmet(step.gate, stage.process("back").run_context().observe(ceph_steps.RECOVERY_READS)).met
     for command in step.act:
         stage.run_script(command.node, ["/bin/sh", "-s"], f"PATH=/usr/local/sbin: {command.shown}")
 
-    facts = stage.process("later").site().observe(ceph_steps.RECOVERY_READS)
+    facts = stage.process("later").run_context().observe(ceph_steps.RECOVERY_READS)
     assert first_unmet(step.done, facts).met
     assert ceph_steps.leftover_noout_nodes(facts) == ()

@@ -46,7 +46,7 @@ def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: Dra
     assert running(stage).keys() == {100, 102, 103, 110}
     assert "fab node.undrain pve02" in report.next[0]
 
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     report = run(stage, undrain, 2)
 
     assert report.state is RunState.DONE, report.steps
@@ -92,7 +92,9 @@ def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(sta
     assert {105, 106}.isdisjoint(running(stage))
     assert all(vmid in stage.world["pve02"].vms for vmid in (105, 106))
 
-    report = run(stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 2)
+    report = run(
+        stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02"), 2
+    )
 
     assert report.state is RunState.DONE, report.steps
     assert {vmid: running(stage)[vmid] for vmid in (105, 106)} == {105: "pve02", 106: "pve02"}
@@ -198,7 +200,7 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
     stage.cluster.vm(105, "pve02", CONF.format(105) + line, status="running")
     stage.cluster.add("vm:105", "pve02")
     process, moved = stage.process("one"), []
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     def rebalance(_kill_point: int) -> None:
         if not moved and (not line or list(stage.root.glob("nodes/*/pvefleet/runs/*/journal"))):
@@ -206,13 +208,13 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
             stage.go("vm:105", "pve01")
 
     process.at_moment = rebalance
-    report = runs.start(planned, process.site(), "20261121-032104-0001")
+    report = runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     assert moved
     assert report.state is RunState.DONE, report.steps
     assert running(stage)[105] == "pve01"
     assert "pve02" not in running(stage).values()
-    assert not [line for _, line in stage.asked if "105" in line], "no command was run for VM 105"
+    assert not [line for _, line in stage.commands_run if "105" in line], "no command was run for VM 105"
 
 
 @pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
@@ -250,7 +252,7 @@ def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(sta
     """The LRM needs one round to process the request. Until then, the CRM reports the node as online."""
     stage.manager["node_request"] = {"pve03": {"maintenance": 1}}
 
-    facts = stage.process("one").site().observe(Drain.reads)
+    facts = stage.process("one").run_context().observe(Drain.reads)
 
     assert [accepts_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
 
@@ -259,7 +261,7 @@ def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: Drai
     assert run(stage, Drain("pve02")).state is RunState.DONE
     stage.place(100, "pve01", "pve03")
 
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, undrain).guests}
     assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
@@ -270,20 +272,22 @@ def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert (
         run(
-            stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 2
+            stage,
+            undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02"),
+            2,
         ).state
         is RunState.DONE
     )
 
-    assert undrain_from_journals(journal_copies.read_runs(stage.process("third").site()).runs, "pve02") == Undrain(
-        "pve02"
-    )
+    assert undrain_from_journals(
+        journal_copies.read_runs(stage.process("third").run_context()).runs, "pve02"
+    ) == Undrain("pve02")
 
 
 def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: DrainStage) -> None:
     """HA does not move its guest, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
     stage.held.add("vm:103")
-    stage.later(60.0, lambda: stage.maintain("pve02", begins=False))
+    stage.call_later(60.0, lambda: stage.maintain("pve02", begins=False))
 
     report = run(stage, Drain("pve02"))
 
@@ -298,8 +302,8 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
 def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         procedure = Drain("pve02")
-        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), Drain)
@@ -319,9 +323,9 @@ def kill_drain_after(stage: DrainStage, step: str) -> None:
             process.die()
 
     process.at_moment = kill_if_step_is_done
-    planned = planning.plan(Drain("pve02"), process.site().observe(Drain.reads), ())
+    planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain.reads), ())
     with pytest.raises(Killed):
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
 
 def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: DrainStage) -> None:
@@ -356,16 +360,16 @@ def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: Drain
 
 def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: DrainStage) -> None:
     def kill_after_the_request(_: int) -> None:
-        if any("node-maintenance enable" in line for _, line in stage.asked):
+        if any("node-maintenance enable" in line for _, line in stage.commands_run):
             process.die()
 
     process = stage.process("drain", at_moment=kill_after_the_request)
-    planned = planning.plan(Drain("pve02"), process.site().observe(Drain("pve02").reads), ())
+    planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain("pve02").reads), ())
     with pytest.raises(Killed):
-        runs.start(planned, process.site(), "20261121-032104-0001")
-    (acting,) = {node for node, line in stage.asked if "node-maintenance enable" in line}
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
+    (acting,) = {node for node, line in stage.commands_run if "node-maintenance enable" in line}
     shutil.rmtree(stage.root / "nodes" / acting / "pvefleet")
 
-    (known,) = journal_copies.read_runs(stage.process("elsewhere").site()).runs
+    (known,) = journal_copies.read_runs(stage.process("elsewhere").run_context()).runs
 
     assert [step.id for lane in runs.revert_lanes(known, Drain("pve02")) for step in lane.steps] == ["service/pve02"]

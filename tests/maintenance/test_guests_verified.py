@@ -41,7 +41,7 @@ def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node
     assert "CT 102" in failures(report)
     assert "fab ha.recover 102" in failures(report)
     assert "could not be read" not in failures(report)
-    assert not [line for _, line in stage.asked if line.startswith("systemd-run")]
+    assert not [line for _, line in stage.commands_run if line.startswith("systemd-run")]
 
 
 def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp_path: Path) -> None:

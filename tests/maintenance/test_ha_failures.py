@@ -109,7 +109,7 @@ def test_negative_affinity_extends_to_guests_with_positive_affinity_to_the_other
 def test_stopped_guest_is_not_started_again_while_another_node_runs_it(vmid: int) -> None:
     world = inhabited()
     world["pve02"].vms[vmid] = "stopped"
-    world["pve03"].ghosts.add(vmid)
+    world["pve03"].unconfigured_vms.add(vmid)
     (resource,) = ha_resources_cfg.read(world.ha.resources)
     step = stop_steps.start_step(
         StoppedGuest(vmid, "qemu", "", settings_of(resource) if vmid == resource.vmid else None), "pve02", "pve01"

@@ -65,7 +65,7 @@ def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStag
     add_vm(stage, 105, DEVICE)
     run(stage, Drain("pve02", stop_rest=True))
 
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
     assert plan(stage, undrain).impact == (LIVE, RESTART, "started again: VM 105")
 

@@ -57,7 +57,7 @@ def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: 
     report = run(stage, Reboot(("pve02",)))
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
-    moves = [(node, line.split()[3]) for node, line in stage.asked if line.startswith("qm migrate 104 ")]
+    moves = [(node, line.split()[3]) for node, line in stage.commands_run if line.startswith("qm migrate 104 ")]
     assert moves == [("pve02", "pve03"), ("pve03", "pve02")]
     assert running(stage) == HOME | {104: "pve02", 105: "pve02"}
 
@@ -82,7 +82,7 @@ def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
     stage.boots_again("pve02")
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert [vmid for vmid, _ in undrain.away] == [100, 102]
 
 
@@ -99,7 +99,7 @@ def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: Drain
 def two_node_cluster(directory: Path, device: bool = False) -> DrainStage:
     """Return a two-node cluster without HA resources, because HA would arm the watchdogs."""
     world = inhabited(2)
-    world.ha = HaState(agents=world.ha.agents)
+    world.ha = HaState(lrm_statuses=world.ha.lrm_statuses)
     world.armed.clear()
     world.device = Device() if device else None
     return DrainStage(directory, world, does)
@@ -113,8 +113,8 @@ def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_
 
     process = stage.process("one")
     reboot = Reboot(("pve02",))
-    planned = planning.plan(reboot, process.site().observe(reboot.reads), [accept])
-    assert runs.start(planned, process.site(), "20261121-032104-0001").state is RunState.DONE
+    planned = planning.plan(reboot, process.run_context().observe(reboot.reads), [accept])
+    assert runs.start(planned, process.run_context(), "20261121-032104-0001").state is RunState.DONE
     assert running(stage) == HOME
 
 
@@ -172,15 +172,15 @@ def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_ho
 @pytest.mark.slow
 def test_reboot_waits_for_the_backup_of_a_stopped_guest(stage: DrainStage) -> None:
     stage.cluster.task("pve02", "vzdump", 101)
-    stage.later(300.0, stage.cluster.tasks.clear)
+    stage.call_later(300.0, stage.cluster.tasks.clear)
     gone_down_at: list[float] = []
-    goes_down = stage.goes_down
+    goes_down = stage.shut_down_node
 
     def record_and_go_down(node: str, *, again: bool) -> None:
         gone_down_at.append(stage.now)
         goes_down(node, again=again)
 
-    stage.goes_down = record_and_go_down  # type: ignore[method-assign]
+    stage.shut_down_node = record_and_go_down  # type: ignore[method-assign]
     began = stage.now
 
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
@@ -197,8 +197,8 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
     assert report.notes == ()
 
     stage.boots_again("pve02")
-    assert not journal_copies.read_runs(stage.process("later").site()).leases
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    assert not journal_copies.read_runs(stage.process("later").run_context()).leases
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert run(stage, undrain, 2).state is RunState.DONE
     stage.pass_time(60)
     assert running(stage) == HOME
@@ -208,8 +208,8 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_path: Path, procedure: Any) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
@@ -226,9 +226,9 @@ def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_pa
 def test_undrain_has_no_guests_to_migrate_back_after_a_successful_reboot(stage: DrainStage) -> None:
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
-    assert undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02") == Undrain(
-        "pve02"
-    )
+    assert undrain_from_journals(
+        journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02"
+    ) == Undrain("pve02")
 
 
 @pytest.mark.slow
@@ -236,7 +236,7 @@ def test_undrain_returns_all_guests_after_a_reboot_of_the_drained_node(stage: Dr
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 
-    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
     assert run(stage, undrain, 3).state is RunState.DONE
     stage.pass_time(60)

@@ -38,8 +38,8 @@ def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -
 
 
 def begin(process: Process, procedure: Any = DRAIN) -> None:
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    runs.start(planned, process.site(), "20261121-032104-0001")
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    runs.start(planned, process.run_context(), "20261121-032104-0001")
 
 
 def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
@@ -68,7 +68,7 @@ def test_stop_rest_gives_a_slow_vm_its_down_timeout_and_does_not_kill_it(
     report = run(stage, procedure)
 
     assert (stage.killed, stage.down_with) == ([], [])
-    assert ("pve02", "qm shutdown 106 --timeout 600") in stage.asked
+    assert ("pve02", "qm shutdown 106 --timeout 600") in stage.commands_run
     assert report.state is RunState.DONE, report.steps
     restarted = isinstance(procedure, Reboot)
     assert (106 in running(stage)) is restarted
@@ -120,12 +120,14 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
     stage = with_slow_vm(tmp_path, seconds=0)
     stage.refuses("qm shutdown 106")
     run(stage, DRAIN)
-    stage.cluster.obey(["ha-manager", "set", "vm:106", "--state", "ignored"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:106", "--state", "ignored"])
     stage.pass_time(30)
     stage.refuses("nothing")
     assert run(stage, DRAIN, 2).state is RunState.DONE
 
-    report = run(stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 3)
+    report = run(
+        stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02"), 3
+    )
 
     assert report.state is RunState.DONE, report.steps
     assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
@@ -134,7 +136,7 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
 def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
     process = stage.process("one")
-    process.at_moment = lambda _kill_point: process.die() if "poweroff" in str(stage.asked) else None
+    process.at_moment = lambda _kill_point: process.die() if "poweroff" in str(stage.commands_run) else None
     with pytest.raises(Killed):
         begin(process, Shutdown("pve02", stop_rest=True))
     stage.pass_time(30)
@@ -153,7 +155,7 @@ def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path
 
     report = run(stage, DRAIN)
 
-    (known,) = journal_copies.read_runs(stage.process("later").site()).runs
+    (known,) = journal_copies.read_runs(stage.process("later").run_context()).runs
     shown = build_run_report(known.header, known.entries, runs.lanes_of(known.header, DRAIN), DRAIN)
     for run_report in (report, shown):
         assert (run_report.state, run_report.exit_code) == (RunState.PARTLY, 20)
@@ -170,7 +172,7 @@ def test_a_drain_killed_at_any_moment_never_forces_the_ha_vm(tmp_path: Path) -> 
         assert stage.killed == [], kill_point
         assert report is None or report.state is RunState.DONE, (kill_point, report)
         state = stage.ha_options("vm:106")["state"]
-        untouched = report is None and not stage.asked
+        untouched = report is None and not stage.commands_run
         assert (state, 106 in running(stage)) == (("started", True) if untouched else ("stopped", False)), kill_point
 
     branches.sweep(tmp_path, lambda directory: with_slow_vm(directory, seconds=90), begin, check)

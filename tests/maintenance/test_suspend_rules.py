@@ -121,7 +121,7 @@ def test_an_undrain_leaves_a_rule_that_the_operator_has_disabled(stage: DrainSta
 
 @pytest.mark.slow
 def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage: DrainStage) -> None:
-    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--failback", "0"])
     before = rules(stage)
 
     report = run(stage, Reboot(("pve02", "pve03"), suspend_rules=True))
@@ -140,10 +140,10 @@ def test_resumed_reboot_keeps_the_ha_rule_suspended_until_the_current_node_is_do
         if running(stage).get(120, "pve03") != "pve03":
             process.die()
 
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     process.at_moment = die
     with pytest.raises(Killed):
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
     resumer = stage.process("two")
 
     report = take_up(resumer, Reboot)
@@ -156,7 +156,7 @@ def test_resumed_reboot_keeps_the_ha_rule_suspended_until_the_current_node_is_do
 
 @pytest.mark.slow
 def test_undrain_keeps_an_ha_rule_suspended_that_would_move_a_guest_to_an_unsuitable_node(stage: DrainStage) -> None:
-    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, DRAIN)
     stage.world["pve02"].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
 
@@ -172,8 +172,8 @@ def test_resumed_drain_or_reboot_keeps_track_of_the_suspended_ha_rule_at_every_k
     tmp_path: Path, procedure: Any
 ) -> None:
     def begin(process: Process) -> None:
-        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
@@ -201,10 +201,10 @@ def test_undo_or_clean_restores_the_suspended_ha_rule_after_the_guest_is_back(
         if running(stage).get(103, "pve02") != "pve02":
             process.die()
 
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     process.at_moment = die
     with pytest.raises(Killed):
-        runs.start(planned, process.site(), "20261121-032104-0001")
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     take_up(stage.process("two"), type(procedure), abort, sweep=sweep)
 
@@ -224,7 +224,7 @@ def test_a_restricted_group_of_proxmox_ve_8_is_suspended_and_restored(stage: Dra
     for node in stage.world.nodes.values():
         node.version = "8.4.1"
     stage.cluster.ha.rules, stage.cluster.ha.groups = None, "group: only\n\tnodes pve02\n\trestricted 1\n\n"
-    stage.cluster.obey(["ha-manager", "set", "vm:103", "--group", "only"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--group", "only"])
 
     assert run(stage, DRAIN).state is RunState.DONE
     assert "restricted 0" in stage.cluster.ha.groups

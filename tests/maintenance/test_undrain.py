@@ -26,7 +26,7 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 def undrain(stage: DrainStage) -> Undrain:
-    return undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+    return undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
 
 @pytest.mark.slow
@@ -58,7 +58,7 @@ def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stag
 
 @pytest.mark.slow
 def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_plan(stage: DrainStage) -> None:
-    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, Drain("pve02"))
 
     assert "failback" in {row.guest: row.why for row in plan(stage, undrain(stage)).guests}[103]
@@ -84,7 +84,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
     """HA forgets the maintenance node when it begins the migration, and does not try again."""
     run(stage, Drain("pve02"))
     service = stage.manager["service_status"]["vm:103"]
-    stage.later(5.0, lambda: service.pop("maintenance_node"))  # type: ignore[attr-defined]
+    stage.call_later(5.0, lambda: service.pop("maintenance_node"))  # type: ignore[attr-defined]
 
     report = run(stage, undrain(stage), 2)
 
@@ -97,7 +97,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
 def test_undrain_verification_fails_at_once_while_the_node_is_still_in_maintenance(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     procedure = undrain(stage)
-    facts = stage.process("plan").site().observe(procedure.reads | guest_state.READS)
+    facts = stage.process("plan").run_context().observe(procedure.reads | guest_state.READS)
     *_, last = procedure.lanes(procedure.premise(facts))
     (verify,) = last.steps
 

@@ -59,7 +59,7 @@ def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: 
     stage = cluster(tmp_path / "stage")
     assert isinstance(stage.world, DrainWorld)
     time_out_source(stage.world, "room-storages", "pve01", "pve03")
-    context = stage.process("drain").site()
+    context = stage.process("drain").run_context()
     planned = planning.plan(DRAIN, context.observe(DRAIN.reads), [Accept("FOV-W-0026", "", "NFS is slow")])
 
     report = runs.start(planned, context, "20261121-032104-0001")

@@ -38,7 +38,7 @@ def stage(tmp_path: Path) -> UpdateStage:
 def set_apt(stage: UpdateStage, node: str, **files: str) -> None:
     for name, text in files.items():
         (stage.own(node) / "apt" / name).write_text(text)
-    stage.mirror(node)
+    stage.update_world(node)
 
 
 @pytest.mark.slow
@@ -63,7 +63,7 @@ def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_pac
     overrides = stage.world["pve02"].overrides
     overrides["packages"] = (0, "half pve-manager\n", "")
     overrides["detached-tasks"] = (0, "task upgrade\nunit active\nsaid Unpacking pve-manager\n", "")
-    facts = stage.process("one").site().observe(update_packages.READS)
+    facts = stage.process("one").run_context().observe(update_packages.READS)
 
     assert update_packages.is_upgraded(facts, node="pve02", number=2).why == "pve02: Unpacking pve-manager"
 
@@ -81,7 +81,9 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
 
 @pytest.mark.slow
 def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: UpdateStage) -> None:
-    stage.later(30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")}))
+    stage.call_later(
+        30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")})
+    )
 
     report = run(stage, Update(("pve03", "pve01")))
 
@@ -112,7 +114,7 @@ def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_mi
             stage.world["pve01"].corosync = "stopped"
 
     process.at_moment = stop_corosync
-    report = runs.start(planned(process, Update(NODES)), process.site(), RUN)
+    report = runs.start(planned(process, Update(NODES)), process.run_context(), RUN)
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["upgrade/pve02"]
     assert (stage.upgrades("pve03"), stage.upgrades("pve02")) == (1, 0)
@@ -129,7 +131,7 @@ def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kil
         return stage
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, procedure), process.site(), RUN)
+        runs.start(planned(process, procedure), process.run_context(), RUN)
 
     def check(stage: UpdateStage, kill_point: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
@@ -164,7 +166,7 @@ def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decisio
     assert report is not None
     assert report.state is RunState.DONE, report.steps
     assert boots(stage) == {"pve01": 1, "pve02": 1, "pve03": 2}
-    assert not [line for _, line in stage.asked if " migrate " in line or line.endswith("enable pve02")]
+    assert not [line for _, line in stage.commands_run if " migrate " in line or line.endswith("enable pve02")]
 
 
 @pytest.mark.slow

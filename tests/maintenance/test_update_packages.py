@@ -78,7 +78,7 @@ def test_upgrade_that_removes_proxmox_ve_or_changes_a_major_release_is_refused(
     stage: UpdateStage, lists: str, code: str
 ) -> None:
     (stage.own("pve03") / "apt/lists").write_text(lists)
-    stage.mirror("pve03")
+    stage.update_world("pve03")
 
     assert plan(stage, Reboot(("pve02", "pve03"), update=True)).refusals == (f"{code}:pve03",)
     assert plan(stage, Reboot(("pve02", "pve03"))).refusals == ()
@@ -142,7 +142,7 @@ def test_resume_after_a_killed_dpkg_names_the_repair_command_and_waits_for_the_r
     assert plan(stage, UPDATE_AND_REBOOT).refusals == ("RBT-E-0005:pve02",)
 
     (stage.own("pve02") / "dpkg/updates/0001").unlink()
-    stage.mirror("pve02")
+    stage.update_world("pve02")
     assert resume(stage, "three").state is RunState.DONE
     assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2)
 
@@ -166,12 +166,14 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
 
     def delete_exit_status(_kill_point: int) -> None:
         (stage.own("pve02") / f"pvefleet/tasks/{task}/exit").unlink(missing_ok=True)
-        stage.mirror("pve02")
+        stage.update_world("pve02")
 
     process = stage.process("one")
     process.at_moment = delete_exit_status
     report = runs.start(
-        planning.plan(UPDATE_AND_REBOOT, process.site().observe(UPDATE_AND_REBOOT.reads), ()), process.site(), RUN
+        planning.plan(UPDATE_AND_REBOOT, process.run_context().observe(UPDATE_AND_REBOOT.reads), ()),
+        process.run_context(),
+        RUN,
     )
 
     assert report.state is RunState.DONE, report.steps
@@ -182,7 +184,9 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
 def test_resumed_reboot_with_update_upgrades_and_reboots_once_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
         runs.start(
-            planning.plan(UPDATE_AND_REBOOT, process.site().observe(UPDATE_AND_REBOOT.reads), ()), process.site(), RUN
+            planning.plan(UPDATE_AND_REBOOT, process.run_context().observe(UPDATE_AND_REBOOT.reads), ()),
+            process.run_context(),
+            RUN,
         )
 
     def check(stage: UpdateStage, kill_point: int) -> None:
@@ -199,7 +203,7 @@ def test_resumed_reboot_with_update_upgrades_and_reboots_once_at_every_kill_poin
 def with_pending_upgrade(text: str) -> Callable[[UpdateStage], object]:
     def change(stage: UpdateStage) -> None:
         (stage.own("pve02") / "apt/lists").write_text(text)
-        stage.mirror("pve02")
+        stage.update_world("pve02")
 
     return change
 
@@ -220,7 +224,7 @@ GATE_VIOLATIONS: dict[str, dict[str, Callable[[UpdateStage], Any]]] = {
         "is_not_running": with_running_task("upgrade"),
         "upgrade_is_allowed": with_pending_upgrade(REMOVES_PROXMOX_VE),
         "ha_guests_have_left": add_ha_guest_that_stays,
-        "nothing_runs": lambda stage: stage.world["pve02"].ghosts.add(199),
+        "nothing_runs": lambda stage: stage.world["pve02"].unconfigured_vms.add(199),
     },
 }
 """For each step and gate, a change that makes the gate fail if it is applied just before the step."""
@@ -254,7 +258,7 @@ def test_package_upgrade_step_runs_in_an_unsafe_state_only_if_its_gate_is_remove
                 GATE_VIOLATIONS[step][gate](stage)
 
         process.at_moment = violate_gate
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
         acted = {event.step for event in process.events if event.phase == "intent"}
         assert (step in acted) is bool(dropped)

@@ -23,7 +23,7 @@ from tests.support.takeover import take_up
 
 
 def pvecm_commands(stage: CreateStage) -> list[str]:
-    return [line for _, line in stage.asked if line.startswith("pvecm")]
+    return [line for _, line in stage.commands_run if line.startswith("pvecm")]
 
 
 def test_cluster_create_succeeds_on_a_standalone_node_that_has_a_guest(tmp_path: Path) -> None:
@@ -33,7 +33,7 @@ def test_cluster_create_succeeds_on_a_standalone_node_that_has_a_guest(tmp_path:
 
     assert report.state is RunState.DONE, report.steps
     assert pvecm_commands(stage) == ["pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1"]
-    assert [node.name for node in stage.world.inside] == ["pve01"]
+    assert [node.name for node in stage.world.nodelist] == ["pve01"]
     assert any("cluster.join" in line for line in report.next)
 
 
@@ -66,7 +66,7 @@ def test_resumed_cluster_create_matches_an_uninterrupted_run_at_every_kill_point
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert pvecm_commands(stage) == pvecm_commands(uninterrupted), kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, staged, start, check)
 

@@ -65,13 +65,13 @@ def staged(directory: Path, *dead: str) -> MemberStage:
 
 
 def start(process: Process, procedure: DeleteNodes) -> RunReport:
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def cluster_commands(stage: MemberStage) -> list[str]:
-    return [line for _, line in stage.asked if line.startswith(("pvecm", "corosync-quorumtool"))]
+    return [line for _, line in stage.commands_run if line.startswith(("pvecm", "corosync-quorumtool"))]
 
 
 def test_delnode_step_with_quorum_runs_only_pvecm_delnode(tmp_path: Path) -> None:

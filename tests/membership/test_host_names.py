@@ -91,12 +91,12 @@ class NamedWorld(ReplicationWorld, HaWorld):
         self.ct(102, self.third)
         self.cfg = f"local: 100-0\n\ttarget {self.second}\n\nlocal: 102-0\n\ttarget {self.first}\n"
 
-    def called(self, nodeid: int) -> str:
+    def node_name(self, nodeid: int) -> str:
         return self._given[nodeid - 1].pve
 
-    def look(self, *sections: Section, here: str = "") -> RawFacts:
+    def poll(self, *sections: Section, here: str = "") -> RawFacts:
         listed = tuple((entry.name, entry.pve_name) for entry in self.inventory.nodes)
-        return replace(super().look(*sections, here=here), nodes=listed)
+        return replace(super().poll(*sections, here=here), nodes=listed)
 
 
 def inventory(called: tuple[Name, ...]) -> Inventory:
@@ -120,7 +120,7 @@ def one_is_dead(world: NamedWorld) -> None:
 
 def one_is_cut_off(world: NamedWorld) -> None:
     """Partition the third node from the others, and make the second node reject the SSH login."""
-    world[world.third].part = 1
+    world[world.third].partition = 1
     world[world.second].unreachable = UnreachableReason.AUTH_REJECTED
 
 
@@ -131,7 +131,7 @@ def one_was_removed(world: NamedWorld) -> None:
         node.overrides[source] = (0, world._conf(2), "")
     node.overrides["authkey"] = (0, "a" * 64 + "  /etc/corosync/authkey\n", "")
     node.corosync, node.pmxcfs = "stopped", "read-only"
-    world.alone.add(world.third)
+    world.standalone_nodes.add(world.third)
 
 
 def planned(procedure: Callable[[NamedWorld], Procedure[Any]]) -> Callable[[NamedWorld], object]:

@@ -40,11 +40,11 @@ def test_join_adds_nodes_one_after_another_and_releases_its_leases(tmp_path: Pat
 
     assert report.state is RunState.DONE, report.steps
     assert added(stage) == ["pve03", "pve04"]
-    assert [line for _, line in stage.asked if line.startswith("pvecm")] == [
+    assert [line for _, line in stage.commands_run if line.startswith("pvecm")] == [
         "pvecm add 10.77.0.1 --use_ssh 1 --link0 10.77.0.3 --link1 10.78.0.3",
         "pvecm add 10.77.0.1 --use_ssh 1 --link0 10.77.0.4 --link1 10.78.0.4",
     ]
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
 def test_join_skips_a_node_that_is_already_a_member(tmp_path: Path) -> None:
@@ -77,19 +77,19 @@ def test_join_of_existing_members_has_nothing_to_do_even_if_a_link_is_down(tmp_p
 def test_join_runs_updatecerts_for_a_member_without_a_certificate(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2)
     stage.certified.remove("pve02")
-    stage.mirror(())
+    stage.update_world(())
 
     report = start(stage.process("one"), "pve01", "pve02")
 
     assert report.state is RunState.DONE, report.steps
-    assert [line for _, line in stage.asked if line.startswith("pvecm")] == ["pvecm updatecerts"]
+    assert [line for _, line in stage.commands_run if line.startswith("pvecm")] == ["pvecm updatecerts"]
 
 
 def test_join_of_a_second_node_warns_of_the_temporary_quorum_loss_and_succeeds(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 1, "pve02")
 
     plan = planned(stage.process("one"), "pve02")
-    report = runs.start(plan, stage.process("two").site(), RUN)
+    report = runs.start(plan, stage.process("two").run_context(), RUN)
 
     assert [finding.code for finding in plan.report.findings] == ["PFL-W-0022"]
     assert report.state is RunState.DONE, report.steps
@@ -107,7 +107,7 @@ def check_resume(stage: JoinStage, kill_point: int) -> None:
         assert report.state is RunState.DONE, (kill_point, report.steps)
         assert added(stage) == ["pve03", "pve04"], kill_point
         assert whole(stage), kill_point
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+        assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
 
 def check_undo(stage: JoinStage, kill_point: int) -> bool:
@@ -119,7 +119,7 @@ def check_undo(stage: JoinStage, kill_point: int) -> bool:
     if report is not None:
         assert report.state is RunState.UNDONE, (kill_point, report.steps)
         assert whole(stage), kill_point
-        assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+        assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
     return report is not None
 
 
@@ -195,7 +195,7 @@ def test_interrupted_pvecm_add_is_repeated_or_completed_depending_on_its_progres
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
-    assert [line.split()[1] for _, line in stage.asked if line.startswith("pvecm")] == expected_commands
+    assert [line.split()[1] for _, line in stage.commands_run if line.startswith("pvecm")] == expected_commands
     assert whole(stage)
 
 
@@ -203,7 +203,7 @@ def test_api_join_stores_the_member_host_key_to_fetch_an_outdated_configuration(
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="outdated")
     process = stage.process("one")
     procedure = replace(join(stage, "pve03"), transport=Transport.API)
-    context = replace(process.site(), read_secret=lambda _name: b"hunter2")
+    context = replace(process.run_context(), read_secret=lambda _name: b"hunter2")
 
     report = runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
 
@@ -226,15 +226,15 @@ def test_new_join_repairs_or_completes_a_node_left_by_an_interrupted_join(
         start(stage.process("one", at_moment=lambda _kill_point: kill_once(added(stage))), "pve03")
     stage.pass_time(20.0)
     take_up(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
-    before = len(stage.asked)
+    before = len(stage.commands_run)
     stage.world["pve01"].vms[100] = "running"
 
     plan = planned(stage.process("three"), "pve03")
-    report = runs.start(plan, stage.process("four").site(), "20261121-040000-0002")
+    report = runs.start(plan, stage.process("four").run_context(), "20261121-040000-0002")
 
     assert plan.report.refusals == ()
     assert report.state is RunState.DONE, report.steps
-    assert [line.split()[1] for _, line in stage.asked[before:] if line.startswith("pvecm")] == expected_commands
+    assert [line.split()[1] for _, line in stage.commands_run[before:] if line.startswith("pvecm")] == expected_commands
     assert whole(stage)
 
 
@@ -263,14 +263,14 @@ def test_final_precheck_stops_the_join_of_a_node_that_gained_a_guest_after_plann
     stage = staged(tmp_path / "stage", 2, "pve03")
     process = stage.process("one")
     procedure = join_without_gate(stage, gate)
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     def add_guest_after_start(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
             has_a_guest(stage)
 
     process.at_moment = add_guest_after_start
-    runs.start(plan, process.site(), RUN)
+    runs.start(plan, process.run_context(), RUN)
 
     assert added(stage) == (["pve03"] if gate else [])
 
@@ -283,14 +283,16 @@ def test_undo_of_a_join_does_not_lower_expected_votes_while_the_members_are_part
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="dies")
     process = stage.process("one")
     procedure = join_without_gate(stage, gate)
-    runs.start(planning.plan(procedure, process.site().observe(procedure.reads), ()), process.site(), RUN)
-    stage.world["pve02"].part = 1
+    runs.start(planning.plan(procedure, process.run_context().observe(procedure.reads), ()), process.run_context(), RUN)
+    stage.world["pve02"].partition = 1
 
     report = take_up(stage.process("two"), type(procedure), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is not RunState.UNDONE
-    assert [line for _, line in stage.asked if " -e " in line] == (["corosync-quorumtool -e 2"] * 2 if gate else [])
+    assert [line for _, line in stage.commands_run if " -e " in line] == (
+        ["corosync-quorumtool -e 2"] * 2 if gate else []
+    )
 
 
 def test_join_impact_names_the_nodes_whose_configuration_is_replaced(tmp_path: Path) -> None:

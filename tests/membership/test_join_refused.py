@@ -81,7 +81,7 @@ def attempt_refused_join(stage: JoinStage, network: Network | None = None) -> li
         return tuple(StageNode(process, entry.name) for entry in entries)
 
     fleet = fleet_of(stage.world, "pve03")
-    environment = Environment({"PVEFLEET_STATE": str(process.folder)}, False)
+    environment = Environment({"PVEFLEET_STATE": str(process.runs_directory)}, False)
     fleet = replace(fleet, environment=environment, nodes=open_nodes(fleet.entries), _open=open_nodes)
     with pytest.raises(Refused, match="refused, no changes were made"):
         run_change(fleet, plan.procedure, ChangeOptions(yes=True, as_json=True))
@@ -90,7 +90,7 @@ def attempt_refused_join(stage: JoinStage, network: Network | None = None) -> li
 
 def is_unchanged(stage: JoinStage) -> bool:
     """Return whether no command ran on any node, and no lease, journal, backup or lock was left."""
-    return not (stage.asked or list(stage.root.glob("nodes/*/pvefleet/*")) or list(stage.root.glob("locks/*")))
+    return not (stage.commands_run or list(stage.root.glob("nodes/*/pvefleet/*")) or list(stage.root.glob("locks/*")))
 
 
 @pytest.mark.parametrize("finding", FAULTS)
@@ -126,7 +126,7 @@ def stage_with_stale_nodelist_entry(directory: Path) -> JoinStage:
     stage = staged(directory, 2, "pve03", pve03="request")
     joins(stage, "pve03", ["pvecm", "add"])
     stage.pass_time(20.0)
-    stage.asked.clear()
+    stage.commands_run.clear()
     return stage
 
 
@@ -137,7 +137,7 @@ def test_reinstalled_node_rejoins_in_one_run_when_its_clock_skew_is_accepted(tmp
     report = start(stage.process("one"), "pve03", accepts=(Accept("PFL-W-0018", "pve03", "NTP is on its way"),))
 
     assert report.state is RunState.DONE, report.steps
-    assert [line.split()[1] for _, line in stage.asked if line.startswith("pvecm")] == ["delnode", "add"]
+    assert [line.split()[1] for _, line in stage.commands_run if line.startswith("pvecm")] == ["delnode", "add"]
 
 
 def skew_clocks(stage: JoinStage) -> None:
@@ -169,7 +169,7 @@ def test_join_plan_is_refused_for_two_joining_nodes_with_the_same_address(tmp_pa
         join(stage, "pve03"), joiners=(first, replace(second, links=((0, "10.77.0.4"), first.links[1])))
     )
 
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     assert plan.report.refusals == ("PFL-E-0011:pve04/link1",)
 
@@ -186,7 +186,7 @@ def test_join_is_refused_when_the_votes_of_the_joining_node_would_break_quorum(t
     procedure = join(process.stage, "pve03")  # type: ignore[arg-type]
     procedure = replace(procedure, joiners=tuple(replace(joiner, votes=3) for joiner in procedure.joiners))
 
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     assert plan.report.refusals == ("PFL-E-0023:pve03",)
 
@@ -241,8 +241,8 @@ def test_api_join_uses_a_member_whose_api_port_the_joining_node_can_reach(
 ) -> None:
     process, network = staged(tmp_path / "stage", 2, "pve03").process("one"), Network(closed={(closed, 8006)})
     procedure = replace(join(process.stage, "pve03"), through=through, transport=transport)  # type: ignore[arg-type]
-    facts = process.site().observe(procedure.reads)
-    pairs = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
+    facts = process.run_context().observe(procedure.reads)
+    pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
 
     plan = planning.plan(replace(procedure, pairs=pairs), facts, ())
 
@@ -281,7 +281,7 @@ def test_join_step_is_refused_when_a_precondition_fails_after_planning(tmp_path:
             FAULTS[finding](stage)
 
     process.at_moment = inject_fault_after_start
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert phases(report)["join/pve03"] == "refused"
     assert added(stage) == []
@@ -300,6 +300,6 @@ def test_second_join_is_refused_while_an_unfinished_join_locks_the_cluster(tmp_p
         start(stage.process("one", kill_at=30), "pve03")
 
     with pytest.raises(Refused, match=f"another change has locked the cluster: run {RUN}"):
-        runs.start(planned(stage.process("two"), "pve04"), stage.process("three").site(), "20261121-040000-0002")
+        runs.start(planned(stage.process("two"), "pve04"), stage.process("three").run_context(), "20261121-040000-0002")
 
     assert "pve04" not in added(stage)

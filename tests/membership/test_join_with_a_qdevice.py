@@ -32,8 +32,8 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     process = stage.process("one")
     procedure = replace(join(stage, *newcomers), redo_qdevice=True)
 
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    report = runs.start(plan, process.site(), RUN)
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert plan.report.refusals == ()
     assert report.state is RunState.DONE, report.steps
@@ -41,7 +41,7 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     assert [title.partition("(new total: ")[2].partition(" votes")[0] for title in titles] == (
         ["2", "3", "4", "5"] if restores_qdevice else ["2", "3"]
     )
-    commands = [" ".join(line.split()[1:3]) for _, line in stage.asked if line.startswith("pvecm")]
+    commands = [" ".join(line.split()[1:3]) for _, line in stage.commands_run if line.startswith("pvecm")]
     setup = ["qdevice setup"] if restores_qdevice else []
     assert commands == ["qdevice remove", *["add 10.77.0.1"] * len(newcomers), *setup]
     assert (stage.world.device is not None) is restores_qdevice
@@ -52,12 +52,12 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
 def plan_and_join(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
     """Join the nodes unless the plan is refused. Return the plan and the ``pvecm`` commands in the order they ran."""
     process, procedure = stage.process("one"), replace(join(stage, *names), redo_qdevice=redo)
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     if not plan.report.refusals:
-        report = runs.start(plan, process.site(), RUN)
+        report = runs.start(plan, process.run_context(), RUN)
         assert report.state is RunState.DONE, report.steps
         assert whole(stage)
-    lines = [line.removeprefix("pvecm ") for _, line in stage.asked if line.startswith("pvecm")]
+    lines = [line.removeprefix("pvecm ") for _, line in stage.commands_run if line.startswith("pvecm")]
     return plan, [line.partition(" 1")[0] for line in lines]
 
 
@@ -100,7 +100,7 @@ def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_k
 
     def begin(process: Process) -> None:
         procedure = replace(join(process.stage, "pve03"), redo_qdevice=True)  # type: ignore[arg-type]
-        context = process.site()
+        context = process.run_context()
         runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
 
     branches.sweep(tmp_path, lambda root: left_by(root, "request"), begin, check)
@@ -110,7 +110,7 @@ def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_k
 def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_path: Path, redo: bool) -> None:
     stage = staged(tmp_path / "stage", 2, device=True)
     stage.certified.remove("pve02")
-    stage.mirror(())
+    stage.update_world(())
 
     assert plan_and_join(stage, "pve02", redo=redo)[1] == ["updatecerts"]
     assert stage.world.device is not None

@@ -25,7 +25,7 @@ def join(fleet: Fleet) -> ProcedureWithFacts:
 
 def test_join_does_not_suggest_cluster_create_when_the_members_are_unreachable() -> None:
     world = World(2)
-    world.newcomer("pve03")
+    world.add_standalone_node("pve03")
     world.kill("pve01")
     world.kill("pve02")
 
@@ -37,8 +37,8 @@ def test_join_does_not_suggest_cluster_create_when_the_members_are_unreachable()
 
 def test_join_suggests_cluster_create_when_all_nodes_are_standalone() -> None:
     world = World(0)
-    world.newcomer("pve01")
-    world.newcomer("pve02")
+    world.add_standalone_node("pve01")
+    world.add_standalone_node("pve02")
 
     with pytest.raises(Refused, match="cluster lab does not exist yet") as refused:
         join(fleet_of(world, "pve02"))
@@ -54,7 +54,7 @@ def login(fleet: Fleet) -> str:
 
 def test_join_authorizes_the_ssh_agent_key_that_the_joining_node_accepts(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(2)
-    world.newcomer("pve03")
+    world.add_standalone_node("pve03")
     text = str(world.answer("pve03", "ssh-keys")[1])
     world["pve03"].overrides["ssh-keys"] = (0, f"{text}accepts {KEY} me@here\n", "")
     monkeypatch.setattr("pvefleet.fleet.ssh.identity.agent_keys", lambda: ("ssh-rsa AAAAother", KEY))
@@ -67,7 +67,7 @@ def test_join_authorizes_the_ssh_agent_key_that_the_joining_node_accepts(monkeyp
 
 def test_join_authorizes_the_public_key_of_the_configured_identity_file(tmp_path: Path) -> None:
     world = World(2)
-    world.newcomer("pve03")
+    world.add_standalone_node("pve03")
     fleet = fleet_of(world, "pve03")
     (tmp_path / "id.pub").write_text(f"{KEY} me@here\n")
     targets = tuple(replace(target, identity=tmp_path / "id") for target in fleet.targets)
@@ -77,8 +77,8 @@ def test_join_authorizes_the_public_key_of_the_configured_identity_file(tmp_path
 
 def test_create_and_join_commands_poll_exactly_the_sections_their_procedures_read() -> None:
     new, world = World(0), World(2)
-    new.newcomer("pve01")
-    world.newcomer("pve03")
+    new.add_standalone_node("pve01")
+    world.add_standalone_node("pve03")
 
     created = membership.create(fleet_of(new, "pve01"), "lab", addresses=(), votes="1")
 

@@ -22,7 +22,7 @@ def edit_corosync_conf(world: World, old: str, new: str) -> None:
 
 def test_network_probe_takes_member_links_from_corosync_conf_and_others_from_the_candidate() -> None:
     world = World(1)
-    world.newcomer("pve09")
+    world.add_standalone_node("pve09")
     assert participants_of(world, Candidate("pve09", ((0, "10.77.0.2"),))) == (
         Participant(
             "pve01",
@@ -60,7 +60,7 @@ def test_network_probe_resolves_a_host_name_in_ring_addr_on_its_own_node() -> No
 
 def test_network_probe_omits_unconfigured_addresses_and_unreachable_nodes() -> None:
     world = World(2)
-    world.newcomer("pve09")
+    world.add_standalone_node("pve09")
     world.kill("pve02")
     participants = participants_of(world, Candidate("pve09", ((0, "10.77.0.3"), (1, "192.0.2.77"))))
     assert [(node.name, len(node.ends)) for node in participants] == [("pve01", 2), ("pve09", 1)]

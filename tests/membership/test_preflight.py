@@ -36,7 +36,7 @@ class JoinScenario:
 
     def __post_init__(self) -> None:
         for name in self.newcomers:
-            self.world.newcomer(name)
+            self.world.add_standalone_node(name)
 
     def candidate(self, name: str, *, votes: int = 1) -> Candidate:
         links = tuple((link, f"10.{77 + link}.0.{self.world[name].nodeid}") for link in range(self.world.links))
@@ -46,7 +46,9 @@ class JoinScenario:
         facts = self.world.facts(PREFLIGHT, HA)
         candidates = [self.candidate(name) for name in names or self.newcomers]
         return preflight_report(
-            facts, candidates, supplement_from_facts(facts, self.network.look(select_participants(facts, candidates)))
+            facts,
+            candidates,
+            supplement_from_facts(facts, self.network.probe_all_pairs(select_participants(facts, candidates))),
         )
 
     def finding_keys(self, *names: str) -> list[tuple[str, str]]:
@@ -92,13 +94,13 @@ def removed(scenario: JoinScenario) -> None:
 
 def broke_off(scenario: JoinScenario) -> None:
     """Simulate an interrupted join: the node is in the nodelist but has no corosync key."""
-    scenario.world.alone.clear()
+    scenario.world.standalone_nodes.clear()
     scenario.world[NEW].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
 
 
 def away(scenario: JoinScenario) -> None:
     """Make the joining node a member whose corosync is stopped."""
-    scenario.world.alone.clear()
+    scenario.world.standalone_nodes.clear()
     scenario.world[NEW].corosync = "stopped"
 
 
@@ -215,7 +217,7 @@ def test_preflight_without_joining_nodes_checks_the_network_between_the_members(
     scenario.network.closed.add(("pve02", 22))
     facts = scenario.world.facts(PREFLIGHT)
     report = preflight_report(
-        facts, [], supplement_from_facts(facts, scenario.network.look(select_participants(facts, [])))
+        facts, [], supplement_from_facts(facts, scenario.network.probe_all_pairs(select_participants(facts, [])))
     )
     assert [(finding.code, finding.subject) for finding in report.findings if finding.code != KEYS_NOT_EXCHANGED] == [
         ("PFL-E-0025", "pve02")

@@ -23,10 +23,10 @@ Fault = Callable[[Network], object]
 def probe(network: Network, world: World | None = None) -> tuple[World, Pairs]:
     if world is None:
         world = World(3)
-        world.newcomer(NEW)
+        world.add_standalone_node(NEW)
     facts = world.facts(PREFLIGHT)
     participants = select_participants(facts, [Candidate(NEW, ((0, "10.77.0.4"), (1, "10.78.0.4")))])
-    return world, supplement_from_facts(facts, network.look(participants))
+    return world, supplement_from_facts(facts, network.probe_all_pairs(participants))
 
 
 def finding_keys(network: Network, world: World | None = None) -> list[tuple[str, str]]:
@@ -72,7 +72,7 @@ def test_preflight_reports_no_network_finding_for_a_healthy_network() -> None:
             lambda net: net.lost.update({(NEW, "pve02", 0), ("pve02", NEW, 0)}),
             [("PFL-E-0026", f"pve02-{NEW}/link0")],
         ),
-        (lambda net: net.narrow.update(paths_from(NEW, 1)), [("PFL-W-0028", f"{NEW}/link1")]),
+        (lambda net: net.small_mtu.update(paths_from(NEW, 1)), [("PFL-W-0028", f"{NEW}/link1")]),
         (
             lambda net: net.latency.update(dict.fromkeys(paths_to(NEW, 0) | paths_from(NEW, 0), 7.0)),
             [("PFL-W-0029", f"{NEW}/link0")],

@@ -19,11 +19,11 @@ def render(count: int, network: Network, width: int = 80) -> str:
     """Return the output for *count* nodes, of which the last is the joining node."""
     world = World(count - 1)
     name = f"pve{count:02d}"
-    world.newcomer(name)
+    world.add_standalone_node(name)
     facts = world.facts(PREFLIGHT)
     candidates = [Candidate(name, ((0, f"10.77.0.{count}"), (1, f"10.78.0.{count}")))]
     report = preflight_report(
-        facts, candidates, supplement_from_facts(facts, network.look(select_participants(facts, candidates)))
+        facts, candidates, supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, candidates)))
     )
     out = io.StringIO()
     present(report, as_json=False, out=out, width=width)

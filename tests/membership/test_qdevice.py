@@ -24,13 +24,13 @@ SET_UP, REMOVE = SetUpQdevice(HOST), RemoveQdevice(HOST)
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process, procedure: Any) -> RunReport:
     plan = planned(process, procedure)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def phases(report: RunReport | None) -> dict[str, str]:
@@ -55,7 +55,9 @@ def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_pa
 
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/setup": "done"}
-    assert [call for call in stage.asked if call[1].startswith("run")] == [("pve02", f"run pvecm qdevice setup {HOST}")]
+    assert [call for call in stage.commands_run if call[1].startswith("run")] == [
+        ("pve02", f"run pvecm qdevice setup {HOST}")
+    ]
     assert qdevice_votes(stage)
     assert planned(stage.process("two"), SET_UP).report.steps == (), "the QDevice already works"
 
@@ -156,7 +158,7 @@ def stop_corosync_on_pve02(stage: QdeviceStage) -> None:
 
 def change_conf_on_pve02(stage: QdeviceStage) -> None:
     stage.own("pve02").write_text(stage.world._conf(2))
-    stage.mirror(())
+    stage.update_world(())
 
 
 def with_running_task(task: str) -> Callable[[QdeviceStage], object]:
@@ -203,7 +205,7 @@ def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tm
     for number, (procedure, step, gate, violate_gate) in enumerate(GATES):
         stage, steps = steps_of(tmp_path / str(number), procedure)
         violate_gate(stage)
-        facts = stage.process("one").site().observe(procedure.reads)
+        facts = stage.process("one").run_context().observe(procedure.reads)
         refusing = [name_of(check) for check in steps[step].gate if not check(facts).met]
         assert refusing == [gate], step
 

@@ -164,9 +164,11 @@ def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: 
     process = staged(tmp_path / "stage", 2, "pve03").process("one")
     plan = planned(process, "pve03")
     newcomer = replace(plan.premise.newcomers[0], guests=InheritedGuests(onboot=(104, 108), others=(101,)))
-    report = runs.start(plan, process.site(), RUN)
+    report = runs.start(plan, process.run_context(), RUN)
 
-    amended = plan.procedure.amend_report(report, replace(plan.premise, newcomers=(newcomer,)), process.site().observe)
+    amended = plan.procedure.amend_report(
+        report, replace(plan.premise, newcomers=(newcomer,)), process.run_context().observe
+    )
 
     assert report.next_command == f"{PROGRAM} cluster.status"
     assert amended.next_command == f"{PROGRAM} guest.start 104,108"
@@ -178,10 +180,10 @@ def test_join_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Pat
     stage = left_by(tmp_path / "stage", "request")
     process = stage.process("one")
     join = replace(planned(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]
-    plan = planning.plan(join, process.site().observe(join.reads), ())
+    plan = planning.plan(join, process.run_context().observe(join.reads), ())
     events: list[RunEvent] = []
 
-    report = runs.start(plan, replace(process.site(), on_event=events.append), RUN)
+    report = runs.start(plan, replace(process.run_context(), on_event=events.append), RUN)
 
     finished = [event for event in events if event.event == "step" and event.phase in ("done", "already")]
     total = len(plan.report.steps)

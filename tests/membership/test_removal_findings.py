@@ -52,15 +52,15 @@ def codes(findings: list[Finding]) -> set[str]:
 def remove_by_hand(world: HaWorld) -> None:
     """Simulate a manual ``pvecm delnode`` after which everything was cleaned up."""
     world.kill("pve04")
-    world.alone.add("pve04")
+    world.standalone_nodes.add("pve04")
 
 
 def replicate_to_pve04(world: HaWorld) -> None:
-    world.named.append(("replication.cfg", "local: 100-0", "target pve04"))
+    world.node_mentions.append(("replication.cfg", "local: 100-0", "target pve04"))
 
 
 def add_storage_for_pve04(world: HaWorld) -> None:
-    world.named.append(("storage.cfg", "nfs: backup", "nodes pve01,pve04"))
+    world.node_mentions.append(("storage.cfg", "nfs: backup", "nodes pve01,pve04"))
 
 
 def add_ceph(world: HaWorld) -> None:
@@ -156,7 +156,7 @@ def test_removal_finding_for_remaining_guests_lists_the_migration_commands() -> 
 
 def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_change_it() -> None:
     world = HaWorld(4)
-    world.named += [
+    world.node_mentions += [
         ("storage.cfg", "nfs: backup", "nodes pve01,pve04"),
         ("storage.cfg", "dir: scratch", "nodes pve04"),
         ("ha/rules.cfg", "node-affinity: web", "nodes pve01:2,pve04:1"),
@@ -184,7 +184,7 @@ def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_ch
 
 def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
     world = HaWorld(4)
-    world.named.append(("replication.cfg", "local: 104-0", "source pve04"))
+    world.node_mentions.append(("replication.cfg", "local: 104-0", "source pve04"))
 
     (finding,) = [finding for finding in findings_for(world) if finding.code == "REM-W-0005"]
 
@@ -210,7 +210,7 @@ def test_removal_of_a_dead_node_separates_ha_guests_from_those_needing_manual_re
 def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons() -> None:
     world = HaWorld(4)
     add_ceph(world)
-    world.named.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
+    world.node_mentions.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
     world.kill("pve04")
 
     (finding,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0015"]

@@ -23,7 +23,7 @@ def fleet_targeting(world: World, name: str) -> Fleet:
 
 def test_remove_accepts_an_unlisted_node_whose_directory_is_left_in_etc_pve() -> None:
     world = World(3)
-    world.left.append("pve04")
+    world.removed_nodes.append("pve04")
     fleet = fleet_targeting(world, "pve04")
 
     procedure = remove(fleet, dead=False, off=())

@@ -22,7 +22,7 @@ from tests.support.world import World
 
 def native_commands(stage: MemberStage) -> list[str]:
     """Return the corosync, ``pvecm`` and SSH commands that ran. An SSH call is shortened to its remote command."""
-    lines = [line for _, line in stage.asked if line.startswith(("ssh", "pvecm", "corosync-quorumtool"))]
+    lines = [line for _, line in stage.commands_run if line.startswith(("ssh", "pvecm", "corosync-quorumtool"))]
     return [" ".join(line.split()[-2:]) if line.startswith("ssh") else line for line in lines]
 
 
@@ -35,7 +35,7 @@ def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tm
     assert [step.id for step in report.steps] == ["off/pve04", "delnode/pve04", "tidy"]
     assert native_commands(stage) == ["systemctl poweroff", "pvecm delnode pve04"]
     assert "pve04" not in stage.record.read_text()
-    assert not stage.folder("pve04").exists()
+    assert not stage.node_directory("pve04").exists()
     assert "root@pve04" not in stage.keys.read_text()
     assert stage.keys.read_text().count("\n") == 4, "the other nodes' keys and the operator's stay"
     assert any("cluster.reset" in line for line in report.next)
@@ -45,8 +45,8 @@ def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tm
 def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membership(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     survivor = stage.world["pve02"]
-    stage.later(3.0, partial(setattr, survivor, "corosync", "stopped"))
-    stage.later(12.0, partial(setattr, survivor, "corosync", "running"))
+    stage.call_later(3.0, partial(setattr, survivor, "corosync", "stopped"))
+    stage.call_later(12.0, partial(setattr, survivor, "corosync", "running"))
 
     report = start(stage.process("one"))
 
@@ -75,7 +75,7 @@ def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> No
     lower_votes = "corosync-quorumtool -e 1"
     assert native_commands(stage) == [lower_votes, "pvecm delnode pve02", lower_votes, "pvecm delnode pve03"]
     assert stage.world.expected == 1
-    assert sorted(path.name for path in stage.folder("").iterdir()) == ["pve01"]
+    assert sorted(path.name for path in stage.node_directory("").iterdir()) == ["pve01"]
     assert not stage.lock
 
 
@@ -101,7 +101,7 @@ def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) ->
     report = start(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert [path.name for path in stage.folder("pve03").rglob("*.conf")] == ["203.conf", "103.conf"]
+    assert [path.name for path in stage.node_directory("pve03").rglob("*.conf")] == ["203.conf", "103.conf"]
     assert "root@pve03" not in stage.keys.read_text()
 
 
@@ -133,8 +133,8 @@ def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_
     procedure = RemoveNode(("pve06",), dead=True, provable=True)
     accepts = (Accept("REM-W-0012", "pve05", "it is repaired"),)
 
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), accepts)
-    report = runs.start(plan, process.site(), RUN)
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
+    report = runs.start(plan, process.run_context(), RUN)
 
     assert "the QDevice on 192.0.2.100 must be removed after pve05 is back online" in [
         finding.message for finding in plan.report.findings
@@ -173,7 +173,7 @@ def test_remove_deletes_a_half_joined_node_without_powering_it_off(
     """
     stage, node = staged(tmp_path / "stage", count, device=device), f"pve{count:02d}"
     stage.world[node].corosync = "absent"
-    stage.mirror()
+    stage.update_world()
 
     report = start(stage.process("one"), RemoveNode((node,)))
 
@@ -186,13 +186,13 @@ def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path)
     stage = staged(tmp_path / "stage", 3, dead=("pve03",))
     stage.run_script("pve01", ["/bin/sh", "-s"], "PATH=/usr/local/sbin:$PATH; pvecm delnode pve03")
     stage.pass_time(5.0)
-    stage.asked.clear()
+    stage.commands_run.clear()
 
     report = start(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == []
-    assert not stage.folder("pve03").exists()
+    assert not stage.node_directory("pve03").exists()
     assert planned(stage.process("two"), RemoveNode(("pve03",), dead=True)).report.refusals == ("REM-E-0001:pve03",)
 
 
@@ -240,7 +240,7 @@ def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
             assert stage.record.read_text() == uninterrupted.record.read_text(), kill_point
             assert stage.keys.read_text() == uninterrupted.keys.read_text(), kill_point
             assert not stage.lock, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
 
 def test_node_directory_cleanup_keeps_a_guest_configuration_that_appears_after_the_check(tmp_path: Path) -> None:

@@ -22,13 +22,13 @@ GUESTS = {100, 101, 102, 103, 105, 110}
 
 
 def planned(process: Process, procedure: RemoveNode = EMPTY) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == (), plan.report
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def all_guests_migrated(stage: DrainStage) -> bool:
@@ -48,7 +48,7 @@ def test_remove_with_drain_migrates_running_and_stopped_guests_before_deleting_t
     assert rows == {100: "live", 101: "while off", 102: "short stop", 103: "live, by HA", 105: "live"}
     assert report.state is RunState.DONE, report.steps
     assert all_guests_migrated(stage)
-    assert "pve02" in stage.world.alone
+    assert "pve02" in stage.world.standalone_nodes
     assert not stage.manager["node_request"], "HA does not wait for the removed node"
     assert jobs(stage) == {}, "no job replicates to the removed node"
     order = [step.id for step in report.steps]
@@ -113,7 +113,7 @@ def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(
                 stage.manager["service_status"]["vm:199"] = {"node": "pve02", "state": "started", "uid": "uid199"}
 
         process.at_moment = add_ha_guest
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
         acted = any(event.step == "off/pve02" and event.phase == "intent" for event in process.events)
         assert acted is bool(dropped)

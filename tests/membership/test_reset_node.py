@@ -28,7 +28,7 @@ from tests.support.world import NOW
 
 
 def native_commands(stage: ResetStage) -> list[str]:
-    return [line for _, line in stage.asked if line.startswith(("systemd-run", "pvecm", "ssh"))]
+    return [line for _, line in stage.commands_run if line.startswith(("systemd-run", "pvecm", "ssh"))]
 
 
 def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path: Path) -> None:
@@ -38,7 +38,7 @@ def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path:
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}"]
-    assert not stage.folder(NODE).exists()
+    assert not stage.node_directory(NODE).exists()
     assert any("cluster.join" in line for line in report.next)
 
 
@@ -87,7 +87,7 @@ def test_resumed_reset_matches_an_uninterrupted_run_at_every_kill_point(tmp_path
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert native_commands(stage) == native_commands(uninterrupted), kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, lambda directory: staged(directory, listed=listed), start, check)
 
@@ -149,7 +149,7 @@ def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path
                 GATES[gate](stage)
 
         process.at_moment = violate_gate_after_start
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
         assert ("systemd-run separate" in native_commands(stage)) is bool(dropped)
 

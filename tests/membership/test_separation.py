@@ -31,7 +31,7 @@ def with_removed_node(count: int = 3, world: HaWorld | None = None) -> HaWorld:
         node.overrides[source] = (0, world._conf(2), "")
     node.overrides["authkey"] = (0, "a" * 64 + "  /etc/corosync/authkey\n", "")
     node.corosync, node.pmxcfs = "stopped", "read-only"
-    world.alone.add(NODE)
+    world.standalone_nodes.add(NODE)
     return world
 
 
@@ -40,7 +40,7 @@ def codes(world: HaWorld, name: str = NODE) -> set[str]:
 
 
 def make_member(world: HaWorld) -> None:
-    world.alone.clear()
+    world.standalone_nodes.clear()
     world[NODE].overrides.clear()
     world[NODE].corosync = "running"
 
@@ -51,7 +51,7 @@ def make_standalone(world: HaWorld) -> None:
 
 
 def add_to_nodelist(world: HaWorld) -> None:
-    world.alone.clear()
+    world.standalone_nodes.clear()
 
 
 def add_shared_storages(world: HaWorld) -> None:
@@ -63,7 +63,7 @@ CASES: list[tuple[str, Fault]] = [
     ("SEP-E-0001", make_member),
     ("SEP-E-0002", lambda world: world.kill(NODE)),
     ("SEP-E-0003", make_standalone),
-    ("SEP-E-0004", lambda world: setattr(world[NODE], "ghosts", {104})),
+    ("SEP-E-0004", lambda world: setattr(world[NODE], "unconfigured_vms", {104})),
     ("SEP-W-0005", lambda world: world[NODE].vms.update({104: "stopped"})),
     ("SEP-W-0006", add_shared_storages),
     ("SEP-E-0007", lambda world: world.armed.add(NODE)),

@@ -45,15 +45,15 @@ fi
 
 
 def attempts(stage: FailoverStage) -> int:
-    return sum(line.startswith(("qm failed", "qm migrate")) for _, line in stage.asked)
+    return sum(line.startswith(("qm failed", "qm migrate")) for _, line in stage.commands_run)
 
 
 @pytest.mark.parametrize("error", [GUEST_LOCK, CLUSTER_LOCK], ids=["guest", "cluster"])
 def test_a_migration_is_retried_after_a_lock_timeout(stage: FailoverStage, error: str) -> None:
     fail_migrations(stage, error)
 
-    assert fail_back(stage.process("one").site()).exit_code is ExitCode.OK
-    assert (attempts(stage), stage.runs[101]) == (2, "pve02")
+    assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.OK
+    assert (attempts(stage), stage.running_on[101]) == (2, "pve02")
 
 
 @pytest.mark.parametrize(("error", "expected"), [(GUEST_LOCK, 5), ("qmp command 'migrate' failed - got timeout", 1)])
@@ -62,8 +62,8 @@ def test_a_migration_is_retried_only_for_lock_timeouts_and_at_most_five_times(
 ) -> None:
     fail_migrations(stage, error, times=99)
 
-    assert fail_back(stage.process("one").site()).exit_code is ExitCode.NEEDS_HANDS
-    assert (attempts(stage), stage.runs[101]) == (expected, "pve03")
+    assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.NEEDS_HANDS
+    assert (attempts(stage), stage.running_on[101]) == (expected, "pve03")
 
 
 def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverStage) -> None:
@@ -75,7 +75,7 @@ def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverSt
     stage.effects = stop_on_failure
     fail_migrations(stage, CLUSTER_LOCK)
 
-    assert fail_back(stage.process("one").site()).exit_code is ExitCode.NEEDS_HANDS
+    assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.NEEDS_HANDS
     assert attempts(stage) == 1
 
 
@@ -86,7 +86,7 @@ def test_an_old_error_is_not_taken_for_the_result_of_the_new_replication_run(
     monkeypatch.setattr("tests.support.replication_stage.TAKES", 60.0)
     old = {"last_try": int(NOW) - 600, "last_sync": 0, "last_iteration": 0, "fail_count": 1, "error": "no route"}
     stage.cluster.states.setdefault("pve03", {})["101"] = {"local/pve02": old}
-    context, overrides = stage.process("one").site(), stage.world["pve03"].overrides
+    context, overrides = stage.process("one").run_context(), stage.world["pve03"].overrides
     answers = [(status, "", "")] * polls
 
     def observe(reads: Reads) -> ClusterFacts:

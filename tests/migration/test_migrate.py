@@ -31,20 +31,20 @@ def stage(tmp_path: Path) -> FailoverStage:
 
 def start(stage: FailoverStage, procedure: Any, *accepts: Accept, kill_at: int | None = None) -> RunReport:
     process = stage.process("one", kill_at=kill_at)
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
     assert plan.report.refusals == (), plan.report
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def kill_points(directory: Path, procedure: Any) -> KillPoints:
     points = KillPoints(returned(directory / "calm"))
-    site = points.process.site()
+    site = points.process.run_context()
     runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
     return points
 
 
 def planned(stage: FailoverStage, procedure: Any) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
 def refusals(stage: FailoverStage, procedure: Any) -> tuple[str, ...]:
@@ -53,7 +53,7 @@ def refusals(stage: FailoverStage, procedure: Any) -> tuple[str, ...]:
 
 def reasons_to_stay(stage: FailoverStage, procedure: Any) -> list[str]:
     """Return the reason for each guest that the plan does not move."""
-    plan = planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ())
+    plan = planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ())
     return [row.why for row in plan.report.guests if not row.target]
 
 
@@ -61,9 +61,9 @@ def test_failback_skips_a_guest_with_unreplicated_data_on_the_target_and_moves_t
     report = start(stage, Failback("pve02", "@all"))
 
     assert report.state is RunState.DONE
-    assert stage.places == stage.runs == {100: "pve03", 101: "pve02"}
+    assert stage.owners == stage.running_on == {100: "pve03", 101: "pve02"}
     assert [row.guest for row in report.guests] == [101]
-    assert "pvesr enable 101-0" in [line for _, line in stage.asked]
+    assert "pvesr enable 101-0" in [line for _, line in stage.commands_run]
     assert "\tdisable" in (stage.cluster.cfg or ""), "the job of guest 100 stays disabled"
 
 
@@ -95,7 +95,7 @@ def test_failback_succeeds_after_a_salvage_and_keeps_the_salvaged_volume(stage: 
     stage.root.joinpath("machine-one").rename(stage.root / "machine-before")
     assert start(stage, Failback("pve02", "@all")).state is RunState.DONE
 
-    assert stage.places == {100: "pve02", 101: "pve02"}
+    assert stage.owners == {100: "pve02", 101: "pve02"}
     assert salvaged in stage.cluster.pools.volumes["pve02"]
 
 
@@ -103,15 +103,15 @@ def test_failback_proceeds_once_the_loss_of_unreplicated_data_is_accepted_for_th
     report = start(stage, Failback("pve02", "100"), Accept(UNREPLICATED_DATA, "100", "the shop was closed"))
 
     assert report.state is RunState.DONE
-    assert stage.places[100] == "pve02"
+    assert stage.owners[100] == "pve02"
 
 
 def test_failback_refuses_a_guest_still_running_on_the_target_despite_accepted_data_loss(stage: FailoverStage) -> None:
-    stage.world["pve02"].ghosts.add(100)
+    stage.world["pve02"].unconfigured_vms.add(100)
     accept = Accept(UNREPLICATED_DATA, "100", "the shop was closed")
     process = stage.process("plan")
 
-    plan = planning.plan(Failback("pve02", "100"), process.site().observe(Failback.reads), [accept])
+    plan = planning.plan(Failback("pve02", "100"), process.run_context().observe(Failback.reads), [accept])
 
     assert plan.report.refusals == ("enable/100-0: guest 100 is running on pve02",)
 
@@ -127,7 +127,7 @@ def test_migrate_and_switchover_refuse_to_overwrite_unreplicated_data_on_the_tar
 def test_a_switchover_runs_the_replication_job_before_it_migrates(stage: FailoverStage) -> None:
     start(stage, Switchover("pve02", "101"))
 
-    verbs = [line.split()[1] for _, line in stage.asked if line.split()[0] in ("pvesr", "qm")]
+    verbs = [line.split()[1] for _, line in stage.commands_run if line.split()[0] in ("pvesr", "qm")]
     assert [verb for verb in verbs if verb in ("schedule-now", "migrate")] == ["schedule-now", "migrate"]
 
 
@@ -147,12 +147,12 @@ def test_a_guest_without_a_replica_on_the_target_can_migrate_but_not_switch_over
     assert refusals(stage, Switchover("pve01", "101")) == ("none of the selected guests can be migrated to pve01",)
 
     assert start(stage, Migrate("pve01", "101")).state is RunState.DONE
-    assert stage.runs[101] == "pve01"
+    assert stage.running_on[101] == "pve01"
 
 
 def test_live_migration_uses_force_for_a_vm_that_is_replicated_to_another_node(stage: FailoverStage) -> None:
     start(stage, Migrate("pve01", "101"))
-    assert [line for _, line in stage.asked if " migrate " in line] == [
+    assert [line for _, line in stage.commands_run if " migrate " in line] == [
         "qm migrate 101 pve01 --online 1 --with-local-disks 1 --force 1 --with-conntrack-state 1"
     ]
 
@@ -166,7 +166,7 @@ def test_migrate_copies_file_based_disks_and_warns_if_they_could_fill_the_target
     assert refusals(stage, Switchover("pve03", "110")) == ("none of the selected guests can be migrated to pve03",)
     (move,) = start(stage, Migrate("pve03", "110")).guests
 
-    assert stage.places[110] == "pve03"
+    assert stage.owners[110] == "pve03"
     assert move.why == "storage files on pve03 would be 12.0 GiB too small if the guest's disks filled up"
 
 
@@ -228,8 +228,8 @@ def test_failback_destroys_a_stale_cloud_init_volume_on_the_target(stage: Failov
 
     assert start(stage, Failback("pve02", "101")).state is RunState.DONE
 
-    assert ("pve02", "zfs destroy rpool/data/vm-101-cloudinit") in stage.asked
-    assert stage.places[101] == "pve02"
+    assert ("pve02", "zfs destroy rpool/data/vm-101-cloudinit") in stage.commands_run
+    assert stage.owners[101] == "pve02"
 
 
 def test_salvage_has_nothing_to_do_for_a_guest_without_unreplicated_data(stage: FailoverStage) -> None:
@@ -266,7 +266,7 @@ def test_salvage_is_refused_when_the_disks_on_the_current_owner_cannot_be_read(s
 
 
 def test_salvage_refuses_a_guest_that_is_still_running_on_the_old_node(stage: FailoverStage) -> None:
-    stage.world["pve02"].ghosts.add(100)
+    stage.world["pve02"].unconfigured_vms.add(100)
 
     assert refusals(stage, Salvage("pve02", "100")) == ("aside/100: guest 100 is running on pve02",)
 
@@ -278,9 +278,9 @@ def test_a_killed_and_resumed_failback_leaves_every_guest_running_on_one_node(tm
         with pytest.raises(Killed):
             start(stage, Failback("pve02", "101"), kill_at=kill_point)
         report = takeover.take_up(stage.process("two"), Failback)
-        assert report is None or (report.state, stage.places[101]) == (RunState.DONE, "pve02"), kill_point
-        assert stage.runs.keys() == {100, 101}, kill_point
-        assert stage.runs == stage.places, kill_point
+        assert report is None or (report.state, stage.owners[101]) == (RunState.DONE, "pve02"), kill_point
+        assert stage.running_on.keys() == {100, 101}, kill_point
+        assert stage.running_on == stage.owners, kill_point
 
 
 @pytest.mark.sweep

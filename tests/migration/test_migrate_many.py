@@ -30,7 +30,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     for sid in together:
         service: Any = stage.manager["service_status"][sid]  # type: ignore[index]
         service |= {"state": "migrate", "target": argv[4]}
-        stage.later(10.0, partial(finish_ha_migration, stage, sid, argv[4]))
+        stage.call_later(10.0, partial(finish_ha_migration, stage, sid, argv[4]))
 
 
 def finish_ha_migration(stage: DrainStage, sid: str, node: str) -> None:
@@ -49,7 +49,7 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 def planned(stage: DrainStage, procedure: Migrate) -> planning.Planned:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ())
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ())
 
 
 def plan(stage: DrainStage, procedure: Migrate) -> PlanReport:
@@ -59,7 +59,7 @@ def plan(stage: DrainStage, procedure: Migrate) -> PlanReport:
 def run(stage: DrainStage, procedure: Migrate) -> RunReport:
     migration = planned(stage, procedure)
     assert migration.report.refusals == (), migration.report
-    return runs.start(migration, stage.process("one").site(), "20261121-032104-0001")
+    return runs.start(migration, stage.process("one").run_context(), "20261121-032104-0001")
 
 
 def guest_nodes(stage: DrainStage) -> dict[int, str]:
@@ -74,7 +74,7 @@ def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_c
     assert rows == {100: "live", 101: "while off", 102: "short stop", 103: "live, by HA"}
     assert report.state is RunState.DONE, report.steps
     assert guest_nodes(stage) == {100: "pve03", 101: "pve03", 102: "pve03", 103: "pve03", 110: "pve01"}
-    assert ("pve01", "ha-manager crm-command migrate vm:103 pve03") in stage.asked
+    assert ("pve01", "ha-manager crm-command migrate vm:103 pve03") in stage.commands_run
 
 
 def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(stage: DrainStage) -> None:
@@ -85,7 +85,9 @@ def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(st
 
     assert report.state is RunState.DONE, report.steps
     assert {guest_nodes(stage)[103], guest_nodes(stage)[104]} == {"pve03"}
-    assert [line for _, line in stage.asked if "crm-command" in line] == ["ha-manager crm-command migrate vm:103 pve03"]
+    assert [line for _, line in stage.commands_run if "crm-command" in line] == [
+        "ha-manager crm-command migrate vm:103 pve03"
+    ]
 
 
 def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: DrainStage) -> None:
@@ -143,7 +145,7 @@ def test_migrate_without_a_target_picks_a_node_that_the_ha_affinity_rule_allows(
 
     assert report.state is RunState.DONE, report.steps
     assert (guest_nodes(stage)[100] != "pve02", guest_nodes(stage)[103]) == (True, allowed)
-    assert [line for _, line in stage.asked if " 103" in line or ":103" in line] == [
+    assert [line for _, line in stage.commands_run if " 103" in line or ":103" in line] == [
         f"ha-manager crm-command migrate vm:103 {allowed}"
     ]
 

@@ -38,7 +38,7 @@ def migration_blockers(
         world.vm(clone, "pve02", f"scsi0: files:100/base-100-disk-0.raw/{clone}/vm-{clone}-disk-0.qcow2\n")
     if job:
         world.job(job, "pve03", on="pve02", exists=False)
-    facts = world.failover()
+    facts = world.failover_facts()
     fit = can_migrate(facts, guest_inventory(facts).guests[0], "pve03")
     assert not fit.doubts
     return "; ".join(obstacle.why for obstacle in fit.obstacles)

@@ -26,14 +26,14 @@ RUN = "20261121-032104-0001"
 
 
 def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
 
 
 def run(stage: Stage, procedure: Any) -> RunReport:
     process = stage.process("one")
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), RUN)
+    return runs.start(planned, process.run_context(), RUN)
 
 
 @pytest.mark.slow
@@ -46,14 +46,14 @@ def test_ha_migrate_and_relocate_move_the_guest_with_one_crm_command(tmp_path: P
 
     assert report.state is RunState.DONE, report.steps
     assert place(stage) == "pve03"
-    assert stage.asked == [("pve01", f"ha-manager crm-command {kind.verb} vm:100 pve03")]
+    assert stage.commands_run == [("pve01", f"ha-manager crm-command {kind.verb} vm:100 pve03")]
 
 
 def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
     stage = staged(tmp_path, loses=2)
 
     assert run(stage, MigrateGuest("100", "pve03")).state is RunState.DONE
-    assert len(stage.asked) == 3
+    assert len(stage.commands_run) == 3
 
 
 def test_ha_migrate_quotes_the_error_of_a_crm_that_rejects_the_command(tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ def test_ha_migrate_fails_without_a_retry_when_ha_leaves_the_guest_on_its_source
 
     assert report.state is RunState.PARTLY
     assert report.steps[0].why == "VM 100 is running on pve02, expected running on pve03 (HA state: started)"
-    assert len(stage.asked) == 1
+    assert len(stage.commands_run) == 1
 
 
 @pytest.mark.parametrize(("waiting", "age"), [("migrate vm:100 pve03\n", 20), ("\n", 2)])
@@ -96,17 +96,17 @@ def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(
     assert isinstance(stage.world, HaWorld)
     service = stage.world.ha.manager["service_status"]["vm:100"]
     service["state"] = "request_start"
-    stage.later(30.0, lambda: service.update(state="started"))
+    stage.call_later(30.0, lambda: service.update(state="started"))
     states = []
 
     def record_state(_kill_point: int) -> None:
-        if stage.asked:
+        if stage.commands_run:
             states.append(service["state"])
 
     process = stage.process("one", at_moment=record_state)
     procedure = MigrateGuest("100", "pve03")
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    assert runs.start(planned, process.site(), RUN).state is RunState.DONE
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
     assert "request_start" not in states
 
 
@@ -195,14 +195,14 @@ def test_a_killed_ha_migrate_ends_on_the_target_after_resume_and_the_source_afte
 ) -> None:
     def begin(process: Process) -> None:
         procedure = MigrateGuest("100", "pve03")
-        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        runs.start(planned, process.site(), RUN)
+        planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        runs.start(planned, process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
         report = take_up(stage.process("two"), MigrateGuest, action)
         if report is not None:
             assert report.state is state, (kill_point, report.steps)
             assert place(stage) == node, kill_point
-            assert not journal_copies.read_runs(stage.process("three").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     branches.sweep(tmp_path, staged, begin, check)

@@ -22,7 +22,7 @@ def planned(procedure: Any, line: str = "") -> PlanReport:
 
 def test_failback_moves_a_named_guest_on_shared_storage(tmp_path: Path) -> None:
     stage, failback = cluster(tmp_path / "stage"), Failback("pve02", "110")
-    site = stage.process("failback").site()
+    site = stage.process("failback").run_context()
 
     report = runs.start(planning.plan(failback, site.observe(failback.reads), ()), site, "20261121-032104-0001")
 

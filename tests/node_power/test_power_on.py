@@ -111,8 +111,8 @@ def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
     stage.proofs = (proof("pve02"), proof("pve03"))
     process = stage.process("one")
     procedure = SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
-    plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
-    runs.start(plan, process.site(), RUN)
+    plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    runs.start(plan, process.run_context(), RUN)
     stage.world["pve03"].unreachable, stage.world["pve03"].corosync = None, "running"
     stage.world.expected = None
     return ClusterWithBmc(stage, tmp_path / "bmc")
@@ -163,8 +163,8 @@ def test_power_on_after_forced_quorum_is_refused_until_the_network_is_declared_u
 
 
 def test_power_on_of_a_removed_node_is_refused_even_with_accept(cluster: ClusterWithBmc) -> None:
-    cluster.stage.world.alone.add("pve02")
-    cluster.stage.world.left.append("pve02")
+    cluster.stage.world.standalone_nodes.add("pve02")
+    cluster.stage.world.removed_nodes.append("pve02")
     with pytest.raises(Refused, match="pve02 was removed from the cluster"):
         cluster.run_power("on", confirm="pve02")
     with pytest.raises(UsageError, match="REM-W-0006:pve02 cannot be overridden"):

@@ -168,7 +168,7 @@ def with_own_certificate(directory: Path) -> Stage:
     stage = certificate_stage.staged(directory)
     stage.file("pve02", CUSTOM).write_text(certificate()[0])
     stage.reload("pve02")
-    stage.mirror()
+    stage.update_world()
     return stage
 
 
@@ -180,7 +180,7 @@ def ordering(directory: Path) -> Stage:
     (stage.pve / "priv" / "account-staging").write_text(
         "account staging https://acme-staging-v02.api.letsencrypt.org/directory\n"
     )
-    stage.mirror()
+    stage.update_world()
     return stage
 
 
@@ -208,9 +208,9 @@ def _emulate_acme_order(stage: Stage, name: str, argv: list[str]) -> None:
                 "task acme-order\nunit inactive\nexit 0\nsaid TASK OK\n",
                 "",
             )
-            stage.mirror()
+            stage.update_world()
 
-        stage.later(5.0, issue_certificate)
+        stage.call_later(5.0, issue_certificate)
     certificate_stage.effects(stage, name, argv)
 
 

@@ -62,7 +62,7 @@ def _jobs(path: Path) -> Any:
 def _answers(path: Path) -> Any:
     world = World(0)
     for name in ("pve01", "pve02"):
-        world.newcomer(name)
+        world.add_standalone_node(name)
     return asdict(wizard(fleet_of(world), answers=str(path), language="en", options=ChangeOptions(plan=True)).answers)
 
 

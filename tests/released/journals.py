@@ -59,7 +59,7 @@ class Left:
 
 def begin(process: Process, change: Change) -> RunReport:
     """Plan a change, accept the risks that block it, and run it."""
-    site = replace(process.site(), read_secret=lambda _name: change.typed.encode())
+    site = replace(process.run_context(), read_secret=lambda _name: change.typed.encode())
     facts = site.observe(change.procedure.reads)
     first_plan = planning.plan(change.procedure, facts, ()).report
     risks = [
@@ -114,7 +114,7 @@ def put(stage: Stage, interrupted: Left) -> None:
 
 def commands(stage: Stage) -> Counter[str]:
     """Count the native commands that were run. Ignore --with-conntrack-state, which older releases did not pass."""
-    lines = (f"{node}: {line}".removesuffix(" --with-conntrack-state 1") for node, line in stage.asked)
+    lines = (f"{node}: {line}".removesuffix(" --with-conntrack-state 1") for node, line in stage.commands_run)
     return Counter(_normalize(stage, line) for line in lines)
 
 

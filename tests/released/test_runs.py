@@ -74,7 +74,7 @@ def test_resuming_a_run_of_an_earlier_release_gives_the_same_state_as_an_uninter
     stage.process("idle").pause(60)
     assert world(stage) == expected_world
     assert commands(stage) <= expected_commands, "the resumed run must not repeat a command"
-    assert not journal_copies.read_runs(stage.process("three").site()).leases
+    assert not journal_copies.read_runs(stage.process("three").run_context()).leases
 
 
 @pytest.mark.slow
@@ -87,7 +87,7 @@ def test_run_of_an_earlier_release_resumes_from_the_workstation_journal_if_nodes
     stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
     put(stage, Left(interrupted.step, leases))
     process = stage.process("two")
-    shutil.copytree(release / "machine", process.folder)
+    shutil.copytree(release / "machine", process.runs_directory)
 
     report = take_up(process, type(interrupted.change.procedure))
 

@@ -54,7 +54,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def make_plan(process: Process, procedure: ApplyJobs) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def plan(stage: Stage, *entries: Declaration, prune: bool = False) -> PlanReport:
@@ -72,7 +72,7 @@ def test_replication_apply_changes_only_differing_jobs_and_is_idempotent(stage: 
     planned = make_plan(process, ApplyJobs(declarations))
 
     assert step_ids(planned.report) == ["create/101-0", "update/100-0", "update/102-0"]
-    assert runs.start(planned, process.site(), RUN).state is RunState.DONE
+    assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
 
     assert {job.id: (job.target, job.schedule) for job in jobs(stage).values()} == {
         "100-0": ("pve02", "*/5"),
@@ -116,7 +116,7 @@ def test_prune_deletes_undeclared_jobs_and_forces_deletion_of_jobs_without_a_gue
     world.job("900-0", "pve02", exists=False, synced=None)
     process = stage.process("one")
 
-    report = runs.start(make_plan(process, ApplyJobs((entry("100", *BOTH),), True)), process.site(), RUN)
+    report = runs.start(make_plan(process, ApplyJobs((entry("100", *BOTH),), True)), process.run_context(), RUN)
 
     assert report.state is RunState.DONE
     assert commands(stage) == ["pvesr delete 102-0", "pvesr delete 102-1", "pvesr delete 900-0 --force 1"]
@@ -163,7 +163,7 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
     process = stage.process("one")
     procedure = ApplyJobs((entry("100,102", *BOTH),))
     accepts = (Accept("JOB-E-0005", "102-0", "its disk was saved"),)
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
     assert step_ids(planned.report) == ["update/100-0", "update/102-0"]
 
     def write(_moment: int) -> None:
@@ -171,7 +171,7 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
             world.pools.volume("pve02", "vm-100-disk-0", written=1)
 
     process.at_moment = write
-    report = runs.start(planned, process.site(), RUN)
+    report = runs.start(planned, process.run_context(), RUN)
 
     assert report.state is not RunState.DONE
     assert jobs(stage)["100-0"].is_disabled
@@ -193,12 +193,12 @@ def test_replication_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -
     declarations = (entry("@all", *BOTH, schedule="*/5"),)
 
     def start(process: Process) -> None:
-        runs.start(make_plan(process, ApplyJobs(declarations)), process.site(), RUN)
+        runs.start(make_plan(process, ApplyJobs(declarations)), process.run_context(), RUN)
 
     points = KillPoints(make_stage(tmp_path / "calm"))
     start(points.process)
 
-    for kill_point in points.each(points.process.moments // 11):
+    for kill_point in points.each(points.process.kill_points_passed // 11):
         stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))

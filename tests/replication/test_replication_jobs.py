@@ -42,7 +42,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def make_plan(process: Process, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def plan(stage: Stage, procedure: Procedure[Any], *accepts: Accept) -> PlanReport:
@@ -52,7 +52,7 @@ def plan(stage: Stage, procedure: Procedure[Any], *accepts: Accept) -> PlanRepor
 def start(process: Process, procedure: Procedure[Any], *accepts: Accept) -> RunReport:
     planned = make_plan(process, procedure, *accepts)
     assert planned.report.refusals == ()
-    return runs.start(planned, process.site(), RUN)
+    return runs.start(planned, process.run_context(), RUN)
 
 
 def world_of(stage: Stage) -> ReplicationWorld:
@@ -84,7 +84,7 @@ def test_replication_create_uses_the_next_free_job_number_and_runs_on_the_guests
     report = start(stage.process("one"), CreateJob(100, "pve03", settings))
 
     assert report.state is RunState.DONE
-    assert stage.asked == [
+    assert stage.commands_run == [
         ("pve01", "pvesr create-local-job 100-1 pve03 --schedule 'mon..fri 22:30' --rate 10 --comment 'second copy'")
     ]
     assert options(stage, "100-1")["target"] == "pve03"
@@ -230,7 +230,7 @@ def test_enabling_a_job_that_would_overwrite_unreplicated_data_is_refused_unless
     assert refused.refusals == ("JOB-E-0005:100-0",)
     assert refused.findings[0].evidence == ("rpool/data/vm-100-disk-0: 7.0 MiB written since its last snapshot",)
     start(stage.process("one"), EnableJob("100-0"), ACCEPT_DATA_LOSS)
-    assert stage.asked == [("pve02", "pvesr enable 100-0")]
+    assert stage.commands_run == [("pve02", "pvesr enable 100-0")]
 
 
 def test_a_write_to_the_replica_after_planning_keeps_the_job_disabled(stage: Stage) -> None:
@@ -245,7 +245,7 @@ def test_a_write_to_the_replica_after_planning_keeps_the_job_disabled(stage: Sta
 
     planned = make_plan(process, EnableJob("100-0"))
     process.at_moment = write
-    report = runs.start(planned, process.site(), run)
+    report = runs.start(planned, process.run_context(), run)
 
     assert report.state is RunState.REFUSED
     assert "disable" in options(stage, "100-0")
@@ -342,7 +342,7 @@ def test_replication_create_resumed_after_a_kill_creates_the_job_at_most_once(tm
     points = KillPoints(cluster(tmp_path / "calm"))
     start(points.process, CREATE)
 
-    for kill_point in points.each(points.process.moments // 5):
+    for kill_point in points.each(points.process.kill_points_passed // 5):
         stage = cluster(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point), CREATE)
@@ -383,9 +383,9 @@ def test_replication_create_is_refused_if_the_job_id_is_taken_after_planning(sta
     world_of(stage).job("100-1", "pve09")
 
     with pytest.raises(Refused, match="the cluster has changed"):
-        runs.start(planned, process.site(), RUN)
+        runs.start(planned, process.run_context(), RUN)
 
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 def test_replication_create_is_refused_if_the_target_pool_lacks_space(stage: Stage) -> None:

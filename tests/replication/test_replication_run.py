@@ -26,7 +26,7 @@ def stage(tmp_path: Path) -> Stage:
 
 def make_plan(process: Process) -> planning.Planned:
     procedure = RunJob("100-0")
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def plan(stage: Stage) -> PlanReport:
@@ -36,7 +36,7 @@ def plan(stage: Stage) -> PlanReport:
 def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
     planned = make_plan(process)
     assert planned.report.refusals == ()
-    return runs.start(planned, process.site(), run)
+    return runs.start(planned, process.run_context(), run)
 
 
 def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completion(stage: Stage) -> None:
@@ -45,7 +45,7 @@ def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completio
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert stage.asked == [SCHEDULE_NOW_ON_OWNER]
+    assert stage.commands_run == [SCHEDULE_NOW_ON_OWNER]
     assert PASS + TAKES < stage.now - began < PASS + TAKES + 10
 
 
@@ -69,7 +69,7 @@ def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -
 
 
 def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_runs(stage: Stage) -> None:
-    stage.later(5, partial(run, stage, "100-0", error="No common base snapshot on volume(s) x\nand more"))
+    stage.call_later(5, partial(run, stage, "100-0", error="No common base snapshot on volume(s) x\nand more"))
     began = stage.now
 
     report = start(stage.process("one"))
@@ -88,7 +88,7 @@ def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: 
             raise KeyboardInterrupt
 
     with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
-        runs.start(make_plan(process), replace(process.site(), on_event=interrupt), "20261121-032104-0001")
+        runs.start(make_plan(process), replace(process.run_context(), on_event=interrupt), "20261121-032104-0001")
     stage.pass_time(PASS + TAKES)
 
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
@@ -100,9 +100,9 @@ def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(sta
     run(stage, "100-0")
     stage.pass_time(TAKES + 1)
 
-    report = runs.start(planned, process.site(), "20261121-032104-0001")
+    report = runs.start(planned, process.run_context(), "20261121-032104-0001")
 
-    assert (report.state, stage.asked) == (RunState.DONE, [])
+    assert (report.state, stage.commands_run) == (RunState.DONE, [])
 
 
 def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: Stage) -> None:

@@ -65,9 +65,9 @@ def make_stage(directory: Path) -> Stage:
 
 
 def start(process: Process) -> RunReport:
-    planned = planning.plan(Pause(), process.site().observe(Pause.reads), ())
+    planned = planning.plan(Pause(), process.run_context().observe(Pause.reads), ())
     assert planned.report.refusals == ()
-    return runs.start(planned, process.site(), RUN)
+    return runs.start(planned, process.run_context(), RUN)
 
 
 def facts(stage: Stage) -> ClusterFacts:
@@ -80,7 +80,7 @@ def test_a_temporarily_disabled_replication_job_is_enabled_again(tmp_path: Path)
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert [line for _, line in stage.asked] == [OFF, ON]
+    assert [line for _, line in stage.commands_run] == [OFF, ON]
     assert job_is_enabled(facts(stage), job="100-0").met
 
 

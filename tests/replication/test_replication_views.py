@@ -38,7 +38,7 @@ def test_without_quorum_replica_ages_are_reported_and_the_next_run_waits_for_quo
 
 def test_replication_status_uses_the_job_config_of_a_quorate_node_in_a_split_cluster() -> None:
     world = ReplicationWorld(3)
-    world["pve01"].part = 1
+    world["pve01"].partition = 1
     world.job("100-0", "pve03", on="pve02")
     world.cfgs["pve01"] = ""
 

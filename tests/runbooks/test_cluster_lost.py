@@ -34,7 +34,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
 def test_run_of_a_rebuild_runbook_belongs_to_the_cluster_whose_nodes_have_its_journal(
     tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
 ) -> None:
-    context = Stage(tmp_path, World(3), restarts).process("one").site()
+    context = Stage(tmp_path, World(3), restarts).process("one").run_context()
     options, started = json.dumps({"rebuilds": rebuilds}), "2026-11-21T03:21:04Z"
     header = Header(
         FORMAT,

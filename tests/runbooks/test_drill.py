@@ -44,7 +44,7 @@ def test_drill_predicts_the_same_target_and_replica_as_a_real_failover() -> None
 
     replicated, lost = drill_report(world).guests
 
-    (planned,) = decide_failover(world.failover(), FailoverOptions("pve02")).going
+    (planned,) = decide_failover(world.failover_facts(), FailoverOptions("pve02")).going
     assert (replicated.way, replicated.target, replicated.moment) == (
         DrillMethod.FAILOVER,
         planned.target,

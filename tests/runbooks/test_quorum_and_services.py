@@ -65,7 +65,7 @@ def step_titled(runbook_steps: tuple[FilledStep, ...], start: str) -> FilledStep
 def partitioned_cluster(count: int, *minority: str) -> World:
     world = inhabited(count)
     for name in minority:
-        world[name].part = 1
+        world[name].partition = 1
     return world
 
 

@@ -121,7 +121,7 @@ def test_site_drill_reports_no_findings_for_a_prepared_standby_while_production_
 
 def test_standalone_standby_host_supports_a_site_drill_but_refuses_a_node_drill() -> None:
     sites = Sites()
-    sites.standby.newcomer("solo")
+    sites.standby.add_standalone_node("solo")
     sites.standby.listed[:], sites.standby.boots["solo"] = ["solo"], 1
     sites.guest(100)
 

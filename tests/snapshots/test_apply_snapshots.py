@@ -23,13 +23,13 @@ RUN = "20261121-032104-0001"
 
 
 def planned(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> planning.Planned:
-    return planning.plan(apply, process.site().observe(apply.reads), accepts)
+    return planning.plan(apply, process.run_context().observe(apply.reads), accepts)
 
 
 def start(process: Process, apply: ApplySnapshots = APPLY, *accepts: Accept) -> RunReport:
     plan = planned(process, apply, *accepts)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def refusal_reasons(report: RunReport) -> dict[str, str]:
@@ -146,7 +146,7 @@ def test_snapshot_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -> N
     points = KillPoints(staged(tmp_path / "calm", world()))
     start(points.process)
 
-    for kill_point in points.each(points.process.moments // 2):
+    for kill_point in points.each(points.process.kill_points_passed // 2):
         stage = staged(tmp_path / f"killed-{kill_point}", world())
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))

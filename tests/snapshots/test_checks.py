@@ -22,7 +22,7 @@ NOW = 1_795_231_264
 
 
 def list_snapshots(world: GuestWorld, selector: str = "@all") -> SnapshotListReport:
-    return snapshot_list(world.listing(states=False), parse(selector))
+    return snapshot_list(world.guest_facts(states=False), parse(selector))
 
 
 def codes(report: SnapshotListReport) -> list[tuple[str, str]]:
@@ -46,7 +46,7 @@ def test_snapshot_size_sums_the_owners_disks_and_ram_state_and_is_unknown_withou
     world.pools.snapshot("vm-1001-disk-0", "two", 5, "pve01")
 
     def sizes() -> dict[str, int | None]:
-        (guest,) = snapshot_list(world.listing(SNAPSHOT_SIZES), parse("@all")).guests
+        (guest,) = snapshot_list(world.guest_facts(SNAPSHOT_SIZES), parse("@all")).guests
         return {entry.name: entry.bytes for entry in guest.snapshots or ()}
 
     assert sizes() == {"one": 6 << 20, "two": None}

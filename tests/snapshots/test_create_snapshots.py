@@ -28,7 +28,7 @@ def create(stage: SnapshotStage, guests: str = "@all", name: str = NAME, **optio
     process = stage.process("one")
     plan = planned(process, guests, name, **options)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def outcome(report: RunReport) -> dict[int, tuple[str, str]]:
@@ -73,7 +73,7 @@ def test_a_group_snapshot_starts_when_all_guests_are_unlocked_and_reports_the_sp
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, finish_backup)
+    stage.call_later(60.0, finish_backup)
 
     report = create(stage, group=True, limits=Limits(1))
 
@@ -278,7 +278,7 @@ def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, finish_backup)
+    stage.call_later(60.0, finish_backup)
     assert [finding.code for finding in planned(stage.process("zero")).report.findings] == ["SNT-I-0002"]
 
     report = create(stage)
@@ -291,7 +291,7 @@ def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_po
     """Locks and tasks are not read at the same instant."""
     stage = staged(tmp_path / "stage", world(3))
     process = stage.process("one")
-    plan, site, conf = planned(process), process.site(), stage.guests.conf(100)
+    plan, site, conf = planned(process), process.run_context(), stage.guests.conf(100)
     lock_per_poll = iter(({"lock": "backup"}, {}))
 
     def observe(sections: Reads) -> ClusterFacts:
@@ -308,7 +308,7 @@ def test_snapshot_create_reuses_the_poll_under_the_lease_for_the_first_guests(tm
     """Reusing the facts saves one poll of every node, so the first tasks start sooner."""
     stage = staged(tmp_path / "stage", world(3))
     process = stage.process("one")
-    plan, site = planned(process), process.site()
+    plan, site = planned(process), process.run_context()
     tasks_at_each_poll: list[int] = []
 
     def observe(sections: Reads) -> ClusterFacts:
@@ -370,7 +370,7 @@ def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing
         107: ("refused", "VM 107 is locked (migrate), but no task is running for it"),
     }
     assert (report.state, report.exit_code) == (RunState.PARTLY, ExitCode.NEEDS_HANDS)
-    assert not journal_copies.read_runs(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
     stage.fails.clear()
     del conf.options["lock"]
@@ -382,7 +382,7 @@ def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing
 
 def test_snapshot_create_retries_a_task_that_could_not_lock_the_config_file(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(1), fails={100: "can't lock file '/var/lock/qemu-server/lock-100.conf'"})
-    stage.later(12.0, stage.fails.clear)
+    stage.call_later(12.0, stage.fails.clear)
 
     report = create(stage)
 
@@ -398,8 +398,8 @@ def test_snapshot_create_survives_a_short_quorum_loss_with_one_snapshot_per_gues
         for name in stage.world.nodes:
             stage.world[name].pmxcfs = state
 
-    stage.later(3.0, lambda: set_pmxcfs("read-only"))
-    stage.later(15.0, lambda: set_pmxcfs("running"))
+    stage.call_later(3.0, lambda: set_pmxcfs("read-only"))
+    stage.call_later(15.0, lambda: set_pmxcfs("running"))
 
     report = create(stage)
 
@@ -429,13 +429,13 @@ def test_snapshot_create_raises_a_usage_error_for_an_unknown_guest(tmp_path: Pat
 def test_snapshot_create_resumed_after_a_kill_takes_exactly_one_snapshot_per_guest(tmp_path: Path) -> None:
     uninterrupted = staged(tmp_path / "calm", world(4))
     points = KillPoints(uninterrupted)
-    runs.start(planned(points.process), points.process.site(), RUN)
+    runs.start(planned(points.process), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
         stage = staged(tmp_path / f"killed-{kill_point}", world(4))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.site(), RUN)
+            runs.start(planned(process), process.run_context(), RUN)
         report = take_up(stage.process("two"), CreateSnapshots)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)

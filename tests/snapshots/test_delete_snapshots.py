@@ -32,14 +32,14 @@ def delete(name: str, guests: str = "@all", **options: Any) -> DeleteSnapshots:
 
 
 def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def run(stage: SnapshotStage, procedure: Any, *accepts: Accept) -> RunReport:
     process = stage.process("one")
     plan = planned(process, procedure, *accepts)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def phases(report: RunReport) -> dict[str, str]:
@@ -165,7 +165,7 @@ def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path:
 def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -> None:
     busy = "zfs error: cannot destroy snapshot rpool/data/vm-100-disk-0@by-hand: dataset is busy"
     stage = staged(tmp_path / "stage", world(2), fails={100: busy})
-    stage.later(15.0, stage.fails.clear)
+    stage.call_later(15.0, stage.fails.clear)
 
     report = run(stage, delete("by-hand"))
 
@@ -178,8 +178,8 @@ def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -
 def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(6), seconds=2.0)
     node = stage.world["pve01"]
-    stage.later(3.0, lambda: setattr(node, "pmxcfs", "read-only"))
-    stage.later(15.0, lambda: setattr(node, "pmxcfs", "running"))
+    stage.call_later(3.0, lambda: setattr(node, "pmxcfs", "read-only"))
+    stage.call_later(15.0, lambda: setattr(node, "pmxcfs", "running"))
 
     report = run(stage, prune(Keep(last=1)))
 
@@ -309,11 +309,11 @@ def test_deleting_a_snapshot_missing_on_an_lvm_thin_disk_is_refused_unless_accep
     conf = cluster.conf(100)
     conf.snapshots["old"] = {"snaptime": "1000", "snapstate": "delete", "scsi0": conf.options["scsi0"]}
     cluster.write(100, conf)
-    cluster.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
+    cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
     stage = staged(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("old")).report.refusals == ("SNT-W-0007:100/old",)
-    cluster.holdings["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
+    cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
     assert planned(stage.process("one"), delete("old")).report.refusals == ()
 
 
@@ -350,7 +350,7 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
         cluster = SnapshotWorld()
         for vmid in range(100, 100 + guests):
             cluster.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-        facts = staged(tmp_path / str(guests), cluster).process("one").site().observe(procedure.reads)
+        facts = staged(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
         assert len(planning.plan(procedure, facts, ()).report.steps) == guests
         # A copy of the facts has no cached results.
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
@@ -368,7 +368,9 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
         for vmid in range(100, 105):
             cluster.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
-        facts = staged(tmp_path / str(snapshots_per_guest), cluster).process("one").site().observe(procedure.reads)
+        facts = (
+            staged(tmp_path / str(snapshots_per_guest), cluster).process("one").run_context().observe(procedure.reads)
+        )
         return count_operations(lambda: planning.plan(procedure, facts, ()))
 
     assert operations(500) <= 12 * operations(50)
@@ -380,13 +382,13 @@ def test_a_killed_prune_deletes_only_the_planned_snapshots_after_resume_or_undo(
     uninterrupted = staged(tmp_path / "calm", world(2))
     points = KillPoints(uninterrupted)
     procedure = prune(Keep(last=3))
-    runs.start(planned(points.process, procedure), points.process.site(), RUN)
+    runs.start(planned(points.process, procedure), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
         stage = staged(tmp_path / f"killed-{kill_point}", world(2))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process, procedure), process.site(), RUN)
+            runs.start(planned(process, procedure), process.run_context(), RUN)
         report = take_up(stage.process("two"), PruneSnapshots, how, sweep=how.__name__)
         for vmid in (100, 101):
             assert len(stage.guests.snapshots(vmid)) in (4, 5), kill_point

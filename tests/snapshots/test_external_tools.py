@@ -36,7 +36,7 @@ DATA = "rpool/snapshots/data"
 
 
 def orphans(cluster: ReplicationWorld) -> OrphansReport:
-    return find_orphans(cluster.listing(REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES), parse("@all"))
+    return find_orphans(cluster.guest_facts(REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES), parse("@all"))
 
 
 def references(output: bytes, status: int = 0) -> Seen[ZfsReferences]:

@@ -25,8 +25,8 @@ def fail_rollback(directory: Path, *, ha: bool = False, killed: bool = False) ->
     """Return an in-memory cluster on which a rollback with --start has failed midway and the cause is fixed."""
     stage = staged(directory, world(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}}))
     process = stage.process("first")
-    assert runs.start(planned(process, back(start=True)), process.site(), RUN).state is RunState.STUCK
-    assert stage.left_behind() == ["pve01: 100 is locked"]
+    assert runs.start(planned(process, back(start=True)), process.run_context(), RUN).state is RunState.STUCK
+    assert stage.leftover_files() == ["pve01: 100 is locked"]
     stage.fails.clear()
     stage.dies.clear()
     return stage
@@ -39,7 +39,7 @@ def follow(stage: SnapshotStage, command: str) -> RunReport:
     process = stage.process("advised")
     plan = planned(process, RollbackGuest(guest, snapshot, int(stage.now), start="--start" in options))
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), "20261121-050000-0003")
+    return runs.start(plan, process.run_context(), "20261121-050000-0003")
 
 
 def locked_world() -> SnapshotWorld:
@@ -59,13 +59,13 @@ def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: P
     report = take_up(stage.process("second"), RollbackGuest)
 
     assert report is not None
-    assert (report.state, stage.left_behind(), stage.guests["pve01"].vms[100]) == (RunState.DONE, [], "running")
+    assert (report.state, stage.leftover_files(), stage.guests["pve01"].vms[100]) == (RunState.DONE, [], "running")
 
 
 def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Path) -> None:
-    site = staged(tmp_path / "plan", world()).process("plan").site()
+    site = staged(tmp_path / "plan", world()).process("plan").run_context()
     (lane,) = planning.plan(back(), site.observe(RollbackGuest.reads), ()).lanes
-    later = staged(tmp_path / "later", locked_world()).process("later").site().observe(RollbackGuest.reads)
+    later = staged(tmp_path / "later", locked_world()).process("later").run_context().observe(RollbackGuest.reads)
 
     reasons = {check(later).why for check in lane.steps[0].gate}
 
@@ -78,9 +78,9 @@ def test_the_lock_of_a_running_rollback_is_not_removed(tmp_path: Path) -> None:
     stage = staged(tmp_path, cluster)
     process = stage.process("first")
 
-    report = runs.start(planned(process, back(wait=5.0)), process.site(), RUN)
+    report = runs.start(planned(process, back(wait=5.0)), process.run_context(), RUN)
 
-    assert (report.state, stage.run, stage.left_behind()) == (RunState.REFUSED, [], ["pve01: 100 is locked"])
+    assert (report.state, stage.run, stage.leftover_files()) == (RunState.REFUSED, [], ["pve01: 100 is locked"])
 
 
 def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) -> None:
@@ -91,11 +91,11 @@ def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) 
 
 def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) -> None:
     stage = staged(tmp_path, world(), fails={100: BUSY.format(volume="vm-100-disk-0")})
-    stage.later(8.0, stage.fails.clear)
+    stage.call_later(8.0, stage.fails.clear)
     process = stage.process("first")
 
-    assert runs.start(planned(process, back()), process.site(), RUN).state is RunState.DONE
-    assert stage.left_behind() == []
+    assert runs.start(planned(process, back()), process.run_context(), RUN).state is RunState.DONE
+    assert stage.leftover_files() == []
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
 ) -> None:
     process = staged(tmp_path, world(), fails={100: BUSY.format(volume=volume)}).process("first")
 
-    report = runs.start(planned(process, back()), process.site(), RUN)
+    report = runs.start(planned(process, back()), process.run_context(), RUN)
 
     assert (report.state, command in report.steps[0].why) == (RunState.STUCK, True)
 
@@ -123,7 +123,7 @@ def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_p
     assert report is not None
     assert (report.not_undone, report.exit_code) == (("rollback/100",), ExitCode.NEEDS_HANDS)
     assert follow(stage, report.next_command).state is RunState.DONE
-    assert (stage.left_behind(), stage.guests["pve01"].vms[100]) == ([], "running")
+    assert (stage.leftover_files(), stage.guests["pve01"].vms[100]) == ([], "running")
 
 
 def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp_path: Path) -> None:
@@ -133,14 +133,14 @@ def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp
 
     assert report is not None
     assert follow(stage, report.next_command).state is RunState.DONE
-    assert stage.left_behind() == []
+    assert stage.leftover_files() == []
 
 
 def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_path: Path) -> None:
     stage = staged(tmp_path, world(), cannot_start={100})
     process = stage.process("first")
 
-    report = runs.start(planned(process, back(start=True)), process.site(), RUN)
+    report = runs.start(planned(process, back(start=True)), process.run_context(), RUN)
 
     assert [step.phase for step in report.steps] == ["done", "stuck"]
     assert not any("rollback" in line for line in report.next)
@@ -148,7 +148,7 @@ def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_pat
 
 def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
     stage = staged(tmp_path, locked_world())
-    site = stage.process("unlock").site()
+    site = stage.process("unlock").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])
 
     report = runs.start(plan, site, LATER_RUN)

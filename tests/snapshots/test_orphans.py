@@ -31,7 +31,7 @@ def world() -> ReplicationWorld:
 
 def orphans_report(cluster: ReplicationWorld, selector: str = "@all") -> OrphansReport:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    return find_orphans(cluster.listing(*sections), parse(selector))
+    return find_orphans(cluster.guest_facts(*sections), parse(selector))
 
 
 def rows(report: OrphansReport) -> list[tuple[str, str, str]]:
@@ -80,7 +80,7 @@ def test_ram_state_volumes_that_no_config_references_are_orphans() -> None:
     for name in ("vm-100-state-one", "vm-100-state-two_b", "vm-555-state-old"):
         cluster.pools.volume("pve01", name)
     files = ("vm-300-disk-0", "vm-300-state-suspend-2026-11-20", "vm-300-state-lost")
-    cluster.holdings["pve02"] = {("local-lvm", "lvmthin"): files}
+    cluster.storage_contents["pve02"] = {("local-lvm", "lvmthin"): files}
 
     assert [(orphan.kind, orphan.dataset, orphan.command) for orphan in orphans_report(cluster).orphans] == [
         ("no-entry", "rpool/data/vm-100-state-two_b", "zfs destroy rpool/data/vm-100-state-two_b"),
@@ -144,7 +144,7 @@ def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
         snapshot.format(300, "left-1"),
         snapshot.format(9, "old"),
     ]
-    cluster.holdings["pve01"] = {(storage, kind): tuple(volumes)}
+    cluster.storage_contents["pve01"] = {(storage, kind): tuple(volumes)}
 
     report = orphans_report(cluster)
 
@@ -160,7 +160,7 @@ def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
 def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:
     cluster = ReplicationWorld()
     for node in cluster.nodes:
-        cluster.holdings[node] = {("nas", "nfs"): ("9/vm-9-disk-0.qcow2:old",)}
+        cluster.storage_contents[node] = {("nas", "nfs"): ("9/vm-9-disk-0.qcow2:old",)}
     assert [(orphan.node, orphan.snapshot) for orphan in orphans_report(cluster).orphans] == [("pve01", "old")]
 
 
@@ -168,7 +168,7 @@ def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:
 def test_snapshot_orphans_warns_if_a_selected_guests_storage_could_not_be_read(holdings: Any) -> None:
     cluster = world()
     cluster.vm(300, "pve02", "scsi0: nas:300/vm-300-disk-0.qcow2\n")
-    cluster.holdings["pve02"] = holdings
+    cluster.storage_contents["pve02"] = holdings
 
     report = orphans_report(cluster, "300")
 
@@ -195,7 +195,7 @@ def test_snapshot_orphans_reports_an_unlisted_zfs_pool_as_unread(node: str, sele
 def test_snapshot_orphans_reports_a_directory_that_lacks_the_guests_disk_as_unread() -> None:
     cluster = ReplicationWorld()
     cluster.vm(300, "pve02", "scsi0: files:300/vm-300-disk-0.qcow2\n")
-    cluster.holdings["pve02"] = {("files", "dir"): ()}
+    cluster.storage_contents["pve02"] = {("files", "dir"): ()}
 
     assert [(finding.code, finding.subject) for finding in orphans_report(cluster).findings] == [
         ("SNP-W-0006", "files")

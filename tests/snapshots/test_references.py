@@ -51,7 +51,7 @@ def replicated() -> SnapshotWorld:
 
 
 def plan(cluster: SnapshotWorld, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, cluster.listing(*procedure.reads), accepts)
+    return planning.plan(procedure, cluster.guest_facts(*procedure.reads), accepts)
 
 
 def blocker(planned: planning.Planned, key: str) -> Finding:
@@ -62,7 +62,7 @@ def blocker(planned: planning.Planned, key: str) -> Finding:
 
 
 def run(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept) -> RunState:
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
     planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
     assert planned.report.refusals == ()
     return runs.start(planned, site, RUN).state
@@ -119,7 +119,7 @@ def test_a_snapshot_deletion_waits_for_a_running_zfs_send(
         before_release.append(stage.guests.snapshots(100))
         answer(stage.guests)
 
-    stage.later(30.0, end_send)
+    stage.call_later(30.0, end_send)
 
     assert run(stage, procedure, *accepts) is RunState.DONE
     assert "two" in before_release[0]
@@ -157,7 +157,7 @@ def test_a_bookmark_created_during_a_rollback_run_stops_it_with_the_guest_runnin
     def make_bookmark() -> None:
         answer(stage.guests, f"{DISK}#late\t1005\t-\t-\n")
 
-    stage.later(10.0, make_bookmark)
+    stage.call_later(10.0, make_bookmark)
 
     assert run(stage, back("two"), NEWER) is not RunState.DONE
     assert (stage.run, stage.guests["pve01"].vms[100]) == (["qm delsnapshot 100 three"], "running")
@@ -183,7 +183,7 @@ def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_pat
     stage = staged(tmp_path / "stage", hold(world(), "one"))
 
     assert run(stage, APPLY) is not RunState.DONE
-    assert (sorted(stage.guests.snapshots(100)), stage.left_behind()) == (["next", "one", "three"], [])
+    assert (sorted(stage.guests.snapshots(100)), stage.leftover_files()) == (["next", "one", "three"], [])
 
 
 def test_snapshot_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
@@ -228,6 +228,6 @@ def test_a_rollback_is_refused_if_the_pool_lacks_the_disk() -> None:
 def test_a_rollback_is_refused_if_lvm_does_not_list_the_disk(listing: tuple[str, ...] | None) -> None:
     cluster, disk = SnapshotWorld(), "scsi0: local-lvm:vm-100-disk-0\n"
     cluster.vm(100, "pve01", f"{disk}\n[three]\n{disk}snaptime: 1\n")
-    cluster.holdings["pve01"] = {("local-lvm", "lvmthin"): listing}
+    cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): listing}
 
     assert plan(cluster, back()).report.refusals == ("SNP-W-0006:local-lvm",)

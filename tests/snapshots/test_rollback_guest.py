@@ -25,7 +25,7 @@ def run(stage: SnapshotStage, procedure: RollbackGuest, *accepts: Accept) -> Run
     process = stage.process("one")
     plan = planned(process, procedure, *accepts)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def codes(plan: planning.Planned) -> list[str]:
@@ -56,7 +56,9 @@ def test_a_rollback_deletes_newer_snapshots_first_once_that_is_accepted(tmp_path
 def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_file(tmp_path: Path) -> None:
     cluster = SnapshotWorld()
     cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2,size=4G\n")
-    cluster.holdings["pve01"] = {("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))}
+    cluster.storage_contents["pve01"] = {
+        ("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))
+    }
     conf = cluster.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {
@@ -77,7 +79,7 @@ def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_f
 def test_newer_qcow2_snapshots_do_not_block_a_rollback_if_volume_chains_are_disabled(tmp_path: Path) -> None:
     cluster = SnapshotWorld()
     cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
-    cluster.holdings["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
+    cluster.storage_contents["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
     conf = cluster.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two"))}
@@ -191,7 +193,7 @@ def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored
         del conf.options["lock"]
         stage.guests.write(100, conf)
 
-    stage.later(60.0, finish_backup)
+    stage.call_later(60.0, finish_backup)
 
     assert run(stage, back()).state is RunState.DONE
 
@@ -199,7 +201,7 @@ def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored
 def test_a_rollback_is_retried_after_a_timeout_on_the_migration_lock_file(tmp_path: Path) -> None:
     busy = "can't lock file '/var/lock/pve-manager/pve-migrate-100' - got timeout"
     stage = staged(tmp_path / "stage", world(), fails={100: busy})
-    stage.later(12.0, stage.fails.clear)
+    stage.call_later(12.0, stage.fails.clear)
 
     assert run(stage, back()).state is RunState.DONE
     assert len(stage.run) > 1
@@ -247,13 +249,13 @@ def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_clean
 def test_a_rollback_resumed_after_a_kill_rolls_the_guest_back_exactly_once(tmp_path: Path) -> None:
     uninterrupted = staged(tmp_path / "calm", world(ha=True))
     points = KillPoints(uninterrupted)
-    runs.start(planned(points.process, back()), points.process.site(), RUN)
+    runs.start(planned(points.process, back()), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
         stage = staged(tmp_path / f"killed-{kill_point}", world(ha=True))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process, back()), process.site(), RUN)
+            runs.start(planned(process, back()), process.run_context(), RUN)
         report = take_up(stage.process("two"), RollbackGuest)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)

@@ -34,7 +34,7 @@ def world() -> GuestWorld:
 
 
 def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: GuestWorld) -> None:
-    report = snapshot_config(world.listing(), "vm100", "before", diff=False)
+    report = snapshot_config(world.guest_facts(), "vm100", "before", diff=False)
 
     assert (report.vmid, report.node, report.diff) == (100, "pve02", None)
     assert dict(report.options) == {
@@ -46,7 +46,7 @@ def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: GuestWorld) 
 
 
 def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: GuestWorld) -> None:
-    assert snapshot_config(world.listing(), "100", "before", diff=True).diff == (
+    assert snapshot_config(world.guest_facts(), "100", "before", diff=True).diff == (
         "-cores: 4",
         "+cores: 2",
         "-net0: virtio=BC:24:11:00:00:01",
@@ -56,4 +56,4 @@ def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: Gues
 
 def test_snapshot_config_raises_a_usage_error_for_an_unknown_snapshot(world: GuestWorld) -> None:
     with pytest.raises(UsageError, match="guest 100: there is no snapshot named after"):
-        snapshot_config(world.listing(), "100", "after", diff=False)
+        snapshot_config(world.guest_facts(), "100", "after", diff=False)

@@ -18,7 +18,7 @@ def spread_note(storage: str, *with_ram: int) -> str:
         cluster.vm(vmid, "pve01", f"{disk}parent: live\n\n[live]\n{disk}snaptime: {1_794_999_000 + vmid}\n")
         # The disk of VM 101 was snapshotted one minute after the disk of VM 100.
         cluster.pools.snapshot(f"vm-{vmid}-disk-0", "live", 600 - 60 * (vmid - 100), "pve01")
-    facts = cluster.listing(ZFS, REPLICATION_CONFIG)
+    facts = cluster.guest_facts(ZFS, REPLICATION_CONFIG)
     return time_spread_note(facts, (100, 101), name="live", with_ram=with_ram).partition(",")[0]
 
 

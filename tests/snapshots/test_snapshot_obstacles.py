@@ -13,7 +13,7 @@ from tests.support.replication_world import ReplicationWorld
 def blocker_for(kind: str, line: str, *, ram: bool = False) -> str:
     world = ReplicationWorld(3)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", f"{line}\n", status="running")
-    facts = world.listing(REPLICATION_CONFIG)
+    facts = world.guest_facts(REPLICATION_CONFIG)
     return snapshot_blockers(facts, guest_inventory(facts).guests, ram=ram).get(100, "")
 
 

@@ -32,7 +32,7 @@ def stage_with_lock(directory: Path, lock: str = "") -> SnapshotStage:
 
 def planned(stage: SnapshotStage, *accepts: Accept, guest: str = "100") -> planning.Planned:
     procedure = UnlockGuest(guest)
-    return planning.plan(procedure, stage.process("one").site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), accepts)
 
 
 def finding_codes(report: PlanReport) -> list[str]:
@@ -44,7 +44,7 @@ def test_snapshot_unlock_removes_a_stale_lock(tmp_path: Path) -> None:
     plan = planned(stage)
     assert (plan.report.refusals, finding_codes(plan.report)) == ((), [])
 
-    report = runs.start(plan, stage.process("two").site(), "20261121-032104-0001")
+    report = runs.start(plan, stage.process("two").run_context(), "20261121-032104-0001")
 
     assert report.state is RunState.DONE
     assert "lock" not in stage.guests.conf(100).options
@@ -93,7 +93,7 @@ def test_removing_a_create_or_destroyed_lock_warns_that_the_guest_may_be_incompl
     plan = planned(stage)
     assert (plan.report.refusals, finding_codes(plan.report)) == ((), ["SNT-W-0034"])
 
-    assert runs.start(plan, stage.process("two").site(), "20261121-032104-0001").state is RunState.DONE
+    assert runs.start(plan, stage.process("two").run_context(), "20261121-032104-0001").state is RunState.DONE
     assert "lock" not in stage.guests.conf(100).options
 
 
@@ -142,7 +142,7 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
         return staged(directory, cluster, dies={100})
 
     def begin(process: Process) -> None:
-        site = process.site()
+        site = process.run_context()
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
     points = KillPoints(make_stage(tmp_path / "calm"))
@@ -158,7 +158,7 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
         give_up_stray_leases(stage.process("two"))
         if stale_lock:
             plan = planned(stage, *([Accept(accept, "100", "it is rolled back anew")] if accept else []))
-            assert runs.start(plan, stage.process("three").site(), "20261121-032204-0002").state is RunState.DONE
+            assert runs.start(plan, stage.process("three").run_context(), "20261121-032204-0002").state is RunState.DONE
             locks += 1
         assert "lock" not in stage.guests.conf(100).options, kill_point
     assert locks

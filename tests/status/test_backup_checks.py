@@ -207,7 +207,7 @@ def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
     world = backed_up()
     world.jobs.clear()
     sections = checked_sections() - ({BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST} if older else set())
-    recording.save(world.look(*sections), tmp_path / "recording", objectives=DAILY)
+    recording.save(world.poll(*sections), tmp_path / "recording", objectives=DAILY)
 
     _, report = run_checks(replay_fleet(Environment({}, False), tmp_path / "recording"), only="BKP,OUT")
 

@@ -121,7 +121,7 @@ def test_check_only_reports_an_unread_node_for_every_area(area: str) -> None:
     world = World(3)
     assert findings(world, area) == []
 
-    world["pve02"].breaks_off = True
+    world["pve02"].truncates_output = True
     assert findings(world, area) == [("NOD-W-0009", "pve02")]
 
 
@@ -134,7 +134,7 @@ def test_check_only_omits_a_fault_that_does_not_affect_the_selected_sources() ->
 
 def test_a_waiver_applies_to_a_node_failure_that_check_only_includes() -> None:
     world = World(3)
-    world["pve02"].breaks_off = True
+    world["pve02"].truncates_output = True
     waiver = Waiver("NOD-W-0009", "pve02", "ops", "known", "2099-01-01")
 
     report = check_report(world.facts(*SECTIONS), only=["STO"], waivers=[waiver])

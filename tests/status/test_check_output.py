@@ -43,7 +43,7 @@ def run(fleet: Fleet, capsys: Capture, **options: Any) -> tuple[int, str, str]:
 
 
 def replayed(world: World, directory: Path) -> Fleet:
-    recording.save(world.look(*checked_sections()), directory / "recording")
+    recording.save(world.poll(*checked_sections()), directory / "recording")
     return replay_fleet(Environment({}, interactive=False), directory / "recording")
 
 

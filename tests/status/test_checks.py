@@ -150,7 +150,7 @@ def test_status_reports_lost_quorum_and_each_dead_node() -> None:
 
 def test_a_split_cluster_is_one_finding_and_status_uses_the_quorate_partitions_view() -> None:
     world = World(3)
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
 
     report = status_report(world.facts())
 
@@ -167,7 +167,7 @@ def test_a_split_cluster_is_one_finding_and_status_uses_the_quorate_partitions_v
 @pytest.mark.parametrize("corosync", ["running", "stopped"])
 def test_a_node_that_has_just_booted_is_a_warning_instead_of_a_split_or_corosync_error(corosync: str) -> None:
     world = World(3)
-    world["pve03"].part, world["pve03"].corosync, world["pve03"].uptime = 1, corosync, 31.0
+    world["pve03"].partition, world["pve03"].corosync, world["pve03"].uptime = 1, corosync, 31.0
 
     report = status_report(world.facts())
 
@@ -182,13 +182,13 @@ def test_a_node_that_has_just_booted_is_a_warning_instead_of_a_split_or_corosync
 def test_status_reports_only_missing_quorum_when_all_nodes_have_just_booted() -> None:
     world = World(3)
     for part, node in enumerate(world.nodes.values()):
-        node.part, node.uptime = part, 31.0
+        node.partition, node.uptime = part, 31.0
     assert codes(status_report(world.facts())) == [("QUO-E-0001", "lab")]
 
 
 def test_status_reports_the_leftover_directory_of_a_removed_node() -> None:
     world = World(3)
-    world.left.append("pve04")
+    world.removed_nodes.append("pve04")
 
     report = status_report(world.facts())
     assert [(finding.code, finding.subject, finding.commands) for finding in report.findings] == [
@@ -319,7 +319,7 @@ def test_a_node_that_belongs_to_another_cluster_is_a_critical_finding() -> None:
 def test_a_node_with_an_unexpected_host_name_is_a_critical_finding() -> None:
     world = World(3)
     world["pve02"].hostname = "pve07"
-    world.left.append("pve07")
+    world.removed_nodes.append("pve07")
 
     assert codes(status_report(world.facts())) == [("NOD-E-0011", "pve02")], "the pve07 directory is not a leftover"
 

@@ -26,7 +26,7 @@ def partitioned(
 ) -> World:
     """Return a three-node cluster in which pve02 is isolated, with the given /etc/pve contents on each side."""
     world = World(3)
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     for name in ("pve01", "pve03"):
         world[name].wrote = list(majority_writes)
     world["pve02"].wrote = list(pve02_writes)
@@ -108,7 +108,7 @@ def test_compare_ignores_status_lock_and_temporary_files_that_daemons_write() ->
 def test_compare_treats_a_node_with_stopped_corosync_as_a_separate_partition() -> None:
     """Stopping corosync isolates a node for the comparison when its network cable cannot be pulled."""
     world = partitioned(FAILED_OVER, (*OLD, ("user.cfg", 40, LAST)))
-    world["pve02"].part, world["pve02"].corosync = 0, "stopped"
+    world["pve02"].partition, world["pve02"].corosync = 0, "stopped"
 
     assert ("PMX-E-0005", "pve02") in codes(report(world))
 

@@ -16,7 +16,7 @@ from tests.support.snapshot_stage import SnapshotWorld
 def running_twice(second_node: str = "pve01") -> SnapshotWorld:
     world = SnapshotWorld()
     world.vm(104, "pve02", status="running")
-    world[second_node].ghosts.add(104)
+    world[second_node].unconfigured_vms.add(104)
     return world
 
 
@@ -48,7 +48,7 @@ def test_a_duplicate_guest_instance_that_ends_before_the_second_poll_is_not_repo
 
     def poll_and_end_the_migration(fleet, *sections):
         facts = poll(fleet, *sections)
-        world["pve01"].ghosts.clear()
+        world["pve01"].unconfigured_vms.clear()
         return facts
 
     monkeypatch.setattr(Fleet, "facts", poll_and_end_the_migration)
@@ -66,6 +66,6 @@ def test_status_is_not_ok_if_the_tasks_of_a_node_with_a_duplicate_guest_are_unkn
 def test_the_same_vmid_on_a_standalone_host_is_not_a_duplicate_guest() -> None:
     world = SnapshotWorld()
     world.vm(104, "pve02", status="running")
-    world.newcomer("pve04").vms[104] = "running"
+    world.add_standalone_node("pve04").vms[104] = "running"
 
     assert "GST-E-0002" not in codes(world)

@@ -55,7 +55,7 @@ def test_a_node_name_used_as_a_corosync_link_address_must_resolve_on_all_nodes()
 
 
 def facts_with_first_node_listed_as(world: World, name: str) -> ClusterFacts:
-    poll = world.look(*STATUS_SECTIONS, HEALTH, GUEST_CONFIGS, ROOM)
+    poll = world.poll(*STATUS_SECTIONS, HEALTH, GUEST_CONFIGS, ROOM)
     return assemble(replace(poll, nodes=((name, name), *poll.nodes[1:])))
 
 
@@ -85,7 +85,7 @@ def test_status_advises_setting_pve_name_for_a_misspelled_unreachable_node() -> 
 
 def test_status_does_not_advise_joining_an_unreachable_node_outside_the_nodelist() -> None:
     world = World(3)
-    world.newcomer("pve04")
+    world.add_standalone_node("pve04")
     world.kill("pve04")
 
     (finding,) = (finding for finding in status_report(world.facts()).findings if finding.code == "CFG-W-0006")

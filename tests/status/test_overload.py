@@ -185,7 +185,7 @@ def test_the_extended_wait_for_an_overloaded_node_is_shown_while_it_lasts() -> N
 
 
 def test_replaying_a_recording_reproduces_the_overload_finding(tmp_path: Path) -> None:
-    recording.save(cluster_with(OVERLOADED, delay=999).look(), tmp_path / "recording")
+    recording.save(cluster_with(OVERLOADED, delay=999).poll(), tmp_path / "recording")
 
     facts = cluster.assemble(recording.load(tmp_path / "recording", frozenset()))
 

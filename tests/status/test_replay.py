@@ -50,7 +50,7 @@ def faulty_cluster() -> Cluster:
 @pytest.mark.slow
 @pytest.mark.parametrize("command", REPORTS)
 def test_every_report_replayed_from_a_recording_equals_the_live_report(command: str, tmp_path: Path) -> None:
-    poll = faulty_cluster().look(*all_sections().values())
+    poll = faulty_cluster().poll(*all_sections().values())
     recording.save(poll, tmp_path / "rec")
 
     replayed = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
@@ -64,7 +64,7 @@ def fleet_of(directory: Path) -> Any:
 
 
 def test_a_replay_keeps_the_node_selection_of_the_recorded_command(tmp_path: Path) -> None:
-    poll = faulty_cluster().look(GUESTS, GUEST_CONFIGS)
+    poll = faulty_cluster().poll(GUESTS, GUEST_CONFIGS)
     recording.save(poll, tmp_path / "rec", named=["pve02"])
 
     replayed = list_guests(fleet_of(tmp_path / "rec"), "@all")
@@ -77,7 +77,7 @@ def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path
     world = Cluster(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02")
-    recording.save(world.look(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
+    recording.save(world.poll(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
 
     report = replication_status(fleet_of(tmp_path / "rec"), "101", problems=False)
 
@@ -87,7 +87,7 @@ def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path
 def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
-    recording.save(world.look(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
+    recording.save(world.poll(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
 
     fleet = fleet_of(tmp_path / "rec")
     report = replication_report(fleet.facts(REPLICATION), rpo_seconds=fleet.policy.rpo_seconds)
@@ -98,7 +98,7 @@ def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) ->
 def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path: Path) -> None:
     world = Cluster(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
-    recording.save(world.look(REPLICATION), tmp_path / "rec")
+    recording.save(world.poll(REPLICATION), tmp_path / "rec")
     full_log = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
     recording.add_output(tmp_path / "rec", "pve01", "replication-log-100-0", full_log)
 
@@ -108,7 +108,7 @@ def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path
 
 
 def test_replaying_an_older_recording_warns_about_a_missing_source(tmp_path: Path) -> None:
-    poll = Cluster(2).look(GUESTS)
+    poll = Cluster(2).poll(GUESTS)
     for outcome in poll.outcomes:
         assert outcome.value is not None
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]

@@ -112,7 +112,7 @@ def test_status_run_on_one_node_states_that_the_other_nodes_were_not_checked(mon
 def test_status_shows_no_quorum_or_config_version_for_standalone_nodes(count: int) -> None:
     world = World(0)
     for number in range(1, count + 1):
-        world.newcomer(f"pve0{number}")
+        world.add_standalone_node(f"pve0{number}")
     out = io.StringIO()
 
     present(status_report(world.facts()), as_json=False, out=out)
@@ -124,7 +124,7 @@ def test_status_shows_no_quorum_or_config_version_for_standalone_nodes(count: in
 def test_quorum_is_unknown_while_an_unreachable_node_may_be_in_a_cluster() -> None:
     world = World(1)
     world.kill("pve01")
-    world.newcomer("pve02")
+    world.add_standalone_node("pve02")
     out = io.StringIO()
 
     present(status_report(world.facts()), as_json=False, out=out)

@@ -51,7 +51,7 @@ class BackupWorld(GuestWorld):
 
     def backup_facts(self) -> ClusterFacts:
         """Collect the facts that the backup checks need."""
-        return self.listing(BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST, BACKUP_KEYS)
+        return self.guest_facts(BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST, BACKUP_KEYS)
 
     def _backup_jobs(self, _node: WorldNode) -> tuple[int, str, str]:
         return 0, "".join(f"job {name};{options};" for name, options in self.jobs.items()).replace(";", "\n"), ""
@@ -82,7 +82,7 @@ def backed_up(guests: int = 3) -> BackupWorld:
     world = BackupWorld()
     world.jobs["nightly"] = "all 1;storage pbs"
     for number in range(guests):
-        world.vm(100 + number, world.called(number % 3 + 1))
+        world.vm(100 + number, world.node_name(number % 3 + 1))
         world.backups["pbs", 100 + number] = 3 * HOUR
     return world
 

@@ -57,7 +57,7 @@ def sweep(
             check(stage, kill_point)
 
     kill_at_each(directory, make_stage, start_run, check_takeover, points.select(sample))
-    return points.process.moments
+    return points.process.kill_points_passed
 
 
 def kill_at_each(

@@ -50,7 +50,7 @@ class CertificateStage(Stage):
         terms: whether the ACME server has terms of service.
     """
 
-    deaf: tuple[str, ...] = ()
+    ignores_reload: tuple[str, ...] = ()
     terms: bool = True
     issued_count: int = 0
     served: dict[str, str] = field(default_factory=dict)
@@ -69,7 +69,7 @@ class CertificateStage(Stage):
             (self.pve / "nodes" / name).mkdir(parents=True)
             self.issue(name)
             self.reload(name)
-        self.mirror()
+        self.update_world()
 
     @property
     def pve(self) -> Path:
@@ -80,7 +80,7 @@ class CertificateStage(Stage):
         """Return the local file that stands in for *path* on *node*."""
         return Path(path.replace("/etc/pve/local", str(self.pve / "nodes" / node)).replace("/etc/pve", str(self.pve)))
 
-    def mark(self, node: str, path: str) -> str:
+    def fingerprint_of(self, node: str, path: str) -> str:
         """Return a certificate's fingerprint, the two digits of a simulated certificate, or "" if it is missing."""
         file = self.file(node, path)
         text = file.read_text() if file.exists() else ""
@@ -88,9 +88,9 @@ class CertificateStage(Stage):
 
     def issue(self, node: str) -> None:
         """Emulate ``pvecm updatecerts --force``: issue a new node certificate, and create the CA if it is missing."""
-        if not self.mark(node, AUTHORITY):
+        if not self.fingerprint_of(node, AUTHORITY):
             self.file(node, AUTHORITY).write_text(self.next())
-        self.file(node, NODE).write_text(f"{self.next()} {self.mark(node, AUTHORITY)}")
+        self.file(node, NODE).write_text(f"{self.next()} {self.fingerprint_of(node, AUTHORITY)}")
 
     def next(self) -> str:
         """Return two hex digits that no certificate uses yet."""
@@ -99,8 +99,8 @@ class CertificateStage(Stage):
 
     def reload(self, node: str) -> None:
         """Emulate ``systemctl reload-or-restart pveproxy``."""
-        if node not in self.deaf or node not in self.served:
-            self.served[node] = self.mark(node, CUSTOM) or self.mark(node, NODE)
+        if node not in self.ignores_reload or node not in self.served:
+            self.served[node] = self.fingerprint_of(node, CUSTOM) or self.fingerprint_of(node, NODE)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, with its paths redirected so that the real /etc/pve is never touched."""
@@ -110,17 +110,17 @@ class CertificateStage(Stage):
             )
         text = text.replace("/run/pvefleet", f"{self.root}/pvefleet")
         result = Stage.run_script(self, name, argv, text)
-        self.mirror()
+        self.update_world()
         return result
 
-    def mirror(self) -> None:
+    def update_world(self) -> None:
         """Update the cluster model from the certificate files and the served certificates."""
         acme = "".join(path.read_text() for path in self.pve.glob("priv/account-*"))
         acme += "".join(f"plugin dns {path.name[7:]}\n" for path in self.pve.glob("priv/plugin-*"))
         for name, node in self.world.nodes.items():
             files = "".join(
-                shown(path, mark=self.mark(name, path))
-                if self.mark(name, path)
+                shown(path, mark=self.fingerprint_of(name, path))
+                if self.fingerprint_of(name, path)
                 else ("" if path == CUSTOM else f"missing={path}\n")
                 for path in (CUSTOM, NODE, AUTHORITY)
             )
@@ -129,7 +129,11 @@ class CertificateStage(Stage):
                 "certificates": (0, files, ""),
                 "acme": (0, acme, ""),
                 "certificate-served": (0, shown("", mark=self.served[name]), ""),
-                "certificate-signed": (0, "yes\n" if node_certificate[1] == self.mark(name, AUTHORITY) else "no\n", ""),
+                "certificate-signed": (
+                    0,
+                    "yes\n" if node_certificate[1] == self.fingerprint_of(name, AUTHORITY) else "no\n",
+                    "",
+                ),
             }
 
 
@@ -144,4 +148,4 @@ def effects(stage: Stage, name: str, argv: list[str]) -> None:
 
 def staged(directory: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
     """Return an in-memory cluster of three nodes, each with its own certificate."""
-    return CertificateStage(directory, World(3), effects, deaf=deaf, terms=terms)
+    return CertificateStage(directory, World(3), effects, ignores_reload=deaf, terms=terms)

@@ -63,11 +63,11 @@ class ConfStage(Stage):
         for name in self.world.nodes:
             for directory in ("corosync", "systemd", "pvefleet"):
                 (self.node(name) / directory).mkdir(parents=True)
-            if name not in self.world.alone:
+            if name not in self.world.standalone_nodes:
                 self.own(name).write_text(text)
             if name in self.broken:
                 (self.node(name) / "refuses").touch()
-        self.mirror()
+        self.update_world()
 
     @property
     def record(self) -> Path:
@@ -82,7 +82,7 @@ class ConfStage(Stage):
         """Return the file that stands in for a node's /etc/corosync/corosync.conf."""
         return self.node(name) / "corosync" / "corosync.conf"
 
-    def left_behind(self) -> list[str]:
+    def leftover_files(self) -> list[str]:
         """Return the files that fallbacks, edits and locks have left behind."""
         paths = [*self.root.glob("nodes/*/systemd/*"), *self.root.glob("nodes/*/pvefleet/fallback*")]
         paths += [
@@ -100,19 +100,19 @@ class ConfStage(Stage):
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node. If it changes the cluster's corosync.conf, distribute the file and reload."""
-        before, command_count = self.record.read_text(), len(self.asked)
+        before, command_count = self.record.read_text(), len(self.commands_run)
         result = Stage.run_script(self, name, argv, self.local(name, text))
         after = self.record.read_text()
         if after != before:
-            for other in self.world.inside:
+            for other in self.world.nodelist:
                 if self.own(other.name).exists():
                     self.own(other.name).write_text(after)
-        if after != before or (name, "corosync-cfgtool -R") in self.asked[command_count:]:
+        if after != before or (name, "corosync-cfgtool -R") in self.commands_run[command_count:]:
             conf = read_conf(after)
             # After a change of the file, pmxcfs waits before it triggers the reload.
-            self.later(0.2 if after == before else 1.0, lambda: self._reloaded(conf.config_version, conf))
+            self.call_later(0.2 if after == before else 1.0, lambda: self._reloaded(conf.config_version, conf))
         # The script cannot have changed the units or the fallback of another node.
-        self.mirror((name,))
+        self.update_world((name,))
         return result
 
     def _reloaded(self, version: int, conf: corosync_conf.CorosyncConf | None = None) -> None:
@@ -125,7 +125,7 @@ class ConfStage(Stage):
             self.world.carried = {
                 link: {node.name or "": dict(node.addresses)[link] for node in conf.nodes} for link in links
             }
-        self.mirror(())
+        self.update_world(())
 
     def _cmap(self) -> str:
         """Return the running cmap keys without the version. Derived link timers lag behind by one reload."""
@@ -133,12 +133,12 @@ class ConfStage(Stage):
         text = cmap_text(self._running_conf, lag=self._previous_conf if has_same_links else None)
         return "".join(f"{line}\n" for line in text.splitlines() if not line.startswith("totem.c"))
 
-    def mirror(self, fallbacks: Collection[str] | None = None) -> None:
+    def update_world(self, fallbacks: Collection[str] | None = None) -> None:
         """Update the cluster model from the files. Read the fallback state of the nodes *fallbacks*, or of all."""
         joined = "".join(
             f"runtime.members.{member.nodeid}.config_version (u64) = {member.config_version}\n"
             f"runtime.members.{member.nodeid}.status (str) = joined\n"
-            for member in self.world.inside
+            for member in self.world.nodelist
         )
         running = self._cmap()
         for name, node in self.world.nodes.items():

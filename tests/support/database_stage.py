@@ -202,9 +202,9 @@ class DatabaseStage(Stage):
         # The engine's scripts write to this directory instead of /var/lib/pvefleet.
         (self.root / "nodes" / NODE / "pvefleet").mkdir(parents=True)
         (self.host.root / "var/lib/pvefleet").symlink_to(f"../../../nodes/{NODE}/pvefleet")
-        self.mirror()
+        self.update_world()
 
-    def mirror(self) -> None:
+    def update_world(self) -> None:
         """Update the cluster model from the host's current state."""
         node = self.world[NODE]
         node.pmxcfs = "running" if "pve-cluster" in self.host.active else "stopped"
@@ -229,9 +229,9 @@ def _run_task(stage: Stage, name: str, argv: list[str]) -> None:
         except Unchanged as error:
             status, output = EXIT_UNCHANGED, f"error: {error}"
         answers["detached-tasks"] = (0, f"task repair-db\nunit inactive\nexit {status}\nsaid {output}\n", "")
-        stage.mirror()
+        stage.update_world()
 
-    stage.later(4.0, end)
+    stage.call_later(4.0, end)
 
 
 def staged(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
@@ -245,7 +245,7 @@ def staged(directory: Path, fault: str = "duplicate-file", *, clustered: bool = 
     if not clustered:
         world.listed, world[NODE].corosync = [NODE], "absent"
         world.nodes = {NODE: world[NODE]}
-        world.alone.add(NODE)
+        world.standalone_nodes.add(NODE)
         world[NODE].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
     stage = DatabaseStage(directory, world, _run_task)
     stage.install(fault, clustered=clustered)

@@ -153,7 +153,7 @@ class DrainStage(FailoverStage):
             self.killed.append(vmid)
             seconds = timeout
         if seconds:
-            self.later(seconds, lambda: self.statuses(vmid).update({vmid: "stopped"}))
+            self.call_later(seconds, lambda: self.statuses(vmid).update({vmid: "stopped"}))
         else:
             self.statuses(vmid)[vmid] = "stopped"
         return seconds
@@ -187,7 +187,7 @@ class DrainStage(FailoverStage):
         if requested == "ignored":
             services.pop(sid, None)
             return
-        service: Any = services.setdefault(sid, {"node": self.places[vmid], "uid": f"uid{vmid}"})
+        service: Any = services.setdefault(sid, {"node": self.owners[vmid], "uid": f"uid{vmid}"})
         if requested == "started":
             runs = self.statuses(vmid)[vmid] == "running" or self.can_start(vmid)
             service |= {"state": "started" if runs else "error", "running": int(runs)}
@@ -196,7 +196,7 @@ class DrainStage(FailoverStage):
         seconds = self.shut_down(vmid, timeout, force=sid.startswith("vm:"))
         service |= {"state": "request_stop" if seconds else "stopped", "running": 0}
         if seconds:
-            self.later(
+            self.call_later(
                 min(seconds, timeout), partial(service.update, state="error" if seconds > timeout else "stopped")
             )
 
@@ -217,7 +217,7 @@ class DrainStage(FailoverStage):
                 answers["detached-tasks"] = (code, tasks.replace(_MIGRATION_TASK.format(vmid), ""), error)
 
         self.leaving[vmid] = source
-        self.later(1.0, arrive)
+        self.call_later(1.0, arrive)
 
     def _tasks(self, name: str) -> str:
         moves = (_MIGRATION_TASK.format(vmid) for vmid, node in self.leaving.items() if node == name)
@@ -258,11 +258,11 @@ class DrainStage(FailoverStage):
             if self.world[node].unreachable:
                 # No guest fails back to a node that is powered off.
                 return
-        ha.agents[node] |= {"mode": "maintenance" if begins else "active"}
+        ha.lrm_statuses[node] |= {"mode": "maintenance" if begins else "active"}
         self.manager.setdefault("node_status", dict.fromkeys(self.world.nodes, "online"))
         self.manager["node_status"][node] = "maintenance" if begins else "online"
         self.manager.setdefault("service_status", {})
-        self.later(ROUND, partial(self._evacuate if begins else self._fail_back, node))
+        self.call_later(ROUND, partial(self._evacuate if begins else self._fail_back, node))
 
     def _evacuate(self, node: str) -> None:
         targets = [name for name, state in self.manager["node_status"].items() if state == "online"]
@@ -300,7 +300,7 @@ class DrainStage(FailoverStage):
         self.cluster.armed.add(target)
         if self.ha_migration_seconds:
             service |= {"state": "migrate", "target": target}
-            self.later(self.ha_migration_seconds, partial(self._arrive, sid, service, target))
+            self.call_later(self.ha_migration_seconds, partial(self._arrive, sid, service, target))
         else:
             self._arrive(sid, service, target)
 
@@ -319,7 +319,7 @@ class DrainStage(FailoverStage):
             service.pop("maintenance_node", None)
             service |= {"state": "error", "running": 0, "failed_nodes": [target]}
 
-    def goes_down(self, node: str, *, again: bool) -> None:
+    def shut_down_node(self, node: str, *, again: bool) -> None:
         """Shut down a node. With *again*, the node reboots, unless it is in ``stays_down``."""
         world_node = self.world[node]
         for guests in (world_node.vms, world_node.containers):
@@ -328,7 +328,7 @@ class DrainStage(FailoverStage):
         world_node.unreachable, world_node.corosync = UnreachableReason.TIMEOUT, "stopped"
         self.world.ring += 4
         if again and node not in self.stays_down:
-            self.later(REBOOT_SECONDS, partial(self.boots_again, node))
+            self.call_later(REBOOT_SECONDS, partial(self.boots_again, node))
         if not again:
             # The script that powers off the node removes its lease first.
             (self.root / "nodes" / node / "pvefleet" / "lease").unlink()
@@ -346,19 +346,19 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the cluster model."""
     assert isinstance(stage, DrainStage)
     if argv[:3] == ["ha-manager", "crm-command", "node-maintenance"]:
-        stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
+        stage.call_later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
     elif argv[:3] == ["ha-manager", "rules", "set"]:
         stage.cluster.ha.rules = _with_options(stage.cluster.ha.rules or "", argv[4], argv[5:])
-        stage.later(ROUND, stage.enforce_negative_affinity)
+        stage.call_later(ROUND, stage.enforce_negative_affinity)
     elif argv[:2] == ["ha-manager", "groupset"]:
         stage.cluster.ha.groups = _with_options(stage.cluster.ha.groups or "", argv[2], argv[3:])
     elif argv[0] == "ha-manager":
-        stage.cluster.obey(argv)
-        stage.later(ROUND, partial(stage.apply_ha_state, argv[2]))
+        stage.cluster.apply_ha_manager(argv)
+        stage.call_later(ROUND, partial(stage.apply_ha_state, argv[2]))
     elif argv[0] == "ceph":
         stage.cluster.asks_ceph(name, argv[1:])  # type: ignore[attr-defined]
     elif argv[0] == "systemd-run":
-        stage.later(3.0, partial(stage.goes_down, name, again=argv[-1] == "reboot"))
+        stage.call_later(3.0, partial(stage.shut_down_node, name, again=argv[-1] == "reboot"))
     elif argv[0] in ("qm", "pct") and argv[1] == "migrate":
         stage.migrate(int(argv[2]), name, argv[3])
     elif argv[0] in ("qm", "pct") and argv[1] == "shutdown":
@@ -396,8 +396,8 @@ def _shutdown(stage: DrainStage, argv: list[str]) -> None:
     sid = f"{'vm' if argv[0] == 'qm' else 'ct'}:{argv[2]}"
     timeout = float(argv[argv.index("--timeout") + 1]) if "--timeout" in argv else HA_SHUTDOWN_TIMEOUT
     if stage.is_managed(sid):
-        stage.cluster.obey(["ha-manager", "set", sid, "--state", "stopped"])
-        stage.later(ROUND, partial(stage.apply_ha_state, sid, timeout))
+        stage.cluster.apply_ha_manager(["ha-manager", "set", sid, "--state", "stopped"])
+        stage.call_later(ROUND, partial(stage.apply_ha_state, sid, timeout))
     else:
         stage.shut_down(int(argv[2]), timeout, force="--forceStop" in argv)
 

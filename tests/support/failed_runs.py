@@ -38,11 +38,13 @@ def find_leftover(call: str, ending: Ending, name: str) -> Leftover:
 def cluster_state(stage: Any) -> State:
     """Return what matters to an operator, as single values. A value that does not exist has no key."""
     world = stage.world
-    state: dict[str, object] = {f"{name} is a member": True for name in world.nodes if name not in world.alone}
+    state: dict[str, object] = {
+        f"{name} is a member": True for name in world.nodes if name not in world.standalone_nodes
+    }
     state |= {f"{name} has a certificate": True for name in getattr(stage, "certified", ())}
     for name, node in world.nodes.items():
-        state |= {f"{vmid} also runs on {name}": True for vmid in node.ghosts}
-    known = journal_copies.read_runs(stage.process("operator").site())
+        state |= {f"{vmid} also runs on {name}": True for vmid in node.unconfigured_vms}
+    known = journal_copies.read_runs(stage.process("operator").run_context())
     state |= {f"run {run.header.id} is open": True for run in known.runs if not run.closed}
     if not hasattr(world, "shared"):
         return state

@@ -82,9 +82,9 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         volumes = world.pools.volumes[name]
         volumes[argv[3]] = volumes.pop(argv[2])
     elif program in ("qm", "pct") and verb == "migrate":
-        stage.later(1.0, partial(stage.migrated, int(argv[2]), name, argv[3]))
+        stage.call_later(1.0, partial(stage.migrated, int(argv[2]), name, argv[3]))
     elif program == "ha-manager":
-        world.obey(argv)
+        world.apply_ha_manager(argv)
     pvesr(stage, name, argv)
 
 
@@ -97,7 +97,7 @@ class FailoverStage(Stage):
         dead: the nodes without power. A node that is only isolated keeps running its guests.
     """
 
-    twice: list[str] = field(default_factory=list)
+    double_starts: list[str] = field(default_factory=list)
     dead: set[str] = field(default_factory=lambda: {"pve02"})
 
     def __post_init__(self) -> None:
@@ -129,12 +129,12 @@ class FailoverStage(Stage):
         return self.root / "pve"
 
     @property
-    def places(self) -> dict[int, str]:
+    def owners(self) -> dict[int, str]:
         """The node that owns each guest, by VMID."""
         return {vmid: node for node, _, vmid in self.cluster.shared.confs}
 
     @property
-    def runs(self) -> dict[int, str]:
+    def running_on(self) -> dict[int, str]:
         """The node on which each running VM runs, by VMID."""
         return {
             vmid: node.name
@@ -146,24 +146,24 @@ class FailoverStage(Stage):
 
     def run_guest(self, node: str, vmid: int) -> None:
         """Start a guest on *node*, and record a double start if the guest is running on another node."""
-        others = [name for running_vmid, name in self.runs.items() if running_vmid == vmid and name != node]
+        others = [name for running_vmid, name in self.running_on.items() if running_vmid == vmid and name != node]
         if others:
-            self.twice.append(f"{vmid} on {node} and {others[0]}")
+            self.double_starts.append(f"{vmid} on {node} and {others[0]}")
         self.world[node].vms[vmid] = "running"
 
-    def come_back(self, node: str = "pve02") -> None:
+    def power_on_node(self, node: str = "pve02") -> None:
         """Power on a node. It rejoins at once, and three seconds later starts the onboot guests that it owns then."""
         world_node = self.world[node]
         self.dead.discard(node)
         world_node.unreachable, world_node.corosync, self.proofs = None, "running", ()
-        world_node.vms = {vmid: "stopped" for vmid, owner in self.places.items() if owner == node}
+        world_node.vms = {vmid: "stopped" for vmid, owner in self.owners.items() if owner == node}
 
         def start_onboot_guests() -> None:
             for (owner, _, vmid), text in self.cluster.shared.confs.items():
                 if owner == node and "onboot: 1" in text:
                     self.run_guest(node, vmid)
 
-        self.later(3.0, start_onboot_guests)
+        self.call_later(3.0, start_onboot_guests)
 
     def migrated(self, vmid: int, source: str, target: str) -> None:
         """Move a VM to *target* with its status unchanged, and reverse the replication job to that node."""

@@ -86,6 +86,6 @@ class FailoverWorld(ReplicationWorld, HaWorld):
         name = f"__replicate_{vmid}-{job}_{started_at}__"
         self.pools.snapshot(f"vm-{vmid}-disk-{disk}", name, DEAD_FOR + age, *nodes)
 
-    def failover(self) -> ClusterFacts:
+    def failover_facts(self) -> ClusterFacts:
         """Collect the facts that a failover reads."""
         return self.facts(*SECTIONS)

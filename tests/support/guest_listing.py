@@ -9,7 +9,7 @@ from tests.support.guest_world import GuestWorld
 
 
 def listed(world: GuestWorld, selector: str = "@all", *, on: tuple[str, ...] = (), here: str = "") -> GuestListReport:
-    return guest_list(world.listing(here=here), parse(selector), on)
+    return guest_list(world.guest_facts(here=here), parse(selector), on)
 
 
 def row(report: GuestListReport, vmid: int) -> ListedGuest:

@@ -61,7 +61,7 @@ class GuestWorld(World):
         """The VMIDs that are being replicated, by node."""
         self.asked_again: list[str] = []
         self.pools = Pools()
-        self.holdings: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
+        self.storage_contents: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
         """The volumes on each node's non-ZFS storages, by storage name and type.
 
         An entry is ``NAME``, or ``FILE:SNAPSHOT`` for a snapshot inside a file. None means that the storage does not
@@ -71,7 +71,7 @@ class GuestWorld(World):
     @property
     def fingerprint(self) -> str:
         """The fingerprint of the base class, and the guests' configurations and volumes."""
-        return f"{super().fingerprint} {self.shared} {self.own} {self.pools.fingerprint} {self.holdings}"
+        return f"{super().fingerprint} {self.shared} {self.own} {self.pools.fingerprint} {self.storage_contents}"
 
     def vm(self, vmid: int, node: str, text: str = "", *, status: str = "stopped", name: str | None = None) -> None:
         """Add a VM. An empty *name* omits the name from its configuration."""
@@ -93,10 +93,10 @@ class GuestWorld(World):
         """Return the copy of /etc/pve that a node sees."""
         return self.own.get(name, self.shared)
 
-    def listing(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> ClusterFacts:
+    def guest_facts(self, *sections: Section, here: str = "", states: bool = True, second: bool = True) -> ClusterFacts:
         """Collect the guest facts as pvefleet does. With *second*, a follow-up poll reads missing configurations."""
         wanted = [GUEST_CONFIGS, *([GUESTS] if states else []), *sections]
-        poll = self.look(*wanted, here=here)
+        poll = self.poll(*wanted, here=here)
         facts = cluster_facts.assemble(poll)
 
         def ask(name: str, question: cluster_facts.FactsScript) -> Outcome[cluster_facts.NodeReading]:
@@ -134,7 +134,7 @@ class GuestWorld(World):
 
     def _volumes(self, node: WorldNode) -> tuple[int, str, str]:
         text = ""
-        for (storage, kind), names in self.holdings.get(node.name, {}).items():
+        for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
             text += f"storage\t{storage}\t{kind}\n"
             for name, _, tag in (entry.partition(":") for entry in names or ()):
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"

@@ -71,7 +71,7 @@ def _apply_ha_command(stage: Stage, _name: str, argv: list[str]) -> None:
     world = stage.world
     assert isinstance(world, HaCluster)
     world.ha_manager(*argv[1:])
-    stage.later(15.0, lambda: _run_crm_round(world))
+    stage.call_later(15.0, lambda: _run_crm_round(world))
 
 
 def _run_crm_round(world: HaCluster) -> None:
@@ -96,4 +96,4 @@ def _run_crm_round(world: HaCluster) -> None:
 
 def asked(stage: Stage) -> list[str]:
     """Return every ``ha-manager`` command line that was run."""
-    return [line for _, line in stage.asked if line.startswith("ha-manager")]
+    return [line for _, line in stage.commands_run if line.startswith("ha-manager")]

@@ -25,7 +25,7 @@ class HaState:
     rules: str | None = None
     manager: dict[str, Any] = field(default_factory=dict)
     manager_age: float = 4
-    agents: dict[str, dict[str, Any]] = field(default_factory=dict)
+    lrm_statuses: dict[str, dict[str, Any]] = field(default_factory=dict)
     agent_ages: dict[str, float] = field(default_factory=dict)
     commands: str = ""
     commands_age: float = 3
@@ -44,7 +44,7 @@ class HaWorld(World):
         self.armed: set[str] = set()
         self.journal: dict[str, str] = {}
         for name in self.nodes:
-            self.ha.agents[name] = {"mode": "active", "state": "wait_for_agent_lock", "results": {}}
+            self.ha.lrm_statuses[name] = {"mode": "active", "state": "wait_for_agent_lock", "results": {}}
 
     @property
     def fingerprint(self) -> str:
@@ -91,7 +91,7 @@ class HaWorld(World):
                 entry["running"] = 1
             self.ha.manager["service_status"][sid] = entry
             if state == "started":
-                self.ha.agents[node]["state"] = "active"
+                self.ha.lrm_statuses[node]["state"] = "active"
                 self.armed.add(node)
         if exists:
             guests = self[on or node].vms if kind == "vm" else self[on or node].containers
@@ -114,7 +114,7 @@ class HaWorld(World):
 
     def maintenance(self, name: str, *, drained: bool = True) -> None:
         """Put a node into maintenance mode, with its LRM already in that mode."""
-        self.ha.agents[name] |= {"mode": "maintenance", "state": "maintenance"}
+        self.ha.lrm_statuses[name] |= {"mode": "maintenance", "state": "maintenance"}
         self.ha.manager["node_status"][name] = "maintenance"
         self.ha.manager.setdefault("node_request", {})[name] = {"maintenance": 1}
         if drained:
@@ -127,7 +127,7 @@ class HaWorld(World):
         self.ha.manager["node_status"][name] = state
         self.armed.discard(name)
 
-    def obey(self, argv: list[str]) -> None:
+    def apply_ha_manager(self, argv: list[str]) -> None:
         """Change resources.cfg as ``ha-manager set``, ``add`` or ``remove`` does."""
         _, verb, sid, *options = argv
         head = sid.replace(":", ": ")
@@ -165,7 +165,7 @@ class HaWorld(World):
             files["ha/manager_status"] = (json.dumps(ha.manager | self._stamp("pve01", ha.manager_age)), 0)
         if ha.commands:
             files["ha/crm_commands"] = (ha.commands, ha.commands_age)
-        for name, lrm in ha.agents.items():
+        for name, lrm in ha.lrm_statuses.items():
             age = ha.agent_ages.get(name, 3)
             files[f"nodes/{name}/lrm_status"] = (json.dumps(lrm | self._stamp(name, age)), 0)
         return 0, files_answer(files, NOW + node.clock, datacenter=ha.datacenter, fence=ha.fence), ""

@@ -51,7 +51,7 @@ def rename_nics(world: World) -> None:
     """Boot pve01 with other names for both NICs, so that it is alone."""
     renamed = [link(name, flags=DOWN) for name in ("enp5s0", "enp6s0")]
     set_network(world, BRIDGED, link("vmbr0", "10.77.0.1", kind="bridge"), *renamed)
-    world["pve01"].part = 1
+    world["pve01"].partition = 1
 
 
 def set_firewall(
@@ -67,7 +67,7 @@ def set_firewall(
 
 def cut_off_by_firewall(world: World) -> None:
     set_firewall(world, f"{ENABLED}[RULES]\nIN DROP -p udp\nOUT DROP -p udp\n")
-    world["pve01"].part = 1
+    world["pve01"].partition = 1
 
 
 def of_network(world: World) -> list[Finding]:

@@ -70,7 +70,7 @@ class JoinStage(MemberStage):
         certified: the nodes that have a certificate from the cluster CA.
     """
 
-    breaks_off: dict[str, str] = field(default_factory=dict)
+    interruptions: dict[str, str] = field(default_factory=dict)
     tasks: dict[str, Task] = field(default_factory=dict)
     certified: set[str] = field(default_factory=set)
 
@@ -90,13 +90,13 @@ class JoinStage(MemberStage):
         for name, text in texts.items():
             (shims / name).write_text(text)
             (shims / name).chmod(0o755)
-        self.certified |= {node.name for node in self.world.inside}
+        self.certified |= {node.name for node in self.world.nodelist}
         self.logins = tuple((name, "") for name in self.world.nodes)
         self.keys.write_text("ssh-rsa AAAAuser1 root@pve01\n")
-        for name in self.world.alone:
+        for name in self.world.standalone_nodes:
             self.standalone_authorized_keys(name).parent.mkdir()
             self.standalone_authorized_keys(name).write_text("ssh-ed25519 AAAAours me@here\n")
-        self.mirror(())
+        self.update_world(())
 
     def standalone_authorized_keys(self, name: str) -> Path:
         """Return the authorized_keys file of a node that is not in a cluster."""
@@ -121,14 +121,14 @@ class JoinStage(MemberStage):
         result = MemberStage.run_script(self, name, argv, text)
         conf = read_conf(self.record.read_text())
         listed = {member.name for member in conf.nodes}
-        world.alone = {node_name for node_name in world.nodes if node_name not in listed}
+        world.standalone_nodes = {node_name for node_name in world.nodes if node_name not in listed}
         world.device = world.device if conf.qdevice else None
-        self.mirror(())
+        self.update_world(())
         return result
 
-    def mirror(self, fallbacks: Collection[str] | None = None) -> None:
+    def update_world(self, fallbacks: Collection[str] | None = None) -> None:
         """Update the cluster model from the files, the tasks and the SSH keys."""
-        MemberStage.mirror(self, fallbacks)
+        MemberStage.update_world(self, fallbacks)
         for name, node in self.world.nodes.items():
             has_conf = self.own(name).exists()
             keys = self.keys if has_conf else self.standalone_authorized_keys(name)
@@ -144,7 +144,7 @@ class JoinStage(MemberStage):
                 node.overrides.pop("api-fingerprint", None)
             for source, text in _STANDALONE_ANSWERS.items():
                 # The nodelist may contain a node that has no cluster files yet.
-                if not has_conf and name not in self.world.alone:
+                if not has_conf and name not in self.world.standalone_nodes:
                     node.overrides[source] = text
                 else:
                     node.overrides.pop(source, None)
@@ -160,11 +160,11 @@ class JoinStage(MemberStage):
     def end_task(self, name: str, status: str) -> None:
         """End the task of a node with *status*."""
         self.tasks[name].runs, self.tasks[name].status = False, status
-        self.mirror(())
+        self.update_world(())
 
     def add_to_nodelist(self, name: str, said: str = "stopping pve-cluster service") -> None:
         """Add the node to the cluster's nodelist."""
-        self.world.alone.discard(name)
+        self.world.standalone_nodes.discard(name)
         assert self.world.expected is not None
         self.world.expected += 1
         self.tasks[name].said = said
@@ -175,7 +175,7 @@ class JoinStage(MemberStage):
         version = read_conf(self.record.read_text()).config_version + 1
         text = self.world._conf(version)
         self.record.write_text(text)
-        for member in self.world.inside:
+        for member in self.world.nodelist:
             if member.name != but and self.own(member.name).exists():
                 self.own(member.name).write_text(text)
         self._reloaded(version, read_conf(text))
@@ -191,21 +191,21 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
         start_corosync(stage, name)
     if argv[:3] == ["pvecm", "qdevice", "setup"]:
         stage.tasks[name] = Task("qdevice", "")
-        stage.later(4.0, lambda: finish_qdevice_setup(stage, name))
+        stage.call_later(4.0, lambda: finish_qdevice_setup(stage, name))
     if argv[:2] != ["pvecm", "add"]:
         return
-    interruption = stage.breaks_off.pop(name, "")
+    interruption = stage.interruptions.pop(name, "")
     stage.tasks[name] = Task()
 
     def after(seconds: float, action: Callable[[], object]) -> None:
         """Schedule *action*, which is skipped if the node has lost power by then."""
-        stage.later(seconds, lambda: action() if node.unreachable is None else None)
+        stage.call_later(seconds, lambda: action() if node.unreachable is None else None)
 
     def receive_conf() -> None:
         stage.own(name).write_text(stage.record.read_text())
         node.corosync, node.pmxcfs = "stopped", "read-only"
         stage.tasks[name].said = "waiting for quorum..."
-        stage.mirror(())
+        stage.update_world(())
 
     def finish_join() -> None:
         stage.certified.add(name)
@@ -246,8 +246,8 @@ def start_corosync(stage: JoinStage, name: str) -> None:
     node.corosync = "running"
     node.config_version = read_conf(stage.own(name).read_text()).config_version
     stage.world.ring += 4
-    stage.mirror(())
-    stage.later(2.0, lambda: setattr(node, "pmxcfs", "running"))
+    stage.update_world(())
+    stage.call_later(2.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
 def staged(directory: Path, members: int, *newcomers: str, device: bool = False, **breaks_off: str) -> JoinStage:
@@ -255,5 +255,5 @@ def staged(directory: Path, members: int, *newcomers: str, device: bool = False,
     world = World(members)
     world.device = Device() if device else None
     for name in newcomers:
-        world.newcomer(name)
-    return JoinStage(directory, world, joins, breaks_off=breaks_off)
+        world.add_standalone_node(name)
+    return JoinStage(directory, world, joins, interruptions=breaks_off)

@@ -33,9 +33,9 @@ def planned(
     process: Process, *names: str, accepts: tuple[Accept, ...] = (), network: Network | None = None
 ) -> planning.Planned:
     procedure = join(process.stage, *names)  # type: ignore[arg-type]
-    facts = process.site().observe(procedure.reads)
+    facts = process.run_context().observe(procedure.reads)
     if network:
-        pairs = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
+        pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
         procedure = replace(procedure, pairs=pairs)
     return planning.plan(procedure, facts, accepts)
 
@@ -43,15 +43,15 @@ def planned(
 def start(process: Process, *names: str, accepts: tuple[Accept, ...] = ()) -> RunReport:
     plan = planned(process, *names, accepts=accepts)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def added(stage: JoinStage) -> list[str]:
-    return [name for name, line in stage.asked if line.startswith("pvecm add")]
+    return [name for name, line in stage.commands_run if line.startswith("pvecm add")]
 
 
 def members(stage: JoinStage) -> list[str]:
-    return [node.name for node in stage.world.inside]
+    return [node.name for node in stage.world.nodelist]
 
 
 def phases(report: RunReport | None) -> dict[str, str]:
@@ -63,7 +63,7 @@ def whole(stage: JoinStage) -> bool:
     """Check that every listed node has quorum, a writable /etc/pve and a certificate from the cluster CA."""
     return all(
         stage.world._quorum(node)[0] == 0 and node.pmxcfs == "running" and node.name in stage.certified
-        for node in stage.world.inside
+        for node in stage.world.nodelist
     )
 
 

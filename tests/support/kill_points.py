@@ -44,7 +44,7 @@ def _runs_on_nodes(stage: Stage) -> dict[str, bool]:
 
 def _snapshot(stage: Stage) -> tuple[object, ...]:
     """Return the native commands that ran so far and the state of the cluster."""
-    return tuple(stage.asked), stage.world.fingerprint
+    return tuple(stage.commands_run), stage.world.fingerprint
 
 
 class KillPoints:
@@ -77,7 +77,7 @@ class KillPoints:
         for kill_point, snapshot in self._finished.items():
             assert snapshot == end[: len(snapshot)], f"moment {kill_point}: the journal is closed too early"
         assert self._open, "no kill leaves a run to resume"
-        selected = set(moments(self.process.moments, sample, anchored=anchored))
+        selected = set(moments(self.process.kill_points_passed, sample, anchored=anchored))
         if self._open.isdisjoint(selected):
             selected.add(SAMPLING.random().choice(sorted(self._open)))
         return sorted(selected)

@@ -41,7 +41,7 @@ def _apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the cluster model and to the tracked disks."""
     assert isinstance(stage, LivingStage)
     if argv[:2] == ["pvesr", "schedule-now"]:
-        stage.later(5.0, partial(stage.tick, argv[2]))
+        stage.call_later(5.0, partial(stage.tick, argv[2]))
         return
     if argv[:2] == ["zfs", "rename"]:
         vmid = int(argv[2].rpartition("/")[2].partition("-")[2].partition("-")[0])
@@ -75,7 +75,7 @@ class LivingStage(FailoverStage):
         """Return the replication jobs. Like the scheduler, reverse a job whose guest has moved to its target."""
         jobs = config.parse(self.cluster.cfg or "")
         for job in jobs.values():
-            owner = self.places[job.guest]
+            owner = self.owners[job.guest]
             if job.source != owner:
                 if job.target == owner:
                     job.options["target"] = job.source
@@ -85,7 +85,7 @@ class LivingStage(FailoverStage):
 
     def write(self) -> None:
         """Make every running guest write once."""
-        for vmid, node in self.runs.items():
+        for vmid, node in self.running_on.items():
             self.count += 1
             self.disks[(node, vmid)] = (*self.disks[(node, vmid)], self.count)
             self.cluster.pools.volume(node, f"vm-{vmid}-disk-0").written += 4096
@@ -94,7 +94,7 @@ class LivingStage(FailoverStage):
         """Run every enabled replication job whose nodes are up and connected, or only the job with the ID *only*."""
         for job in self.jobs():
             are_up = not {job.source, job.target} & self.dead
-            are_connected = self.world[job.source].part == self.world[job.target].part == 0
+            are_connected = self.world[job.source].partition == self.world[job.target].partition == 0
             if are_up and are_connected and not job.is_disabled and only in ("", job.id):
                 self.copy(job)
 
@@ -129,15 +129,15 @@ class LivingStage(FailoverStage):
 
     def migrated(self, vmid: int, source: str, target: str) -> None:
         """Move the disk together with the guest."""
-        if self.places[vmid] == source:
+        if self.owners[vmid] == source:
             self.replace_disk(vmid, source, target)
             FailoverStage.migrated(self, vmid, source, target)
             self.cluster.pools.volumes[target][f"{DATA}/vm-{vmid}-disk-0"].written = 0
 
     def rest(self) -> None:
         """Shut down every running guest on a node that is not isolated, and take its nightly snapshot."""
-        for vmid, node in self.runs.items():
-            if not self.world[node].part:
+        for vmid, node in self.running_on.items():
+            if not self.world[node].partition:
                 self.world[node].vms[vmid] = "stopped"
                 disk = self.cluster.pools.volume(node, f"vm-{vmid}-disk-0")
                 disk.snapshots = [*disk.snapshots, (f"nightly-{self.count}", self.count * 1000 + vmid, NOW - self.now)]
@@ -145,7 +145,7 @@ class LivingStage(FailoverStage):
 
     def die(self) -> None:
         """Cut the power of pve02."""
-        self.world["pve02"].part = 0
+        self.world["pve02"].partition = 0
         self.dead.add("pve02")
         self.world.kill("pve02")
         self._record_membership_change()
@@ -153,7 +153,7 @@ class LivingStage(FailoverStage):
 
     def isolate(self) -> None:
         """Isolate pve02 from the other nodes. Its guests keep running."""
-        self.world["pve02"].part = 1
+        self.world["pve02"].partition = 1
         self._record_membership_change()
         self.proofs = (proof("pve02", suffices=False),)
 
@@ -166,5 +166,5 @@ class LivingStage(FailoverStage):
 
     def heal(self) -> None:
         """Reconnect pve02 to the other nodes."""
-        self.world["pve02"].part = 0
+        self.world["pve02"].partition = 0
         self.proofs = ()

@@ -102,14 +102,14 @@ class MemberStage(ConfStage):
             path = self.root / "shims" / name
             path.write_text(text)
             path.chmod(0o755)
-        for node in self.world.inside:
+        for node in self.world.nodelist:
             for guest_directory, guests in (("qemu-server", node.vms), ("lxc", node.containers)):
-                (self.folder(node.name) / guest_directory).mkdir(parents=True)
+                (self.node_directory(node.name) / guest_directory).mkdir(parents=True)
                 for vmid in guests:
-                    (self.folder(node.name) / guest_directory / f"{vmid}.conf").write_text("memory: 64\n")
+                    (self.node_directory(node.name) / guest_directory / f"{vmid}.conf").write_text("memory: 64\n")
         (self.pve / "priv").mkdir()
         self.keys.write_text("".join(f"ssh-rsa AAAA{name} root@{name}\n" for name in (*self.world.nodes, "office")))
-        self.world.expected = self.world.expected or len(self.world.inside) + self._device_votes
+        self.world.expected = self.world.expected or len(self.world.nodelist) + self._device_votes
         self.refresh_mentions()
 
     @property
@@ -131,7 +131,7 @@ class MemberStage(ConfStage):
     def _device_votes(self) -> int:
         return self.world.device.votes if self.world.device else 0
 
-    def folder(self, name: str) -> Path:
+    def node_directory(self, name: str) -> Path:
         """Return a node's directory in /etc/pve."""
         return self.pve / "nodes" / name
 
@@ -159,9 +159,9 @@ class MemberStage(ConfStage):
         for node in self.world.nodes.values():
             node.overrides["mentions"] = (0, result.stdout.decode(), "")
 
-    def mirror(self, fallbacks: Collection[str] | None = None) -> None:
+    def update_world(self, fallbacks: Collection[str] | None = None) -> None:
         """Update the cluster model from the files. A node that never joined has no corosync.conf."""
-        ConfStage.mirror(self, fallbacks)
+        ConfStage.update_world(self, fallbacks)
         for node in self.world.nodes.values():
             if node.corosync == "absent":
                 for source in ("conf-local", "conf-cluster"):

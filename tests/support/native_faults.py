@@ -120,12 +120,12 @@ class NativeFault:
             self._effects(stage, node, argv)
             return
         elif self.leftover.join_break:
-            stage.breaks_off[node] = self.leftover.join_break
+            stage.interruptions[node] = self.leftover.join_break
             self._effects(stage, node, argv)
             if self.leftover.ending is Ending.POWER_CUT:
-                stage.later(BOOT_SECONDS, partial(self._boot_joining_node, node))
+                stage.call_later(BOOT_SECONDS, partial(self._boot_joining_node, node))
         elif argv[0] == "pvesr":
-            stage.later(replication_stage.PASS, partial(self._apply_leftover, node, argv))
+            stage.call_later(replication_stage.PASS, partial(self._apply_leftover, node, argv))
         else:
             job = stage.guests.jobs[node][argv[1]] = Job(argv[1], argv[3:], int(argv[2]), runs=True)
             self._after_script.append(partial(self._end_task, node, job.argv, job))
@@ -191,7 +191,7 @@ class NativeFault:
         # A task counts as running while the process in its record exists.
         show(dict.fromkeys(records, Path("/proc/self/stat").read_text()))
         self._task_runs = True
-        self.stage.later(TASK_SECONDS, end)
+        self.stage.call_later(TASK_SECONDS, end)
         self.kill_pvefleet()
 
     def _cut_power(self, name: str) -> None:
@@ -201,7 +201,7 @@ class NativeFault:
             guests.update(dict.fromkeys(guests, "stopped"))
         world.kill(name)
         world.ring += 4
-        self.stage.later(BOOT_SECONDS, partial(self._boot, name))
+        self.stage.call_later(BOOT_SECONDS, partial(self._boot, name))
 
     def _boot(self, name: str) -> None:
         """Boot a member. ``startall`` starts its unlocked guests, and HA starts HA guests on their current nodes."""

@@ -100,7 +100,7 @@ def locked_on_source(call: Call) -> None:
 def instance_on_target(call: Call) -> None:
     """``QemuMigrate::phase2`` starts QEMU on the target, where it waits for the RAM. Only the cleanup stops it."""
     locked_on_source(call)
-    call.world[call.argv[3]].ghosts.add(call.vmid)
+    call.world[call.argv[3]].unconfigured_vms.add(call.vmid)
 
 
 def locked_on_target(call: Call) -> None:

@@ -29,7 +29,7 @@ class Network:
     """The routes on which corosync's datagrams are lost."""
     mute: set[Route] = field(default_factory=set)
     """The routes on which ping gets no reply."""
-    narrow: set[Route] = field(default_factory=set)
+    small_mtu: set[Route] = field(default_factory=set)
     """The routes on which packets of the full MTU are dropped."""
     lossy: set[Route] = field(default_factory=set)
     """The routes on which two of seven pings get no reply."""
@@ -42,7 +42,7 @@ class Network:
     """The result of the probe program on each node on which it fails."""
     gone: set[str] = field(default_factory=set)
 
-    def look(self, participants: Sequence[Participant]) -> Pairs:
+    def probe_all_pairs(self, participants: Sequence[Participant]) -> Pairs:
         """Probe all pairs of *participants* with the product's code."""
         clock = {"now": NOW}
 
@@ -91,7 +91,7 @@ class Network:
     def _ping(self, route: Route) -> tuple[float | None, bool, int, int]:
         if route in self.mute:
             return None, False, 0, 5
-        return self.latency.get(route, 0.2), route not in self.narrow, 5, 7 if route in self.lossy else 5
+        return self.latency.get(route, 0.2), route not in self.small_mtu, 5, 7 if route in self.lossy else 5
 
 
 @dataclass

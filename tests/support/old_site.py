@@ -57,13 +57,13 @@ class Pve91SiteStage(SiteStage):
         assert isinstance(world, Pve91World)
         (world.stopped_units.discard if on else world.stopped_units.add)((node, unit))
         if unit == LRM_UNIT:
-            if world.ha.agents[node]["mode"] != "maintenance":
-                world.ha.agents[node] |= {"mode": "active" if on else "restart"}
+            if world.ha.lrm_statuses[node]["mode"] != "maintenance":
+                world.ha.lrm_statuses[node] |= {"mode": "active" if on else "restart"}
             world.ha.agent_ages.pop(node, None)
         if not on:
             world.armed.discard(node)
         if not world.stopped_units:
-            self.later(_ROUND, self.arm)
+            self.call_later(_ROUND, self.arm)
 
     def pass_time(self, seconds: float) -> None:
         """Advance the time, and update the cluster model with whether the scripts have saved the HA states."""
@@ -77,13 +77,13 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     assert isinstance(stage, Pve91SiteStage)
     services = stage.manager["service_status"]
     if argv[:2] == ["ha-manager", "set"]:
-        stage.cluster.obey(argv)
+        stage.cluster.apply_ha_manager(argv)
         if argv[-1] == "ignored":
             services.pop(argv[2], None)
         else:
             node = next(node for node, _, vmid in stage.cluster.shared.confs if vmid == int(argv[2][3:]))
             service = {"node": node, "state": argv[-1], "uid": "uid", "running": 1}
-            stage.later(_ROUND, partial(services.update, {argv[2]: service}))
+            stage.call_later(_ROUND, partial(services.update, {argv[2]: service}))
     elif argv[0] == "systemctl" and argv[1] in ("enable", "disable"):
         stage.switch(name, argv[-1], on=argv[1] == "enable")
     else:

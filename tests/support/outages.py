@@ -65,14 +65,14 @@ class OutageWorld(GuestWorld):
         default = defaults.get(source, (0, "", "") if _EMPTY.fullmatch(source) else None)
         return self[name].overrides.get(source, default) if default else super().answer(name, source)
 
-    def say(self, node: str, source: str, text: str) -> None:
+    def set_output(self, node: str, source: str, text: str) -> None:
         self[node].overrides[source] = (0, text, "")
 
     def reboot(self, lines: Sequence[Line] = (IDLE,), *, node: str = "pve02", back: float = 180) -> OutageWorld:
         """End a boot with *lines*. Of all but the last two, the node returns only those that its queries select."""
         shift = self[node].clock
         boots = [(OLD_BOOT, -86400 + shift, lines[-1][0] + shift), (BOOT, back + shift, 3600 + shift)]
-        self.say(node, "boots", self._list(boots))
+        self.set_output(node, "boots", self._list(boots))
         selected = [
             (when, program, message)
             for when, program, message in lines[:-2]
@@ -80,7 +80,7 @@ class OutageWorld(GuestWorld):
             or f"-t {program} " in sources.boot_end_source(1, OLD_BOOT, 0).shell.replace("-t kernel", "")
             or (program == "kernel" and re.search(KEYWORDS, message))
         ]
-        self.say(node, "boot-end-1", journal([*selected, *lines[-2:]], shift))
+        self.set_output(node, "boot-end-1", journal([*selected, *lines[-2:]], shift))
         self[node].uptime = 3600 - back
         return self
 
@@ -88,7 +88,7 @@ class OutageWorld(GuestWorld):
         for peer in ("pve01", "pve03"):
             for source in ("membership-log", "peer-log-1", "operations-log"):
                 source_lines = [line for line in lines if (line[1] == "pvefleet") == (source == "operations-log")]
-                self.say(peer, source, journal(source_lines, self[peer].clock))
+                self.set_output(peer, source, journal(source_lines, self[peer].clock))
         return self
 
     def bmc_logs(self, *events: tuple[float, str], ahead: float = 0.0, read: float = 0.0) -> OutageWorld:
@@ -101,7 +101,7 @@ class OutageWorld(GuestWorld):
             return f"{datetime.fromtimestamp(seconds + ahead, UTC):%m/%d/%y{separator}%H:%M:%S} UTC"
 
         rows = [f"{number:4x} | {time(END + when, ' | ')} | {text}\n" for number, (when, text) in enumerate(events, 1)]
-        self.say(
+        self.set_output(
             "pve02",
             "local-bmc",
             "".join(rows) + time(NOW - read, " ") + f"\nnode clock {NOW - read + self['pve02'].clock:.0f}\n",
@@ -110,7 +110,7 @@ class OutageWorld(GuestWorld):
 
     def pstore_holds(self, when: float, *lines: str) -> OutageWorld:
         record = "".join(f"line {line}\n" for line in lines)
-        self.say("pve02", "pstore", f"backend efi_pstore\nrecord {END + when:.10f}\n{record}")
+        self.set_output("pve02", "pstore", f"backend efi_pstore\nrecord {END + when:.10f}\n{record}")
         return self
 
     def why(

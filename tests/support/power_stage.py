@@ -42,7 +42,7 @@ class PowerWorld(DrainWorld):
 
 def _stop_ha_resource(stage: DrainStage, sid: str, timeout: float) -> None:
     stage.cluster.ha.commands = ""
-    stage.cluster.obey(["ha-manager", "set", sid, "--state", "stopped"])
+    stage.cluster.apply_ha_manager(["ha-manager", "set", sid, "--state", "stopped"])
     stage.apply_ha_state(sid, timeout)
 
 
@@ -53,7 +53,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     verb = argv[1] if argv[0] in ("qm", "pct") else ""
     if argv[:3] == ["ha-manager", "crm-command", "stop"]:
         stage.world.ha.commands = f"stop {argv[3]} {argv[4]}\n"
-        stage.later(ROUND, partial(_stop_ha_resource, stage, argv[3], float(argv[4])))
+        stage.call_later(ROUND, partial(_stop_ha_resource, stage, argv[3], float(argv[4])))
     elif verb == "stop":
         stage.shut_down(int(argv[2]), 0, force=True)
     elif verb == "reboot":

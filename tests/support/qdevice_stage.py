@@ -112,13 +112,13 @@ class QdeviceStage(JoinStage):
         started_task = Task(task, "")
         self.units[name] = [*(unit for unit in self.units.get(name, ()) if unit.name != task), started_task]
         self.tasks[name] = started_task
-        self.mirror(())
+        self.update_world(())
         return started_task
 
     def end(self, task: Task, exit_: int = 0, said: str = "") -> None:
         """End a detached task with this exit code and output."""
         task.runs, task.status, task.said = False, str(exit_), said
-        self.mirror(())
+        self.update_world(())
 
     def _task(self, name: str) -> str:
         return "".join(
@@ -139,7 +139,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     task, command = stage.units[name][-1], " ".join(argv)
 
     def later(seconds: float, action: object) -> None:
-        stage.later(seconds, action)  # type: ignore[arg-type]
+        stage.call_later(seconds, action)  # type: ignore[arg-type]
 
     if "pvecm qdevice setup" in command:
         later(1.0, stage.give_keys)

@@ -81,11 +81,11 @@ class Rehearsal:
     def run(self, method: str) -> None:
         """Inject the fault and recover with one of the :data:`RECOVERY_METHODS`."""
         if method == "tool":
-            self.by_the_tool(self.break_it())
+            self.by_the_tool(self.inject_runbook_fault())
         else:
             assert self.by_paper()
 
-    def break_it(self) -> InjectedFault:
+    def inject_runbook_fault(self) -> InjectedFault:
         self.ours.run_lines(self.variant.before_fault)
         state = inject_fault(self.ours, self.name, self.variant.settings)
         self.ours.run_lines(self.variant.after_fault)
@@ -101,7 +101,7 @@ class Rehearsal:
             for node in self.lab.names
         }
 
-    def fitting(self) -> list[str]:
+    def applicable_runbooks(self) -> list[str]:
         with self.ours.fleet() as fleet:
             return [row.name for row in list_runbooks(fleet, "en").runbooks if row.fits]
 
@@ -113,9 +113,9 @@ class Rehearsal:
     def by_paper(self) -> list[str]:
         """Print the runbook, inject the fault, follow the printed steps, and return the steps that were executed."""
         remaining_faults(self.ours, lambda finding: finding.code.startswith("HAV-E"))
-        state = self.break_it() if self.name in PRINTED_AFTER_FAULT else None
+        state = self.inject_runbook_fault() if self.name in PRINTED_AFTER_FAULT else None
         report = self._print_complete_runbook(state.settings if state else self.variant.settings)
-        state = state or self.break_it()
+        state = state or self.inject_runbook_fault()
         done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
         assert remaining_faults(self.ours, new_fault_filter(state.earlier_findings)) == ()
         self.assert_markers()

@@ -46,7 +46,7 @@ def options(stage: Stage, job: str) -> dict[str, str]:
 
 def commands(stage: Stage) -> list[str]:
     """Return every native command that was run."""
-    return [line for _, line in stage.asked]
+    return [line for _, line in stage.commands_run]
 
 
 def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
@@ -59,7 +59,7 @@ def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
         # another job of the guest holds the lock.
         states = _world(stage).states.get(name, {}).get(str(jobs(stage)[job].guest), {})
         if name == jobs(stage)[job].source and not any("pid" in state for state in states.values()):
-            stage.later(PASS, partial(run, stage, job))
+            stage.call_later(PASS, partial(run, stage, job))
         return
     all_jobs = jobs(stage)
     if command == "create-local-job" and job not in all_jobs:
@@ -80,7 +80,7 @@ def _change_job(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, 
             del all_jobs[job]
             return
         changes = {"remove_job": "local" if "keep" in changes else "full"}
-        stage.later(PASS, partial(_finish_removal, stage, job))
+        stage.call_later(PASS, partial(_finish_removal, stage, job))
     for name in changes.pop("delete", "").split(","):
         current.pop(name, None)
     current |= changes
@@ -108,7 +108,7 @@ def run(stage: Stage, job: str, *, error: str = "") -> None:
         else:
             state.update(last_sync=started_at, fail_count=0)
 
-    stage.later(TAKES, end)
+    stage.call_later(TAKES, end)
 
 
 def _finish_removal(stage: Stage, job: str) -> None:

@@ -191,14 +191,14 @@ class RestoreStage(DrainStage):
                 self._volumes[f"{name} of {node}"] = volume
 
     @property
-    def restores(self) -> RestoreWorld:
+    def restore_world(self) -> RestoreWorld:
         """The cluster model, typed as a :class:`RestoreWorld`."""
         assert isinstance(self.world, RestoreWorld)
         return self.world
 
     def write_archives(self) -> None:
         """Create a file for each backup in the cluster model."""
-        for volid, text in self.restores.archives.items():
+        for volid, text in self.restore_world.archives.items():
             (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
 
     def truncate(self, volid: str) -> None:
@@ -211,7 +211,7 @@ class RestoreStage(DrainStage):
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, and update the cluster model from the files that the script has changed."""
-        world, node_directory = self.restores, self.root / "nodes" / name
+        world, node_directory = self.restore_world, self.root / "nodes" / name
         running = [vmid for vmid, status in (world[name].vms | world[name].containers).items() if status == "running"]
         (node_directory / "running").write_text("".join(f"{vmid}\n" for vmid in running))
         (node_directory / "sockets").write_text("".join(f"@/var/lib/lxc/{vmid}/command\n" for vmid in running))
@@ -230,7 +230,7 @@ class RestoreStage(DrainStage):
         if (edited := (self.pve / "ha" / "resources.cfg").read_text()) != resources:
             world.ha.resources = edited
             for vmid in re.findall(r"^vm: (\d+)", edited, re.MULTILINE):
-                self.later(ROUND, partial(self.apply_ha_state, f"vm:{vmid}"))
+                self.call_later(ROUND, partial(self.apply_ha_state, f"vm:{vmid}"))
         self.read_cluster()
         world.pools.volumes[name] = {
             f"{DATA}/{volume}": self._volumes.get(origin) or Volume() for volume, origin in self.data(name).items()

@@ -52,5 +52,5 @@ def filled(
     runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None
 ) -> FilledRunbook:
     world = world or with_a_dead_node()
-    values = cluster_values(world.failover(), fleet_of(world).entries)
+    values = cluster_values(world.failover_facts(), fleet_of(world).entries)
     return fill_runbook(runbook, resolve_parameters(runbook, templates_for(runbook, values, str), given or {}))

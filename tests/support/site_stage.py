@@ -65,11 +65,11 @@ class SiteStage(DrainStage):
         """Whether every node is powered off."""
         return all(node.unreachable is not None for node in self.world.nodes.values())
 
-    def goes_down(self, node: str, *, again: bool) -> None:
+    def shut_down_node(self, node: str, *, again: bool) -> None:
         """Power a node off. A repeated request for a node that is already off has no effect."""
         if self.world[node].unreachable is None:
             (self.root / "nodes" / node / "pvefleet" / "lease").touch()
-            super().goes_down(node, again=again)
+            super().shut_down_node(node, again=again)
 
     def switch_on(self, *names: str) -> None:
         """Power on the nodes in *names*, or all nodes. Each node starts its non-HA guests that have ``onboot``."""
@@ -86,9 +86,9 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, SiteStage)
     if argv[:3] == ["ha-manager", "crm-command", "disarm-ha"]:
-        stage.later(_DISARM_SECONDS, partial(stage.disarm, argv[3]))
+        stage.call_later(_DISARM_SECONDS, partial(stage.disarm, argv[3]))
     elif argv[:3] == ["ha-manager", "crm-command", "arm-ha"]:
-        stage.later(_ARM_SECONDS, stage.arm)
+        stage.call_later(_ARM_SECONDS, stage.arm)
     else:
         drain_stage.does(stage, name, argv)
 

@@ -135,7 +135,7 @@ class SnapshotStage(Stage):
         assert isinstance(self.world, SnapshotWorld)
         return self.world
 
-    def left_behind(self) -> list[str]:
+    def leftover_files(self) -> list[str]:
         """Return the leftover guest locks, incomplete snapshots, and files in the nodes' directories in /etc/pve."""
         leftovers = [str(path.relative_to(self.root)) for path in self.root.glob("nodes/*/pve/*") if path.is_file()]
         for node, _, vmid in sorted(self.guests.shared.confs):
@@ -168,9 +168,9 @@ class SnapshotStage(Stage):
             self.guests.jobs[node][job.task] = job
             self._next(node)
         if argv[0] == "ha-manager":
-            self.guests.obey(argv)
+            self.guests.apply_ha_manager(argv)
             if "ignored" in argv:
-                self.later(5.0, lambda: self.guests.ha.manager["service_status"].pop(argv[2], None))
+                self.call_later(5.0, lambda: self.guests.ha.manager["service_status"].pop(argv[2], None))
             elif "started" in argv:
                 running = self._start(node, int(argv[2][3:]))
                 state = {"state": "started", "running": 1} if running else {"state": "error"}
@@ -178,7 +178,7 @@ class SnapshotStage(Stage):
         if argv[0] == "pvesr":
             replication_stage.pvesr(self, node, argv)
             vmid = int(argv[2].partition("-")[0])
-            self.later(replication_stage.PASS + 1, lambda: self._add_replication_snapshot(vmid, node))
+            self.call_later(replication_stage.PASS + 1, lambda: self._add_replication_snapshot(vmid, node))
 
     def _statuses(self, node: str, vmid: int) -> dict[int, str]:
         return self.guests[node].containers if vmid in self.guests[node].containers else self.guests[node].vms
@@ -233,7 +233,7 @@ class SnapshotStage(Stage):
             conf.snapshots[name]["snapstate"] = "delete"
             conf.options["lock"] = "snapshot-delete"
         self.guests.write(job.vmid, conf)
-        self.later(self.seconds, lambda: self._done(node, job))
+        self.call_later(self.seconds, lambda: self._done(node, job))
 
     def _done(self, node: str, job: Job) -> None:
         if job.vmid in self.dies:
@@ -244,7 +244,7 @@ class SnapshotStage(Stage):
         if write_error and job.argv[1] == "snapshot":
             # The task keeps running until it can remove the incomplete snapshot.
             job.failure = write_error
-            self.later(1.0, lambda: self._done(node, job))
+            self.call_later(1.0, lambda: self._done(node, job))
             return
         conf, name = self.guests.conf(job.vmid), job.argv[3]
         failure = job.failure or write_error or self.fails.get(job.vmid, "")

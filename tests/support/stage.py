@@ -101,7 +101,7 @@ class Stage:
     proofs: tuple[Proof, ...] = ()
     logins: tuple[tuple[str, str], ...] = ()
     shell: str = "/bin/sh"
-    asked: list[tuple[str, str]] = field(default_factory=list)
+    commands_run: list[tuple[str, str]] = field(default_factory=list)
     """The node and command line of every native command that was run."""
     _due: list[tuple[float, Callable[[], None]]] = field(default_factory=list)
     _nonces: int = 0
@@ -123,7 +123,7 @@ class Stage:
         """Return the facts about the QNetd server, for procedures that request them."""
         return None
 
-    def later(self, seconds: float, action: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
         """Schedule *action* to run after *seconds* of simulated time."""
         self._due.append((self.now + seconds, action))
 
@@ -131,7 +131,7 @@ class Stage:
         """Leave a lock in /etc/pve/priv/lock, as a dead node does. The native *program* fails while it exists."""
         lock = self.root / "locks" / name
         lock.mkdir()
-        self.later(expires_after, lock.rmdir)
+        self.call_later(expires_after, lock.rmdir)
         if program:
             shim = self.root / "shims" / program
             error = f"cfs-lock '{name}' error: got lock request timeout"
@@ -184,7 +184,7 @@ class Stage:
             lines = command_log.read_text().splitlines()
             command_log.unlink()
             for line in lines:
-                self.asked.append((name, line))
+                self.commands_run.append((name, line))
                 if line.startswith("kill -9 "):
                     del self.world[name].processes[int(line.split()[-1])]
                 self.effects(self, name, shlex.split(line))
@@ -199,10 +199,10 @@ class Process:
     """
 
     stage: Stage
-    folder: Path
+    runs_directory: Path
     kill_at: int | None = None
     at_moment: Callable[[int], None] | None = None
-    moments: int = 0
+    kill_points_passed: int = 0
     events: list[RunEvent] = field(default_factory=list)
     _dead: bool = False
     _polling: bool = False
@@ -212,15 +212,15 @@ class Process:
         self._dead = True
         raise Killed
 
-    def moment(self) -> None:
+    def pass_kill_point(self) -> None:
         """Pass one kill point, or raise :class:`Killed` if the process is killed here or is already dead."""
-        if self._dead or self.moments == self.kill_at:
+        if self._dead or self.kill_points_passed == self.kill_at:
             self.die()
         if self.at_moment is not None:
-            self.at_moment(self.moments)
-        self.moments += 1
+            self.at_moment(self.kill_points_passed)
+        self.kill_points_passed += 1
 
-    def site(self) -> RunContext:
+    def run_context(self) -> RunContext:
         """Return the run context through which the engine uses this process."""
         return RunContext(
             cluster=self.stage.world.name,
@@ -228,14 +228,14 @@ class Process:
             observe=self._observe,
             on_nodes=self._on_nodes,
             time=self,
-            runs_dir=self.folder,
+            runs_dir=self.runs_directory,
             owner="somebody@somewhere",
             on_event=self.events.append,
         )
 
     def _observe(self, reads: Reads) -> ClusterFacts:
         if not self._polling:
-            self.moment()
+            self.pass_kill_point()
         self._polling = True
         facts = facts_of(self.stage.world, frozenset(item for item in reads if isinstance(item, Section)))
         facts = self.stage.world.with_other_clusters(facts, reads)
@@ -257,9 +257,9 @@ class Process:
     def script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, with a kill point before and after it."""
         self._polling = False
-        self.moment()
+        self.pass_kill_point()
         result = self.stage.run_script(name, argv, text)
-        self.moment()
+        self.pass_kill_point()
         return result
 
     def monotonic(self) -> float:
@@ -316,5 +316,5 @@ def restarts(stage: Stage, name: str, argv: list[str]) -> None:
         node.corosync = "running"
         stage.world.ring += 4
 
-    stage.later(2.0, rejoin)
-    stage.later(6.0, lambda: setattr(node, "pmxcfs", "running"))
+    stage.call_later(2.0, rejoin)
+    stage.call_later(6.0, lambda: setattr(node, "pmxcfs", "running"))

@@ -79,7 +79,7 @@ class StageOperator:
         self.monkeypatch.setattr(change, "present_plan", self._note_plan)
 
     def context(self, *_args: object, **_options: object) -> RunContext:
-        return self.process.site()
+        return self.process.run_context()
 
     def change(self, procedure: Any, accept: tuple[str, ...] = ()) -> str:
         """Run *procedure*, and return the advised command."""
@@ -157,7 +157,7 @@ class StageOperator:
 
     def _run_native(self, node: str, argv: list[str]) -> None:
         if argv[:2] == ["systemctl", "stop"]:
-            self.stage.world[node].ghosts.remove(int(argv[2].removesuffix(".scope")))
+            self.stage.world[node].unconfigured_vms.remove(int(argv[2].removesuffix(".scope")))
         else:
             self.stage.run_script(node, ("/bin/sh",), f"PATH=/usr/local/sbin:/usr/bin:/bin\n{shlex.join(argv)}\n")
 

@@ -140,7 +140,7 @@ class SiteWorld(RestoreWorld):
             self.kill(name)
             self.bmc |= {name: bmc} if bmc else {}
 
-    def come_back(self) -> None:
+    def power_on_node(self) -> None:
         """Let all nodes respond again."""
         self.bmc = {}
         for node in self.nodes.values():
@@ -238,7 +238,7 @@ def run(process: Process, arguments: str) -> RunReport:
     with pasting.task_result(world, f"{PROGRAM} {arguments}") as (_, procedure, accept):
         # The key is the time of the command. The workstation's clock is fixed, so make the key unique.
         procedure = replace(procedure, key=f"{int(KEY) + number}") if hasattr(procedure, "key") else procedure
-    world.statements, context = procedure.operator_statements, process.site()
+    world.statements, context = procedure.operator_statements, process.run_context()
     planned = planning.plan(procedure, context.observe(procedure.reads), parse_accepts(accept))
     assert planned.report.refusals == (), planned.report.reasons
     return runs.start(planned, context, f"20261121-032104-{number:04d}", confirmed=planned.report.confirmation)

@@ -65,7 +65,7 @@ class StoppableHa(HaWorld):
         self.ha.manager_age = 4 if self.managers else 300
 
     def _busy(self, name: str) -> bool:
-        return self.states[name, AGENT] != "inactive" and self.ha.agents[name]["state"] == "active"
+        return self.states[name, AGENT] != "inactive" and self.ha.lrm_statuses[name]["state"] == "active"
 
     def end(self, name: str) -> None:
         """Complete the stop of a node's LRM, unless it is stuck or no CRM is running."""
@@ -85,7 +85,7 @@ class StoppableHa(HaWorld):
         for service in self.ha.manager["service_status"].values():
             if service["node"] == name and service["state"] == "freeze":
                 service["state"] = "started"
-                self.ha.agents[name]["state"] = "active"
+                self.ha.lrm_statuses[name]["state"] = "active"
                 self.armed.add(name)
 
     def boot(self, name: str) -> None:
@@ -94,7 +94,7 @@ class StoppableHa(HaWorld):
         for unit in (MANAGER, AGENT):
             self.states[name, unit] = "active" if (name, unit) in self.enabled else "inactive"
         if self.states[name, AGENT] == "active":
-            self.ha.agents[name]["mode"] = "active"
+            self.ha.lrm_statuses[name]["mode"] = "active"
             self.ha.agent_ages.pop(name, None)
             self.thaw(name)
         self.elect()
@@ -132,7 +132,7 @@ def orders(stage: Stage, name: str, argv: list[str]) -> None:
     world = stage.world
     assert isinstance(world, StoppableHa)
     if argv[:2] == ["ha-manager", "set"]:
-        world.obey(argv)
+        world.apply_ha_manager(argv)
     if argv[0] != "systemctl" or argv[-1] not in (AGENT, MANAGER):
         return
     verb, unit = argv[1], argv[-1]
@@ -144,18 +144,18 @@ def orders(stage: Stage, name: str, argv: list[str]) -> None:
         if world.states[key] != "active":
             world.states[key] = "active"
             if unit == AGENT:
-                world.ha.agents[name]["mode"] = "active"
+                world.ha.lrm_statuses[name]["mode"] = "active"
                 world.ha.agent_ages.pop(name, None)
-                stage.later(2 * ROUND, partial(world.thaw, name))
+                stage.call_later(2 * ROUND, partial(world.thaw, name))
         world.elect()
     elif unit == MANAGER:
         world.states[key] = "inactive"
         world.elect()
     elif world.states[key] == "active":
         world.states[key] = "deactivating"
-        if world.ha.agents[name]["mode"] != "maintenance":
-            world.ha.agents[name]["mode"] = "restart"
-        stage.later(2 * ROUND, partial(world.end, name))
+        if world.ha.lrm_statuses[name]["mode"] != "maintenance":
+            world.ha.lrm_statuses[name]["mode"] = "restart"
+        stage.call_later(2 * ROUND, partial(world.end, name))
     if verb == "disable" and unit == AGENT and world.states[key] == "deactivating":
         stage.pass_time(2 * ROUND)
         world.end(name)

@@ -32,7 +32,7 @@ def take_up(
         how: ``runs.resume``, ``runs.undo`` or ``runs.clean``.
         sweep: the label under which the test summary counts this call.
     """
-    context = process.site()
+    context = process.run_context()
     known = journal_copies.read_runs(context)
     if not (unfinished := open_runs(known)):
         return None
@@ -49,7 +49,7 @@ def give_up_stray_leases(process: Process) -> None:
     """Release the leases of a process that was killed before it wrote its run journal, as ``run.clean`` does."""
     from pvefleet.engine.lease import Lease, release, take
 
-    context = process.site()
+    context = process.run_context()
     leases = journal_copies.read_runs(context).leases
     if leases:
         new_lease = Lease(leases[0].run, max(lease.epoch for lease in leases) + 1, context.owner)

@@ -21,9 +21,9 @@ class Terminal:
     """A pseudo-terminal whose output is read continuously by a thread."""
 
     def __init__(self, columns: int = 80) -> None:
-        self._controller_fd, self.its = os.openpty()
+        self._controller_fd, self.program_fd = os.openpty()
         """The second file descriptor is for the program under test."""
-        fcntl.ioctl(self.its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
+        fcntl.ioctl(self.program_fd, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
         self.written = ""
         """All output so far."""
         self._output_changed = threading.Condition()
@@ -47,7 +47,7 @@ class Terminal:
     def close(self) -> None:
         """Read the remaining output, and close both ends."""
         with suppress(OSError):
-            os.close(self.its)
+            os.close(self.program_fd)
         self._reader.join(5)
         os.close(self._controller_fd)
 
@@ -99,7 +99,7 @@ def terminal(columns: int = 80) -> Iterator[Terminal]:
 def standard_error(columns: int = 80) -> Iterator[Terminal]:
     """Yield a pseudo-terminal to which ``sys.stderr`` is redirected, wrapped as it is during a command."""
     original_stderr = sys.stderr
-    with terminal(columns) as pty, os.fdopen(os.dup(pty.its), "w") as file:
+    with terminal(columns) as pty, os.fdopen(os.dup(pty.program_fd), "w") as file:
         sys.stderr = outlet(file, result=False)
         try:
             yield pty

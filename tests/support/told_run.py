@@ -51,11 +51,11 @@ def told_run(
                 process.events.append(event)
                 print_event(event)
 
-            return runs.start(planned(process, back()), replace(process.site(), on_event=on_event), RUN)
+            return runs.start(planned(process, back()), replace(process.run_context(), on_event=on_event), RUN)
 
     with hangup_as_interrupt():
         code = run_and_print(body, FleetContext(Config(), empty_fleet(current_environment())), None, json_lines=True)
-    (known,) = journal_copies.read_runs(stage.process("two").site()).runs
+    (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
     run_outcome = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.guests.ha.resources}
     return int(code), run_outcome, len(process.events)
 

@@ -101,7 +101,7 @@ class TrialStage(Stage):
         self.state_file(node).write_text(json.dumps(state | {"started": True}) + "\n")
         self.running.add(node)
         self.tested.append(vmid)
-        self.later(TEST_SECONDS, lambda: self.end_test(node, "failed" if vmid in self.failing else "passed"))
+        self.call_later(TEST_SECONDS, lambda: self.end_test(node, "failed" if vmid in self.failing else "passed"))
 
     def end_test(self, node: str, outcome: str) -> None:
         """Record the result of a test that has started, and disarm the timer."""

@@ -113,7 +113,7 @@ class UpdateStage(DrainStage):
                 (self.own(node) / directory).mkdir(parents=True)
             for file in ("mirror", "lists"):
                 (self.own(node) / "apt" / file).write_text(MINOR)
-            self.mirror(node)
+            self.update_world(node)
 
     def own(self, node: str) -> Path:
         """Return a node's directory."""
@@ -134,7 +134,7 @@ class UpdateStage(DrainStage):
             waited += _MAX_WAIT_SECONDS / 10
         return CommandResult(0, b"", b"")
 
-    def mirror(self, node: str) -> None:
+    def update_world(self, node: str) -> None:
         """Update the cluster model by running the real package sources on the node's files."""
         for source in (*packages.SOURCES, *packages.UPGRADE_SOURCES, packages.CHANGES_SOURCE):
             shell = source.shell.replace("/var/lib/pvefleet", f"{self.own(node)}/pvefleet")
@@ -158,15 +158,15 @@ class UpdateStage(DrainStage):
             self.running[node] = [vmid for vmid, status in self.world[node].vms.items() if status == "running"]
         self.execute(node, command_file.read_text().split("\0")[:-1])
         command_file.unlink()
-        self.mirror(node)
+        self.update_world(node)
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, UpdateStage)
     if argv[0] == "task":
-        stage.mirror(name)
-        stage.later(_TASK_SECONDS, partial(stage.run_task, name, argv[1]))
+        stage.update_world(name)
+        stage.call_later(_TASK_SECONDS, partial(stage.run_task, name, argv[1]))
     else:
         drain_stage.does(stage, name, argv)
 

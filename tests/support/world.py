@@ -40,7 +40,7 @@ class WorldNode:
     """``running``, ``stopped``, ``frozen``, or ``absent`` for a node without a corosync configuration."""
     pmxcfs: str = "running"
     """``running``, ``stopped``, ``hung`` or ``read-only``."""
-    part: int = 0
+    partition: int = 0
     uptime: float = 86400.52
     started: int = 1000
     """The start time of the corosync process, in kernel ticks."""
@@ -56,13 +56,13 @@ class WorldNode:
     hostname: str = ""
     vms: dict[int, str] = field(default_factory=dict)
     containers: dict[int, str] = field(default_factory=dict)
-    ghosts: set[int] = field(default_factory=set)
+    unconfigured_vms: set[int] = field(default_factory=set)
     """The VMs that run on this node without a configuration file."""
     processes: dict[int, tuple[int, str]] = field(default_factory=dict)
     """The parent PID and the command line of each pvesm and zfs process, by PID."""
     wrote: list[tuple[str, int, int]] = field(default_factory=list)
     """The files in the node's pmxcfs database: path, version and modification time in seconds since the epoch."""
-    breaks_off: bool = False
+    truncates_output: bool = False
     """Whether the node accepts the connection but returns truncated output."""
     overrides: dict[str, tuple[int, str, str]] = field(default_factory=dict)
     """The exit code, stdout and stderr that replace the default answer, by source name."""
@@ -83,7 +83,7 @@ class World(UsualAnswers, UsualUsage):
         self.carried: dict[int, dict[str, str]] | None = None
         """The addresses that corosync is using, by link and node. None means *links* links with the default addresses.
         """
-        self.nodes = {self.called(n): WorldNode(self.called(n), n) for n in range(1, count + 1)}
+        self.nodes = {self.node_name(n): WorldNode(self.node_name(n), n) for n in range(1, count + 1)}
         self.cut: set[tuple[str, int]] = set()
         self.listed = list(self.nodes)
         self.expected: int | None = None
@@ -91,16 +91,16 @@ class World(UsualAnswers, UsualUsage):
         self.changed_at = int(NOW) - 600
         """The time of the last membership change."""
         self.device: Device | None = None
-        self.apart: set[str] = set()
+        self.pmxcfs_disconnected: set[str] = set()
         """The nodes whose pmxcfs is not connected to that of the other nodes."""
-        self.alone: set[str] = set()
+        self.standalone_nodes: set[str] = set()
         """The nodes that are listed in hosts.toml but belong to no cluster."""
-        self.left: list[str] = []
+        self.removed_nodes: list[str] = []
         """The removed nodes whose directories remain in /etc/pve."""
-        self.named: list[tuple[str, str, str]] = []
+        self.node_mentions: list[tuple[str, str, str]] = []
         """The file, section and line of each setting that mentions a node."""
 
-    def called(self, nodeid: int) -> str:
+    def node_name(self, nodeid: int) -> str:
         """Return the Proxmox VE name of the node with this ID."""
         return f"pve{nodeid:02d}"
 
@@ -112,18 +112,18 @@ class World(UsualAnswers, UsualUsage):
         """A cache key that changes with the model's state. A subclass must add state that ``repr`` omits."""
         return f"{type(self).__qualname__} {sorted(vars(self).items())}"
 
-    def newcomer(self, name: str) -> WorldNode:
+    def add_standalone_node(self, name: str) -> WorldNode:
         """Add a node that belongs to no cluster yet."""
         number = len(self.nodes) + 1
         self.nodes[name] = WorldNode(name, number, corosync="absent", authority=f"{number:064x}")
         self.listed.append(name)
-        self.alone.add(name)
+        self.standalone_nodes.add(name)
         return self.nodes[name]
 
     @property
-    def inside(self) -> list[WorldNode]:
+    def nodelist(self) -> list[WorldNode]:
         """The nodes in the corosync nodelist."""
-        return [node for node in self.nodes.values() if node.name not in self.alone]
+        return [node for node in self.nodes.values() if node.name not in self.standalone_nodes]
 
     def kill(self, name: str) -> None:
         """Make a node unreachable, and remove it from the corosync membership."""
@@ -132,13 +132,13 @@ class World(UsualAnswers, UsualUsage):
 
     def facts(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Return the cluster's facts, collected by the product's code. The default sections are REACH and GUESTS."""
-        return cluster_facts.assemble(self.look(*sections, here=here))
+        return cluster_facts.assemble(self.poll(*sections, here=here))
 
     def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
         """Return *facts* with the other clusters that *reads* requests. This model has no other clusters."""
         return facts
 
-    def look(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
+    def poll(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
         """Poll the nodes as pvefleet does, and return their raw answers."""
         names = [here] if here else self.listed
         entries = [
@@ -169,7 +169,7 @@ class World(UsualAnswers, UsualUsage):
     def members(self, name: str) -> list[WorldNode]:
         """Return the nodes in the corosync membership of node *name*."""
         viewer = self.nodes[name]
-        return [n for n in self.nodes.values() if n.part == viewer.part and n.corosync == "running"]
+        return [n for n in self.nodes.values() if n.partition == viewer.partition and n.corosync == "running"]
 
     def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
         """Return the exit code, stdout and stderr of *source* on node *name*."""
@@ -192,7 +192,7 @@ class World(UsualAnswers, UsualUsage):
     def _quorum(self, node: WorldNode) -> tuple[int, str, str]:
         members = self.members(node.name)
         device = self.device
-        expected = self.expected or len(self.inside) + (device.votes if device else 0)
+        expected = self.expected or len(self.nodelist) + (device.votes if device else 0)
         needed = expected // 2 + 1
         cast = device.votes if device and device.casts_for(node.name) else 0
         total = len(members) + cast
@@ -225,7 +225,7 @@ class World(UsualAnswers, UsualUsage):
     def _qdevice(self, node: WorldNode) -> tuple[int, str, str]:
         if self.device is None:
             return 97, "", ""
-        ids = [n.nodeid for n in self.inside]
+        ids = [n.nodeid for n in self.nodelist]
         return self.device.answer(self.name, node.name, node.nodeid, ids, [m.nodeid for m in self.members(node.name)])
 
     def _is_link_connected(self, node: WorldNode, other: WorldNode, link: int) -> bool:
@@ -236,13 +236,13 @@ class World(UsualAnswers, UsualUsage):
         """Return the addresses that corosync is using, by link and node."""
         if self.carried is not None:
             return self.carried
-        return {link: {n.name: f"10.{77 + link}.0.{n.nodeid}" for n in self.inside} for link in range(self.links)}
+        return {link: {n.name: f"10.{77 + link}.0.{n.nodeid}" for n in self.nodelist} for link in range(self.links)}
 
     def _links(self, node: WorldNode) -> tuple[int, str, str]:
         text = f"Local node ID {node.nodeid}, transport knet\n"
         for link, addresses in sorted(self.running_links().items()):
             text += f"LINK ID {link} udp\n\taddr\t= {addresses[node.name]}\n\tstatus:\n"
-            for other in self.inside:
+            for other in self.nodelist:
                 up = "connected" if self._is_link_connected(node, other, link) else "disconnected"
                 text += f"\t\tnodeid:{other.nodeid:11d}:\t{'localhost' if other is node else up}\n"
         return 0, text, ""
@@ -268,7 +268,7 @@ class World(UsualAnswers, UsualUsage):
             f"  node {{\n    name: {n.name}\n    nodeid: {n.nodeid}\n    quorum_votes: 1\n"
             + "".join(f"    ring{k}_addr: 10.{77 + k}.0.{n.nodeid}\n" for k in range(self.links))
             + "  }\n"
-            for n in self.inside
+            for n in self.nodelist
         )
         device = ""
         if self.device:
@@ -307,32 +307,36 @@ class World(UsualAnswers, UsualUsage):
         if node.corosync != "running":
             return 0, f'{{\n"nodename": "{node.name}",\n"version": 3\n}}\n', ""
         members = self.members(node.name)
-        online = [n for n in members if n.pmxcfs != "stopped" and (n is node or not {n.name, node.name} & self.apart)]
+        online = [
+            n
+            for n in members
+            if n.pmxcfs != "stopped" and (n is node or not {n.name, node.name} & self.pmxcfs_disconnected)
+        ]
         rows = ",\n".join(
             f'  "{n.name}": {{ "id": {n.nodeid}, "online": {int(n in online)}, "ip": "10.77.0.{n.nodeid}"}}'
-            for n in self.inside
+            for n in self.nodelist
         )
         quorate = int(self._quorum(node)[0] == 0)
-        head = f'"name": "{self.name}", "version": {node.record_version}, "nodes": {len(self.inside)}'
+        head = f'"name": "{self.name}", "version": {node.record_version}, "nodes": {len(self.nodelist)}'
         cluster = f'"cluster": {{ {head}, "quorate": {quorate} }},\n"nodelist": {{\n{rows}\n  }}'
         return 0, f'{{\n"nodename": "{node.name}",\n"version": 3,\n{cluster}\n}}\n', ""
 
     def _vmlist(self, node: WorldNode) -> tuple[int, str, str]:
         rows = [
             f'"{vmid}": {{ "node": "{n.name}", "type": "{kind}", "version": 5 }}'
-            for n in ([node] if node.name in self.alone else self.inside)
+            for n in ([node] if node.name in self.standalone_nodes else self.nodelist)
             for kind, guests in (("qemu", n.vms), ("lxc", n.containers))
             for vmid in guests
         ]
         return 0, '{\n"version": 24,\n"ids": {\n' + ",\n".join(rows) + "}\n\n}\n", ""
 
     def _node_folders(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [member.name for member in ([node] if node.name in self.alone else self.inside)]
-        return 0, " ".join(sorted((*names, *self.left))) + "\n", ""
+        names = [member.name for member in ([node] if node.name in self.standalone_nodes else self.nodelist)]
+        return 0, " ".join(sorted((*names, *self.removed_nodes))) + "\n", ""
 
     def _guest_processes(self, node: WorldNode) -> tuple[int, str, str]:
         lines = []
-        for vmid in sorted(node.ghosts | {vmid for vmid, status in node.vms.items() if status == "running"}):
+        for vmid in sorted(node.unconfigured_vms | {vmid for vmid, status in node.vms.items() if status == "running"}):
             pid = 4000 + vmid
             lines += [f"/run/qemu-server/{vmid}.pid:{pid}", f"/proc/{pid}/cmdline:-id", f"/proc/{pid}/cmdline-{vmid}"]
         lines += [f"@/var/lib/lxc/{vmid}/command" for vmid, status in node.containers.items() if status == "running"]
@@ -354,13 +358,13 @@ class World(UsualAnswers, UsualUsage):
         return 0, f"clock {NOW + node.clock:.9f}\n\n", ""
 
     def _mentions(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [member.name for member in self.inside]
+        names = [member.name for member in self.nodelist]
         keys = [("priv/authorized_keys", "", f"root@{name}") for name in names]
-        directories = "".join(f"folder {name}\n" for name in (*names, *self.left))
-        return 0, directories + "".join("line " + "\t".join(line) + "\n" for line in (*self.named, *keys)), ""
+        directories = "".join(f"folder {name}\n" for name in (*names, *self.removed_nodes))
+        return 0, directories + "".join("line " + "\t".join(line) + "\n" for line in (*self.node_mentions, *keys)), ""
 
     def _authkey(self, node: WorldNode) -> tuple[int, str, str]:
-        if node.name in self.alone:
+        if node.name in self.standalone_nodes:
             return 1, "", "sha256sum: /etc/corosync/authkey: No such file or directory"
         return 0, f"{self.key}  /etc/corosync/authkey\n", ""
 
@@ -368,7 +372,7 @@ class World(UsualAnswers, UsualUsage):
         return 0, f"{node.authority}  /etc/pve/pve-root-ca.pem\n", ""
 
     def _names(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [node.name, *(member.name for member in self.inside if node.name not in self.alone)]
+        names = [node.name, *(member.name for member in self.nodelist if node.name not in self.standalone_nodes)]
         return 0, "".join(f"{name} 10.77.0.{self.nodes[name].nodeid}\n" for name in names), ""
 
     def _knet(self, node: WorldNode) -> tuple[int, str, str]:
@@ -397,7 +401,9 @@ class World(UsualAnswers, UsualUsage):
     def _cluster_files(self, node: WorldNode) -> tuple[int, str, str]:
         return (
             0,
-            "".join(f"node {member.name}\n" for member in ([node] if node.name in self.alone else self.inside)),
+            "".join(
+                f"node {member.name}\n" for member in ([node] if node.name in self.standalone_nodes else self.nodelist)
+            ),
             "",
         )
 
@@ -423,7 +429,7 @@ class _Scripted:
         node = self.world[self.name]
         if node.unreachable is not None:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=node.unreachable, tried=(node.address,))
-        if node.breaks_off:
+        if node.truncates_output:
             return CommandResult(0, b"", b"")
         nonce = argv[-1]
         names = re.search(rb"^names='([^']*)'", stdin, re.M)

@@ -91,7 +91,7 @@ KILL_POINTS = (("node.restore", "join/"), ("guest.restore", "restore/"))
 
 def test_rebuild_continues_on_another_workstation_after_each_kill(tmp_path: Path) -> None:
     with rehearsal(RUNBOOK, tmp_path, lost_cluster.VARIANT) as site:
-        before, fault = healthy_settings(site), site.break_it()
+        before, fault = healthy_settings(site), site.inject_runbook_fault()
         argv = ["runbook.run", RUNBOOK, "--yes", *(f"--set={setting}" for setting in fault.settings)]
         kills = list(KILL_POINTS)
 

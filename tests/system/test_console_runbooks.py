@@ -32,7 +32,7 @@ def test_console_status_diagnoses_renamed_nics_and_offers_the_no_network_runbook
         lab, operator = broken.lab, Operator(broken.lab.hosts_toml)
         assert codes(operator.fab("cluster.check", "--only", "NET", "--json").document) == []
         assert operator.fab("node.install", "--yes", seconds=200).exit == 0
-        broken.break_it()
+        broken.inject_runbook_fault()
 
         status = on_console(lab, "cluster.status")
         offered = [row["name"] for row in on_console(lab, "runbook.list")["runbooks"] if row["fits"]]

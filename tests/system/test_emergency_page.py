@@ -55,7 +55,7 @@ def run_on_terminal(command: str, lab: Lab, state: Path) -> list[str]:
     with terminal() as screen:
         argv = [*PVEFLEET, *arguments]
         running = subprocess.Popen(
-            argv, cwd=ROOT, env=environment, stdin=screen.its, stdout=screen.its, stderr=screen.its
+            argv, cwd=ROOT, env=environment, stdin=screen.program_fd, stdout=screen.program_fd, stderr=screen.program_fd
         )
         confirm_and_wait(running, screen)
         time.sleep(0.2)

@@ -56,11 +56,11 @@ VARIANTS = {
 def assert_tool_and_paper_agree(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     variant = VARIANTS.get(name, USUAL)
     with rehearsal(name, tmp_path_factory.mktemp("tool"), variant) as by_tool:
-        state = by_tool.break_it()
+        state = by_tool.inject_runbook_fault()
         if name in SECOND_CHOICE:
-            assert by_tool.fitting()[:2] == ["lost-node", name]
+            assert by_tool.applicable_runbooks()[:2] == ["lost-node", name]
         elif name not in (*NEVER_OFFERED, *NOT_DETECTABLE_IN_LAB, *ON_THE_CONSOLE):
-            assert by_tool.fitting()[:1] == [name]
+            assert by_tool.applicable_runbooks()[:1] == [name]
         by_tool.by_the_tool(state)
         after_the_tool = by_tool.picture()
     with rehearsal(name, tmp_path_factory.mktemp("paper"), variant) as by_paper:

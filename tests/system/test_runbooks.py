@@ -36,7 +36,12 @@ def test_lost_node_runbook_matches_the_drill_and_a_second_operator_can_resume_it
     with (
         terminal(200) as screen,
         subprocess.Popen(
-            argv, cwd=ROOT, env=first | {"NO_COLOR": "1"}, stdin=screen.its, stdout=screen.its, stderr=screen.its
+            argv,
+            cwd=ROOT,
+            env=first | {"NO_COLOR": "1"},
+            stdin=screen.program_fd,
+            stdout=screen.program_fd,
+            stderr=screen.program_fd,
         ) as running,
     ):
         try:

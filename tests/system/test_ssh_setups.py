@@ -276,7 +276,7 @@ def test_one_passphrase_prompt_serves_all_nodes(workstation: Workstation) -> Non
     terminal = Terminal()
     environment = workstation.variables | {"PVEFLEET_HOSTS": str(workstation.hosts)}
     argv = (sys.executable, "-m", "pvefleet", "cluster.status")
-    with subprocess.Popen(argv, env=environment, preexec_fn=lambda: os.login_tty(terminal.its)) as process:
+    with subprocess.Popen(argv, env=environment, preexec_fn=lambda: os.login_tty(terminal.program_fd)) as process:
         try:
             assert terminal.has("Enter passphrase", seconds=60), terminal.written
             terminal.type("open sesame\n")
@@ -292,7 +292,7 @@ def on_terminal(workstation: Workstation, argv: tuple[str, ...], answers: Iterat
     terminal, answered = Terminal(), 0
     environment = workstation.variables | {"PVEFLEET_HOSTS": str(workstation.hosts)}
     command = (sys.executable, "-m", "pvefleet", *argv)
-    with subprocess.Popen(command, env=environment, preexec_fn=lambda: os.login_tty(terminal.its)) as process:
+    with subprocess.Popen(command, env=environment, preexec_fn=lambda: os.login_tty(terminal.program_fd)) as process:
 
         def answer_prompt() -> bool:
             nonlocal answered

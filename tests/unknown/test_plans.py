@@ -71,7 +71,7 @@ def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_
     stage = change.stage(tmp_path)
     if dead_node:
         stage.world.kill(list(stage.world.nodes)[-1])
-    site = stage.process("one").site()
+    site = stage.process("one").run_context()
     complete = planned(change, site)
 
     wrong = {
@@ -82,7 +82,7 @@ def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_
 
 
 def with_timeout(name: str, timeout: Timeout, folder: Path, timeouts: Timeouts, *accepts: Accept) -> Result:
-    site = CHANGES[name].stage(folder).process("one").site()
+    site = CHANGES[name].stage(folder).process("one").run_context()
     timeouts.current = timeout
     return planned(CHANGES[name], site, *accepts)
 

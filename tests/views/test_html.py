@@ -50,7 +50,7 @@ class Page(HTMLParser):
 
 
 def of_status() -> str:
-    report = status_report(with_a_dead_node().failover())
+    report = status_report(with_a_dead_node().failover_facts())
     return status_page(replace(report, findings=(replace(report.findings[0], message=HOSTILE),)))
 
 

@@ -71,7 +71,7 @@ def test_note_printed_during_a_wait_appears_above_the_live_line() -> None:
 def test_live_line_is_hidden_during_a_prompt_and_restarts_its_timer_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timer restarts after the answer, because the operator's thinking time does not count as waiting."""
     clock = Clock()
-    with standard_error() as screen, os.fdopen(os.dup(screen.its)) as typed, live_line(waiting_text, clock):
+    with standard_error() as screen, os.fdopen(os.dup(screen.program_fd)) as typed, live_line(waiting_text, clock):
         monkeypatch.setattr(sys, "stdin", typed)
         assert screen.shows("waiting, 0 s")
         answer = start_in_background(lambda: ask_yes("Do this?"))
@@ -102,9 +102,9 @@ print(len(secret))
         process = subprocess.Popen(
             [sys.executable, "-c", program],
             cwd=ROOT,
-            stdin=screen.its,
-            stdout=screen.its,
-            stderr=screen.its,
+            stdin=screen.program_fd,
+            stdout=screen.program_fd,
+            stderr=screen.program_fd,
             start_new_session=True,
         )
         assert screen.shows("waiting")
@@ -119,21 +119,21 @@ print(len(secret))
 
 def test_live_line_is_not_drawn_while_another_program_has_disabled_terminal_echo() -> None:
     with standard_error() as screen:
-        before = termios.tcgetattr(screen.its)
-        termios.tcsetattr(screen.its, termios.TCSANOW, [*before[:3], before[3] & ~termios.ECHO, *before[4:]])
+        before = termios.tcgetattr(screen.program_fd)
+        termios.tcsetattr(screen.program_fd, termios.TCSANOW, [*before[:3], before[3] & ~termios.ECHO, *before[4:]])
         with live_line(waiting_text, Clock()):
             time.sleep(0.8)
             assert screen.written == ""
-            termios.tcsetattr(screen.its, termios.TCSANOW, before)
+            termios.tcsetattr(screen.program_fd, termios.TCSANOW, before)
             assert screen.shows("waiting, 0 s")
 
 
 def test_live_line_does_not_block_when_terminal_output_is_suspended() -> None:
     with standard_error() as screen:
-        termios.tcflow(screen.its, termios.TCOOFF)
+        termios.tcflow(screen.program_fd, termios.TCOOFF)
         with live_line(waiting_text, Clock()):
             time.sleep(0.8)
-        termios.tcflow(screen.its, termios.TCOON)
+        termios.tcflow(screen.program_fd, termios.TCOON)
         present_note("done")
 
         assert screen.has("done\r\n")

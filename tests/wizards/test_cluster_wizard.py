@@ -37,10 +37,10 @@ def run_wizard(tmp_path: Path) -> Callable[..., WizardReport]:
         *accept: str, narrow: bool = True, plan: bool = False, links: int = 2, language: str = "en"
     ) -> WizardReport:
         world, network = World(0, links=links), Network()
-        world.newcomer("pve01")
-        world.newcomer("pve02")
+        world.add_standalone_node("pve01")
+        world.add_standalone_node("pve02")
         if narrow:
-            network.narrow = {("pve01", "pve02", 0), ("pve02", "pve01", 0)}
+            network.small_mtu = {("pve01", "pve02", 0), ("pve02", "pve01", 0)}
         options = ChangeOptions(plan=plan, yes=True, accept=accept, as_json=True)
         return wizard(fleet_of(world, network=network), answers=str(answers), language=language, options=options)
 
@@ -85,7 +85,7 @@ def test_the_cluster_wizard_runs_with_an_accepted_risk_and_shares_the_accept_wit
     report = confirm_and_run(run_wizard(f"{RISK}=a test", plan=True), YES, stages)
 
     assert (report.exit_code, [result.outcome for result in report.stages]) == (ExitCode.OK, [StageOutcome.DONE] * 2)
-    assert [options.shared_accepts for options in stages.asked] == [True, True]
+    assert [options.shared_accepts for options in stages.commands_run] == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -122,8 +122,8 @@ def answer_prompts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[
 
     def run(*lines: str, links: int = 2) -> list[str]:
         world = World(0, links=links)
-        world.newcomer("pve01")
-        world.newcomer("pve02")
+        world.add_standalone_node("pve01")
+        world.add_standalone_node("pve02")
         fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(tmp_path)}, True))
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
         report = wizard(fleet, answers="", language="en", options=ChangeOptions(plan=True))
@@ -232,7 +232,7 @@ def test_a_mistake_in_a_wizard_answers_file_is_reported_with_the_corrected_line(
 
 def test_the_cluster_wizard_reads_links_and_addresses_from_an_answers_file(tmp_path: Path) -> None:
     world, answers = World(0), tmp_path / "answers.toml"
-    world.newcomer("pve01")
+    world.add_standalone_node("pve01")
     answers.write_text('nodes = ["pve01"]\nfirst = "pve01"\nlinks = 1\naddresses = ["pve01:0=10.79.0.1"]\n')
 
     report = wizard(fleet_of(world), answers=str(answers), language="en", options=ChangeOptions(plan=True))
@@ -249,7 +249,7 @@ def test_the_cluster_wizard_rejects_invalid_link_counts_and_addresses_in_an_answ
     tmp_path: Path, line: str
 ) -> None:
     world, answers = World(0), tmp_path / "answers.toml"
-    world.newcomer("pve01")
+    world.add_standalone_node("pve01")
     answers.write_text(f'nodes = ["pve01"]\nfirst = "pve01"\n{line}\n')
 
     with pytest.raises(UsageError):

@@ -326,7 +326,7 @@ def test_the_alerts_of_both_sides_of_a_partition_are_resolved_once() -> None:
 
 
 def test_only_the_majority_of_a_partition_sends_heartbeats_although_ssh_still_works(world: World) -> None:
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
     facts = world.facts()
 
     assert (side_of(facts, "pve01"), side_of(facts, "pve03")) == (("pve01", "pve02"), ("pve03",))

@@ -159,7 +159,7 @@ def configure_alerts(stage: Stage) -> None:
 
 
 def start(stage: Stage, procedure: Any, at_moment: Callable[[int], None] | None = None) -> RunState:
-    site = stage.process("one", at_moment=at_moment).site()
+    site = stage.process("one", at_moment=at_moment).run_context()
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN).state
 
 

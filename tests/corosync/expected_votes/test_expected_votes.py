@@ -36,10 +36,10 @@ def test_lowering_expected_votes_succeeds_and_advises_keeping_the_missing_nodes_
     assert plan.report.refusals == ()
     assert plan.report.confirmation == "pve02 is off, pve03 is off"
 
-    report = runs.start(plan, process.site(), "20261121-032104-0001", confirmed=plan.report.confirmation)
+    report = runs.start(plan, process.run_context(), "20261121-032104-0001", confirmed=plan.report.confirmation)
 
     assert report.state is RunState.DONE
-    assert stage.asked == [("pve01", "corosync-quorumtool -e 1")]
+    assert stage.commands_run == [("pve01", "corosync-quorumtool -e 1")]
     assert any("cluster.expected --restore" in line for line in report.next)
     assert any("Keep pve02, pve03 powered off" in line for line in report.next)
 
@@ -47,13 +47,13 @@ def test_lowering_expected_votes_succeeds_and_advises_keeping_the_missing_nodes_
 def test_expected_votes_can_be_lowered_again_after_a_corosync_reload_reset_them(stage: Stage) -> None:
     """After ``pvecm delnode`` or any other change of corosync.conf, corosync sums the votes of the nodelist again."""
     process = stage.process("one")
-    runs.start(planned(process), process.site(), RUN)
+    runs.start(planned(process), process.run_context(), RUN)
     votequorum(stage, "pve01", ["corosync-cfgtool", "-R"])
 
-    report = runs.start(planned(process), process.site(), "20261121-032504-0002")
+    report = runs.start(planned(process), process.run_context(), "20261121-032504-0002")
 
     assert report.state is RunState.DONE
-    assert stage.asked == [("pve01", "corosync-quorumtool -e 1")] * 2
+    assert stage.commands_run == [("pve01", "corosync-quorumtool -e 1")] * 2
 
 
 @pytest.mark.parametrize("alive", [True, False])
@@ -91,9 +91,9 @@ def test_lowering_expected_votes_is_refused_if_a_node_proves_alive_between_plan_
     stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=True))
 
     with pytest.raises(Refused, match="EVD-E-0001:pve03"):
-        runs.start(plan, process.site(), "20261121-032104-0001")
+        runs.start(plan, process.run_context(), "20261121-032104-0001")
 
-    assert stage.asked == []
+    assert stage.commands_run == []
 
 
 def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_started(stage: Stage) -> None:
@@ -105,10 +105,10 @@ def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_st
             stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=True))
 
     process.at_moment = wake_up
-    report = runs.start(plan, process.site(), "20261121-032104-0001")
+    report = runs.start(plan, process.run_context(), "20261121-032104-0001")
 
     assert report.state is RunState.REFUSED
-    assert stage.asked == []
+    assert stage.commands_run == []
     assert "pve03 is not proven down" in report.steps[0].why
 
 
@@ -138,10 +138,10 @@ def test_lowering_expected_votes_resumes_from_any_kill_point_without_repeating_t
         stage = make_stage_with_one_survivor(tmp_path / f"killed-{kill_point}")
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.site(), RUN)
+            runs.start(planned(process), process.run_context(), RUN)
         report = take_up(stage.process("two"), SetExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, 1), kill_point
-        assert stage.asked in ([], [("pve01", "corosync-quorumtool -e 1")]), kill_point
+        assert stage.commands_run in ([], [("pve01", "corosync-quorumtool -e 1")]), kill_point
 
 
 @pytest.mark.sweep
@@ -153,7 +153,7 @@ def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nod
         stage = make_stage_with_one_survivor(tmp_path / f"undone-{kill_point}")
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.site(), RUN)
+            runs.start(planned(process), process.run_context(), RUN)
         set_before = stage.world.expected
 
         early = take_up(stage.process("two"), SetExpectedVotes, action, sweep=str(final_state))
@@ -167,7 +167,7 @@ def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nod
         assert late is None or late.state is final_state, kill_point
         if early is not None:
             assert stage.world.expected is None, kill_point
-            assert not journal_copies.read_runs(stage.process("four").site()).leases, kill_point
+            assert not journal_copies.read_runs(stage.process("four").run_context()).leases, kill_point
 
 
 @pytest.mark.sweep
@@ -179,8 +179,8 @@ def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_
 
     def restore_votes(process: Process) -> RunReport:
         procedure = RestoreExpectedVotes()
-        plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
-        return runs.start(plan, process.site(), RUN)
+        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+        return runs.start(plan, process.run_context(), RUN)
 
     points = KillPoints(make_healthy_stage(tmp_path / "calm"))
     restore_votes(points.process)
@@ -190,7 +190,7 @@ def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_
             restore_votes(stage.process("one", kill_at=kill_point))
         report = take_up(stage.process("two"), RestoreExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, None), kill_point
-        assert stage.asked in ([], [("pve01", "corosync-cfgtool -R")]), kill_point
+        assert stage.commands_run in ([], [("pve01", "corosync-cfgtool -R")]), kill_point
 
 
 GATE_FAULTS: dict[str, Callable[[Stage], None]] = {
@@ -229,16 +229,16 @@ def test_expected_votes_are_lowered_despite_a_fault_only_if_its_gate_is_removed(
         procedure = SetExpectedVotesWithoutGate(
             1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")), dropped
         )
-        plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
+        plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
         def inject_fault_after_start(_moment: int, stage: Stage = stage) -> None:
             if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
                 GATE_FAULTS[gate](stage)
 
         process.at_moment = inject_fault_after_start
-        runs.start(plan, process.site(), RUN)
+        runs.start(plan, process.run_context(), RUN)
 
-        assert bool(stage.asked) is bool(dropped)
+        assert bool(stage.commands_run) is bool(dropped)
 
 
 def test_restoring_expected_votes_is_refused_until_all_nodes_are_online(stage: Stage) -> None:
@@ -246,17 +246,17 @@ def test_restoring_expected_votes_is_refused_until_all_nodes_are_online(stage: S
     process = stage.process("one")
     procedure = RestoreExpectedVotes()
 
-    early = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    early = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert "still offline: pve02, pve03" in early.report.refusals[0]
 
     for name in ("pve02", "pve03"):
         stage.world[name].unreachable, stage.world[name].corosync = None, "running"
-    late = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    late = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert late.report.refusals == ()
-    report = runs.start(late, process.site(), "20261121-040000-0002")
+    report = runs.start(late, process.run_context(), "20261121-040000-0002")
 
     assert report.state is RunState.DONE
-    assert stage.asked == [("pve01", "corosync-cfgtool -R")]
+    assert stage.commands_run == [("pve01", "corosync-cfgtool -R")]
     assert stage.world.expected is None
 
 

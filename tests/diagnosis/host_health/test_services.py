@@ -82,7 +82,7 @@ def test_status_quotes_why_pmxcfs_does_not_start(error: str, cause: str, first_c
 
 def test_a_damaged_database_is_checked_first_if_no_quorate_peer_has_another() -> None:
     world = without_pmxcfs(MALFORMED)
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     (finding,) = (finding for finding in status(world) if finding.code == "PMX-E-0001")
 
     assert finding.commands == ("fab node.check-db pve02", "fab node.repair-db pve02 --plan")

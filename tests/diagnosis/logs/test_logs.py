@@ -200,7 +200,7 @@ def test_logs_passes_a_grep_pattern_that_looks_like_an_option_as_a_pattern() -> 
     node = Journal("pve01", messages=[(NOW, "x")])
     read_logs(fleet(node), asked(grep="--flush"))
 
-    argv = node.asked[0]
+    argv = node.commands_run[0]
     assert argv[argv.index("-g") + 1] == "--flush"
 
 

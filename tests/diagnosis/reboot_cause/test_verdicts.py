@@ -59,7 +59,9 @@ def test_a_clean_shutdown_names_only_a_requester_that_was_logged(lines: list[Lin
 def test_reboot_requester_in_the_web_interface_is_taken_from_the_access_log() -> None:
     world, time = rebooted(*REBOOT), f"{datetime.fromtimestamp(END - 22, UTC):%d/%m/%Y:%H:%M:%S %z}"
     line = '::ffff:10.0.0.{} - {}@pve [{}] "POST /api2/extjs/nodes/{}/status HTTP/1.1" 200 25\n'
-    world.say("pve02", "api-requests", line.format(5, "eve", time, "pve02") + line.format(6, "bob", time, "pve03"))
+    world.set_output(
+        "pve02", "api-requests", line.format(5, "eve", time, "pve02") + line.format(6, "bob", time, "pve03")
+    )
 
     assert world.verdict().requested_by == "eve@pve from 10.0.0.5 in the web interface or API"
 
@@ -67,7 +69,9 @@ def test_reboot_requester_in_the_web_interface_is_taken_from_the_access_log() ->
 def test_open_ssh_session_is_shown_but_not_reported_as_the_reboot_requester() -> None:
     world = rebooted(*REBOOT)
     accepted = (-9000, "sshd-session", "Accepted publickey for root from 10.0.0.5 port 44300 ssh2: RSA SHA256:z1b")
-    world.say("pve02", "logins-1", journal([accepted, (-9000, "systemd-logind", "New session 15 of user root.")]))
+    world.set_output(
+        "pve02", "logins-1", journal([accepted, (-9000, "systemd-logind", "New session 15 of user root.")])
+    )
 
     verdict = world.verdict()
 
@@ -198,6 +202,6 @@ def test_the_reset_reason_of_an_amd_processor_is_read_from_the_next_boot() -> No
     reason = (
         "x86/amd: Previous system reset reason [0x08000800]: an uncorrected error caused a data fabric sync flood event"
     )
-    world.say("pve02", "reset-reason-1", journal([(180, "kernel", reason)]))
+    world.set_output("pve02", "reset-reason-1", journal([(180, "kernel", reason)]))
 
     assert world.verdict().cause is Cause.HARDWARE_FAULT

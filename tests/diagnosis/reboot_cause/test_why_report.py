@@ -37,15 +37,15 @@ def captured(name: str) -> OutageWorld:
     shift = round(NOW * 1e6) - max(own[-1]["last_entry"] for own in boots.values())
     for node, own in boots.items():
         moved = [boot | {key: boot[key] + shift for key in ("first_entry", "last_entry")} for boot in own]
-        world.say(node, "boots", json.dumps(moved))
-        world.say(
+        world.set_output(node, "boots", json.dumps(moved))
+        world.set_output(
             node, "machine", f"{node}\n{uuid.UUID(own[-1]['boot_id'])}\n{NOW - moved[-1]['first_entry'] / 1e6} 1\n"
         )
     for (node, source), lines in answers.items():
         rows = (
             row | {"__REALTIME_TIMESTAMP": int(row["__REALTIME_TIMESTAMP"]) + shift} for row in map(json.loads, lines)
         )
-        world.say(node, source, "".join(f"{json.dumps(row)}\n" for row in rows))
+        world.set_output(node, source, "".join(f"{json.dumps(row)}\n" for row in rows))
     return world
 
 
@@ -54,7 +54,7 @@ def with_guests(world: OutageWorld) -> OutageWorld:
     for vmid in (100, 101, 102):
         world.vm(vmid, "pve02", "memory: 128\n", status="running" if vmid == 101 else "stopped")
     guests = tuple(LastGuest(vmid, "", "running", ()) for vmid in (100, 101))
-    world.say("pve01", "boot-records", LastSeen("pve02", END - 100, "", guests, "old", 86000).line)
+    world.set_output("pve01", "boot-records", LastSeen("pve02", END - 100, "", guests, "old", 86000).line)
     return world
 
 
@@ -129,7 +129,7 @@ def test_an_orderly_departure_alone_proves_no_shutdown(task: str, cause: Cause) 
     world.kill("pve02")
     message = f"starting task UPID:pve02:00001000:00002000:6B000000:{task}::root@pam:"
     entry = {"uid": 1, "time": int(END) - 30, "pri": 6, "tag": "pvesh", "pid": 1, "node": "pve02", "user": "root@pam"}
-    world.say("pve01", "cluster-log", json.dumps({"data": [entry | {"msg": message}]}))
+    world.set_output("pve01", "cluster-log", json.dumps({"data": [entry | {"msg": message}]}))
 
     assert world.verdict().cause is cause
 

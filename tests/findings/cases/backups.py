@@ -24,16 +24,16 @@ from tests.support.world import NOW
 
 
 def snapshot_list_findings(world: GuestWorld) -> Sequence[Finding]:
-    return snapshot_list(world.listing(states=False), parse("@all")).findings
+    return snapshot_list(world.guest_facts(states=False), parse("@all")).findings
 
 
 def orphan_findings(world: GuestWorld) -> Sequence[Finding]:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    return find_orphans(world.listing(*sections), parse("@all")).findings
+    return find_orphans(world.guest_facts(*sections), parse("@all")).findings
 
 
 def unresponsive_storage(world: GuestWorld) -> None:
-    world.holdings["pve01"] = {("nas", "nfs"): None}
+    world.storage_contents["pve01"] = {("nas", "nfs"): None}
 
 
 def snapshot_section(name: str, more: str = "", at: float = NOW - HOUR) -> str:

@@ -176,7 +176,7 @@ CASES = (
     Case("SIT-E-0005", cluster_shutdown_findings, inhabited, disarm_ha),
     Case("SIT-W-0007", cluster_shutdown_findings, with_ceph, lambda world: world.ceph.down.append(1)),
     Case("SIT-W-0008", emergency_shutdown_findings, inhabited, lambda world: world.kill("pve03")),
-    Case("SIT-W-0009", emergency_shutdown_findings, inhabited, lambda world: setattr(world["pve02"], "part", 1)),
+    Case("SIT-W-0009", emergency_shutdown_findings, inhabited, lambda world: setattr(world["pve02"], "partition", 1)),
     Case("SIT-W-0010", emergency_shutdown_findings, inhabited, open_run(0)),
     Case("SIT-W-0011", emergency_shutdown_findings, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
     Case("SIT-E-0020", last_shutdown_findings, inhabited, leave_shutdown_marker),

@@ -43,7 +43,7 @@ def status_findings(world: World) -> Sequence[Finding]:
 
 def incomplete_recording_findings(world: World) -> Sequence[Finding]:
     """Return the status findings for a recording that lacks the sources in ``world.not_kept``."""
-    (node, *others), omitted = (poll := world.look()).outcomes, getattr(world, "not_kept", ())
+    (node, *others), omitted = (poll := world.poll()).outcomes, getattr(world, "not_kept", ())
     kept = {name: answer for name, answer in node.value.answers.by_name.items() if name not in omitted}
     reading = replace(node.value, answers=replace(node.value.answers, by_name=kept, missing=NOT_KEPT))
     return status_report(assemble(replace(poll, outcomes=(replace(node, value=reading), *others)))).findings
@@ -56,7 +56,7 @@ def status_findings_with_internal_error(world: World) -> Sequence[Finding]:
 
 
 def runbook_alert_findings(world: World) -> Sequence[Finding]:
-    last = Entry(1, 5, "2026-11-21T03:21:04Z", "", "stuck" if world["pve02"].breaks_off else "done")
+    last = Entry(1, 5, "2026-11-21T03:21:04Z", "", "stuck" if world["pve02"].truncates_output else "done")
     return list(
         stopped_runbook_findings([RunbookCopy("run", "lost-node", "ops@desk", 5, last, 60)], has_open_run=False)
     )
@@ -121,7 +121,7 @@ def lower_expected_votes(world: World) -> None:
 
 
 def split_brain(world: World) -> None:
-    world["pve02"].part = 1
+    world["pve02"].partition = 1
     world.expected = 1
 
 
@@ -136,7 +136,7 @@ def sshd_and_corosync_stopped(world: World) -> None:
 
 
 def just_booted(world: World) -> None:
-    world["pve02"].part, world["pve02"].uptime = 1, 30.0
+    world["pve02"].partition, world["pve02"].uptime = 1, 30.0
 
 
 def config_not_reloaded(world: World) -> None:
@@ -159,11 +159,11 @@ def shorten_nodelist(world: World) -> None:
 
 def boot_removed_node(world: World) -> None:
     """Boot pve03 with its old configuration after the other nodes have removed it from the nodelist."""
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
     own = ("conf-local", "conf-cluster", "quorum", "links", "reach", "members")
     old = {source: world.answer("pve03", source) for source in own}
-    world.alone.add("pve03")
-    for node in world.inside:
+    world.standalone_nodes.add("pve03")
+    for node in world.nodelist:
         node.config_version = node.file_version = node.record_version = 4
     world["pve03"].overrides |= old  # type: ignore[arg-type]
 
@@ -191,7 +191,7 @@ def diverged_databases(majority_version: int, pve02_version: int) -> Fault:
     """Isolate pve02, and let both partitions write to /etc/pve up to the given versions."""
 
     def diverge(world: World) -> None:
-        world["pve02"].part = 1
+        world["pve02"].partition = 1
         for node in world.nodes.values():
             path, version = ("minority", pve02_version) if node.name == "pve02" else ("majority", majority_version)
             node.wrote = [(path, version, int(NOW))]
@@ -266,13 +266,13 @@ CASES = (
     ),
     Case("CFG-E-0008", check_findings, three_nodes, pve02_answers("authkey", "b" * 64 + "  /etc/corosync/authkey\n")),
     Case("CFG-E-0009", status_findings, three_nodes, boot_removed_node),
-    Case("CFG-W-0010", status_findings, three_nodes, lambda world: world.left.append("pve04")),
+    Case("CFG-W-0010", status_findings, three_nodes, lambda world: world.removed_nodes.append("pve04")),
     Case("CLU-W-0001", status_findings, three_nodes, set_on_pve02("corosync", "absent")),
     Case("CLU-E-0002", status_findings, with_guests_on_pve02, reinstall),
     Case("PMX-E-0001", status_findings, three_nodes, set_on_pve02("pmxcfs", "stopped")),
     Case("PMX-E-0002", status_findings, three_nodes, set_on_pve02("pmxcfs", "hung")),
     Case("PMX-W-0003", status_findings, three_nodes, set_on_pve02("pmxcfs", "read-only")),
-    Case("PMX-W-0004", status_findings, three_nodes, lambda world: world.apart.add("pve02")),
+    Case("PMX-W-0004", status_findings, three_nodes, lambda world: world.pmxcfs_disconnected.add("pve02")),
     Case("PMX-E-0005", compare_findings, three_nodes, diverged_databases(20, 30)),
     Case("PMX-W-0006", compare_findings, three_nodes, diverged_databases(30, 20)),
     Case("CLK-W-0001", status_findings, three_nodes, set_on_pve02("clock", 4.0)),

@@ -40,16 +40,16 @@ def qemu_reports(vms: Any, **more: Any) -> Fault:
 
 
 def guest_list_findings(world: GuestWorld) -> Sequence[Finding]:
-    return guest_list(world.listing(), parse("@all")).findings
+    return guest_list(world.guest_facts(), parse("@all")).findings
 
 
 def running_guest_findings(world: GuestWorld) -> Sequence[Finding]:
-    return guest_list(world.listing(), parse("@all,-@stopped")).findings
+    return guest_list(world.guest_facts(), parse("@all,-@stopped")).findings
 
 
 def isolate_pve03(world: GuestWorld) -> Copy:
     """Isolate pve03 and return its own copy of /etc/pve."""
-    world["pve03"].part = 1
+    world["pve03"].partition = 1
     return world.own.setdefault("pve03", Copy(dict(world.shared.confs)))
 
 
@@ -64,7 +64,7 @@ def running_twice(world: GuestWorld) -> None:
 
 
 def process_on_wrong_node(world: GuestWorld) -> None:
-    world["pve02"].ghosts.add(100)
+    world["pve02"].unconfigured_vms.add(100)
     world["pve01"].vms[100] = "stopped"
 
 
@@ -92,7 +92,7 @@ def configs_unreadable(world: GuestWorld) -> None:
 
 def guest_of_removed_node(world: GuestWorld) -> None:
     world.shared.confs[("pve09", "qemu", 109)] = "name: old\n"
-    world.left.append("pve09")
+    world.removed_nodes.append("pve09")
 
 
 def failed_onboot_start(world: GuestWorld) -> None:
@@ -104,7 +104,7 @@ def same_vmid_outside_cluster(text: str) -> Fault:
     def make(world: GuestWorld) -> None:
         world.shared.confs[("pve01", "qemu", 102)] = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
         world["pve01"].vms[102] = "stopped"
-        world.newcomer("pve04").vms[100] = "running"
+        world.add_standalone_node("pve04").vms[100] = "running"
         world.own["pve04"] = Copy({("pve04", "qemu", 100): text})
 
     return make

@@ -46,7 +46,7 @@ def with_running_ha_vm() -> ReplicatedHaWorld:
 
 
 def lrm_status(name: str, **values: str) -> Fault:
-    return lambda world: world.ha.agents[name].update(values)
+    return lambda world: world.ha.lrm_statuses[name].update(values)
 
 
 def stale_lrm(name: str, seconds: float) -> Fault:

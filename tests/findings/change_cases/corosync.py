@@ -82,5 +82,5 @@ CASES = (
     typed("RST-W-0002", "cluster.restart-corosync", two_nodes),
     typed("RST-E-0003", "cluster.restart-corosync --disarm-ha", with_ha_resources, set_on("pve03", version="8.4.1")),
     typed("CHG-E-0003", "cluster.refresh-node pve03", three_nodes, boot_removed_node),
-    typed("CHG-E-0005", "cluster.refresh-node pve03", three_nodes, set_on("pve03", part=1), OTHER_AUTHKEY),
+    typed("CHG-E-0005", "cluster.refresh-node pve03", three_nodes, set_on("pve03", partition=1), OTHER_AUTHKEY),
 )

@@ -36,7 +36,7 @@ def without_crm(world: FailoverWorld) -> None:
 
 
 def mention_pve02(world: FailoverWorld) -> None:
-    world.named.append(("jobs.cfg", "vzdump: nightly", "node pve02"))
+    world.node_mentions.append(("jobs.cfg", "vzdump: nightly", "node pve02"))
 
 
 def unavailable_pool(world: FailoverWorld) -> None:

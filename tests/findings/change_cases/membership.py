@@ -21,25 +21,25 @@ def add_bmc(world: World) -> None:
 
 
 def add_standalone_node(world: World) -> None:
-    world.newcomer("pve09")
+    world.add_standalone_node("pve09")
 
 
 def standalone_nodes() -> World:
     world = World(0)
     for name in ("pve01", "pve02"):
-        world.newcomer(name)
+        world.add_standalone_node(name)
     return world
 
 
 def interrupt_join(world: World) -> None:
-    world.newcomer("pve09").overrides["authkey"] = (1, "", "No such file or directory")
-    world.alone.clear()
+    world.add_standalone_node("pve09").overrides["authkey"] = (1, "", "No such file or directory")
+    world.standalone_nodes.clear()
 
 
 def replicate_to_pve03(world: DrainWorld) -> None:
     world.job("120-0", "pve03")
     copied(world, 120, "pve01", "pve03")
-    world.named.append(("replication.cfg", "local: 120-0", "target pve03"))
+    world.node_mentions.append(("replication.cfg", "local: 120-0", "target pve03"))
 
 
 def add_replicated_guest(world: DrainWorld) -> None:

@@ -39,7 +39,7 @@ def owner_was_removed(world: RestoreWorld) -> None:
     config = world.shared.confs["pve02", "qemu", 100]
     delete_guest(world)
     world.shared.confs["pve09", "qemu", 100] = config
-    world.left.append("pve09")
+    world.removed_nodes.append("pve09")
 
 
 def expiring_custom_certificate(world: World) -> None:
@@ -61,7 +61,7 @@ def locked_onboot_vm(world: DrainWorld) -> None:
 
 
 def outdated_conf(world: World) -> None:
-    set_on("pve03", part=1, config_version=2, file_version=2, record_version=2)(world)
+    set_on("pve03", partition=1, config_version=2, file_version=2, record_version=2)(world)
 
 
 LOCAL_DISK = "memory: 512\nscsi0: local-zfs:vm-103-disk-0,size=4G\n"
@@ -101,7 +101,10 @@ CASES = (
     typed("GST-E-0046", "guest.reboot 100", inhabited, ha_is_stopping_vm),
     typed("GRS-E-0001", "guest.restore 100", with_backup, owner_was_removed),
     typed(
-        "GRS-E-0001", "guest.restore 100", with_backup, set_on("pve02", part=1, unreachable=UnreachableReason.REFUSED)
+        "GRS-E-0001",
+        "guest.restore 100",
+        with_backup,
+        set_on("pve02", partition=1, unreachable=UnreachableReason.REFUSED),
     ),
     typed("GRS-E-0003", "guest.restore 100", with_backup, damaged_newest_backup),
     typed("HLD-W-0001", "cluster.status", with_backup, hold_guest, delete_guest),

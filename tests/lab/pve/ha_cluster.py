@@ -114,7 +114,7 @@ class Cluster:
         for sid, node in self.owners.items():
             self.machines[node].running.add(sid)
         self.manager = Manager(self.status, self, self.timing)
-        self.agents = {name: Agent(name, machine, self.timing) for name, machine in self.machines.items()}
+        self.lrm_statuses = {name: Agent(name, machine, self.timing) for name, machine in self.machines.items()}
         self.reports: dict[str, dict[str, Any]] = {}
         self._next = dict.fromkeys((*self.machines, "manager"), 0.0)
 
@@ -151,7 +151,7 @@ class Cluster:
         machine.watchdog = machine.lock = False
         machine.running.clear()
         machine.resets += 1
-        self.agents[node] = Agent(node, machine, self.timing)
+        self.lrm_statuses[node] = Agent(node, machine, self.timing)
         self._next[node] = self.now + 30.0
 
     def step(self) -> None:
@@ -159,7 +159,7 @@ class Cluster:
         for name, machine in self.machines.items():
             if machine.up and machine.watchdog and self.now - machine.fed > self.timing.watchdog:
                 self.reset(name)
-        for name, agent in self.agents.items():
+        for name, agent in self.lrm_statuses.items():
             machine = self.machines[name]
             if machine.up and self.now >= self._next[name]:
                 seconds = agent.round(self.status, self.resources)

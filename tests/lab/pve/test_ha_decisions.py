@@ -130,7 +130,7 @@ def test_lrm_lets_its_lock_expire_once_its_node_is_in_fence_state(cluster: Clust
     cluster.status["node_status"]["pve02"] = "fence"
     cluster.run(20)
 
-    assert cluster.agents["pve02"].state == "lost_agent_lock"
+    assert cluster.lrm_statuses["pve02"].state == "lost_agent_lock"
     assert "node needs to be fenced - releasing agent_lock" in cluster.machines["pve02"].journal
     cluster.run(130)
     assert cluster.machines["pve02"].resets == 1
@@ -141,7 +141,7 @@ def test_lrm_lets_its_lock_expire_once_its_node_is_in_fence_state(cluster: Clust
 def test_lrm_without_quorum_loses_its_lock_and_keeps_the_watchdog_open(cluster: Cluster) -> None:
     cluster.machines["pve02"].connected = False
     cluster.run(20)
-    assert cluster.agents["pve02"].state == "lost_agent_lock"
+    assert cluster.lrm_statuses["pve02"].state == "lost_agent_lock"
     assert cluster.machines["pve02"].watchdog
 
 
@@ -187,7 +187,7 @@ def test_ha_maintenance_mode_drains_a_node_and_its_guests_return_afterwards(clus
     cluster.run(30)
     assert cluster.place("ct:101") != "pve02"
     assert cluster.status["service_status"]["ct:101"]["maintenance_node"] == "pve02"
-    assert (cluster.agents["pve02"].mode, cluster.machines["pve02"].watchdog) == ("maintenance", False)
+    assert (cluster.lrm_statuses["pve02"].mode, cluster.machines["pve02"].watchdog) == ("maintenance", False)
     assert active_services(cluster.status, "pve02") == 0
 
     cluster.orders.append("disable-node-maintenance pve02")
@@ -202,7 +202,7 @@ def test_crm_does_not_move_guests_back_to_a_node_that_shuts_down_in_maintenance(
     cluster.until("ct:101", "relocate")
     cluster.run(60)
 
-    cluster.agents["pve02"].stop = how
+    cluster.lrm_statuses["pve02"].stop = how
     cluster.run(30)
 
     service = cluster.status["service_status"]["ct:101"]
@@ -222,7 +222,7 @@ def test_lrm_in_maintenance_mode_manages_a_guest_that_arrives_late(cluster: Clus
 
 
 def test_lrm_restart_freezes_its_resources_and_releases_the_lock_and_watchdog(cluster: Cluster) -> None:
-    cluster.agents["pve01"].stop = "restart"
+    cluster.lrm_statuses["pve01"].stop = "restart"
     cluster.run(30)
     assert cluster.state("vm:100") == "freeze"
     assert cluster.reports["pve01"]["mode"] == "restart"
@@ -231,7 +231,7 @@ def test_lrm_restart_freezes_its_resources_and_releases_the_lock_and_watchdog(cl
 
 
 def test_node_reboot_stops_its_ha_guests_and_frozen_guests_are_not_recovered(cluster: Cluster) -> None:
-    cluster.agents["pve01"].stop = "reboot"
+    cluster.lrm_statuses["pve01"].stop = "reboot"
     cluster.run(40)
     assert cluster.machines["pve01"].running == set()
     cluster.pull_plug("pve01")
@@ -245,7 +245,7 @@ def test_disarm_ha_freezes_resources_and_closes_all_watchdogs_until_arm_ha(clust
     while (cluster.manager.disarm or {}).get("state") != "disarmed":
         cluster.step()
     assert cluster.now - began <= 40
-    assert {agent.mode for agent in cluster.agents.values()} == {"disarm"}
+    assert {agent.mode for agent in cluster.lrm_statuses.values()} == {"disarm"}
     assert not any(machine.watchdog for machine in cluster.machines.values())
     assert cluster.state("vm:100") == "freeze"
 

@@ -175,7 +175,7 @@ def test_check_db_reports_which_backups_are_usable(tmp_path: Path) -> None:
     stage.host.back_up("20261102-000000-bbbb", FILES, authkey="b" * 64, at=1_790_000_001)
     (stage.host.back_up("20261103-000000-cccc", FILES) / "config.db").write_bytes(b"truncated")
     stage.host.dump(STANDALONE_FILES)
-    stage.mirror()
+    stage.update_world()
 
     (row,) = database_report(stage.world.facts(DATABASE_CHECK), [NODE]).nodes
 

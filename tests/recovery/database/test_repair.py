@@ -49,9 +49,9 @@ def alone(folder: Path, fault: str = "duplicate-file") -> DatabaseStage:
 
 
 def plan(stage: DatabaseStage, source: SourceRequest | None = None, *accepted: str) -> planning.Planned:
-    stage.mirror()
+    stage.update_world()
     procedure = replace(REPAIR, source=source or SourceRequest())
-    facts = stage.process("planner").site().observe(procedure.reads)
+    facts = stage.process("planner").run_context().observe(procedure.reads)
     planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
     assert not any(map(objection, planned.report.findings))
     return planned
@@ -63,13 +63,13 @@ def codes(planned: planning.Planned) -> list[str]:
 
 def run(stage: DatabaseStage, planned: planning.Planned) -> RunReport:
     assert planned.report.refusals == ()
-    return runs.start(planned, stage.process("one").site(), "20261121-032104-0001")
+    return runs.start(planned, stage.process("one").run_context(), "20261121-032104-0001")
 
 
 def start(process: Process) -> RunReport:
-    planned = planning.plan(REPAIR, process.site().observe(REPAIR.reads), ())
+    planned = planning.plan(REPAIR, process.run_context().observe(REPAIR.reads), ())
     assert planned.report.refusals == ()
-    return runs.start(planned, process.site(), f"20261121-032104-{process.folder.name}")
+    return runs.start(planned, process.run_context(), f"20261121-032104-{process.runs_directory.name}")
 
 
 def test_an_intact_database_is_left_alone(tmp_path: Path) -> None:
@@ -274,7 +274,7 @@ def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
 def test_undo_of_an_interrupted_run_puts_the_old_database_back(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
     before = read_files(stage.host.database)
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.asked else None)
+    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process)
     stage.pass_time(10)
@@ -296,7 +296,7 @@ def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path
     def fresh(folder: Path) -> DatabaseStage:
         stage: DatabaseStage = stage_for(folder, "")
         damage("root-name", stage.host.database)
-        stage.mirror()
+        stage.update_world()
         return stage
 
     def check(stage: DatabaseStage, _moment: int) -> None:
@@ -306,6 +306,6 @@ def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path
             report = start(stage.process("three"))
         assert report is None or report.state is RunState.DONE
         assert files_in(stage.host.database) == plain_files(FILES)
-        assert [line for _, line in stage.asked].count("systemd-run repair") == 1
+        assert [line for _, line in stage.commands_run].count("systemd-run repair") == 1
 
     branches.sweep(tmp_path, fresh, start, check)

@@ -27,18 +27,18 @@ OLD = f"old-{KEY}-vm-100-disk-0"
 
 
 def run(process: Process, procedure: RestoreGuests) -> RunReport:
-    site = process.site()
+    site = process.run_context()
     planned = planning.plan(procedure, site.observe(procedure.reads), ())
     assert planned.report.refusals == ()
-    return runs.start(planned, site, f"20261121-032104-{process.folder.name}")
+    return runs.start(planned, site, f"20261121-032104-{process.runs_directory.name}")
 
 
 def restore(stage: RestoreStage, guests: str = "100-102", name: str = "one", **options: Any) -> RunReport:
-    return run(stage.process(name), stage.restores.restore(guests, **options))
+    return run(stage.process(name), stage.restore_world.restore(guests, **options))
 
 
 def asked(stage: RestoreStage, prefix: str) -> list[int]:
-    return [int(line.split()[2]) for _, line in stage.asked if line.startswith(prefix)]
+    return [int(line.split()[2]) for _, line in stage.commands_run if line.startswith(prefix)]
 
 
 def state(stage: RestoreStage) -> tuple[object, ...]:
@@ -67,7 +67,7 @@ def leftovers(report: RunReport) -> list[str]:
 
 def assert_vm_100_is_restored(stage: RestoreStage) -> None:
     world = stage.cluster
-    assert stage.runs[100] == "pve01"
+    assert stage.running_on[100] == "pve01"
     volume = world.shared.confs["pve01", "qemu", 100].partition("local-zfs:")[2].partition(",")[0]
     assert stage.data("pve01")[volume].startswith("vzdump-qemu-100-")
     assert [stage.data(node)[OLD] for node in ("pve01", "pve02")] == [f"vm-100-disk-0 of pve0{n}" for n in (1, 2)]
@@ -121,7 +121,7 @@ def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: 
 
 def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(tmp_path: Path) -> None:
     stage = staged(tmp_path)
-    stage.truncate(stage.restores.restore("101").choice.backups[0].volid)
+    stage.truncate(stage.restore_world.restore("101").choice.backups[0].volid)
 
     assert restore(stage, "101").next_command.endswith(" guest.backups 101")
 
@@ -129,7 +129,7 @@ def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(
 @pytest.mark.slow
 def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
     stage = staged(tmp_path)
-    procedure = stage.restores.restore("100-102", start=Start.NONE)
+    procedure = stage.restore_world.restore("100-102", start=Start.NONE)
     stage.truncate(procedure.choice.backups[1].volid)
 
     assert run(stage.process("one"), procedure).state is RunState.PARTLY
@@ -138,10 +138,10 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
 
     report = run(stage.process("two"), procedure)
 
-    assert (report.state, asked(stage, "qmrestore")[2:], stage.runs) == (RunState.DONE, [101], {})
+    assert (report.state, asked(stage, "qmrestore")[2:], stage.running_on) == (RunState.DONE, [101], {})
     assert "state ignored" in stage.cluster.ha.resources
     assert any("HA still ignores guest 100" in line for line in report.next)
-    assert stage.restores.restore("@all", held=True).choice.backups == ()
+    assert stage.restore_world.restore("@all", held=True).choice.backups == ()
 
 
 @pytest.mark.slow
@@ -152,7 +152,7 @@ def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
     report = restore(stage, "@all", held=True)
 
     assert [step.id for step in report.steps] == ["verify/101", "restore/101", "start/101", "release/101", "health"]
-    assert (report.state, stage.runs) == (RunState.DONE, {101: "pve02"})
+    assert (report.state, stage.running_on) == (RunState.DONE, {101: "pve02"})
     assert not (stage.pve / hold_program.RECORD).exists()
 
 
@@ -166,7 +166,7 @@ def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_pat
 
     report = restore(stage, "100", to="pve02")
 
-    assert (report.state, stage.runs) == (RunState.DONE, {100: "pve02"}), report.steps
+    assert (report.state, stage.running_on) == (RunState.DONE, {100: "pve02"}), report.steps
     assert stage.data("pve02")[OLD] == "vm-100-disk-0 of pve02"
     assert "disable 1" in (world.cfg or "")
     assert "state ignored" in world.ha.resources
@@ -179,9 +179,9 @@ def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) 
         if (stage.pve / hold_program.RECORD).exists():
             stage.world["pve02"].vms[101] = "running"
 
-    report = run(stage.process("one", at_moment=start_once_held), stage.restores.restore("101"))
+    report = run(stage.process("one", at_moment=start_once_held), stage.restore_world.restore("101"))
 
-    assert (report.state, asked(stage, "qmrestore"), stage.places[101]) == (RunState.PARTLY, [], "pve02")
+    assert (report.state, asked(stage, "qmrestore"), stage.owners[101]) == (RunState.PARTLY, [], "pve02")
 
 
 @pytest.mark.slow
@@ -191,7 +191,7 @@ def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
 
     report = restore(stage)
 
-    assert (report.state, sorted(stage.runs)) == (RunState.PARTLY, [101, 102])
+    assert (report.state, sorted(stage.running_on)) == (RunState.PARTLY, [101, 102])
     assert any("stay disabled for guest 100," in line for line in report.next)
 
 
@@ -203,7 +203,7 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
     interrupt_next_restore(stage)
     assert restore(stage, str(vmid)).state is RunState.PARTLY
     assert "memory: 128\n" in stage.cluster.shared.confs.values()
-    site = stage.process("two").site()
+    site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
     report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
@@ -223,7 +223,7 @@ def test_later_run_distinguishes_the_volume_of_an_interrupted_restore_from_the_o
     tmp_path: Path, key: str
 ) -> None:
     stage = staged(tmp_path)
-    procedure = stage.restores.restore("100")
+    procedure = stage.restore_world.restore("100")
     interrupt_next_restore(stage)
     assert run(stage.process("one"), procedure).state is RunState.PARTLY
 
@@ -254,7 +254,7 @@ def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
     report = restore(stage, "102", storage="nas", start=Start.NONE)
 
     assert (report.state, leftovers(report)) == (RunState.PARTLY, [command])
-    assert 102 not in stage.places
+    assert 102 not in stage.owners
     assert not any("guest.start" in line for line in report.next)
 
 
@@ -275,7 +275,7 @@ def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out()
 @pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
 def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
     calm = staged(tmp_path / "calm")
-    procedure, points, before = calm.restores.restore("100"), KillPoints(calm), state(calm)
+    procedure, points, before = calm.restore_world.restore("100"), KillPoints(calm), state(calm)
     run(points.process, procedure)
     for moment in points.each():
         stage = staged(tmp_path / str(moment))
@@ -297,7 +297,7 @@ def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo
 def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm")
     count = cut_short(calm, "pve01")
-    procedure = calm.restores.restore("100")
+    procedure = calm.restore_world.restore("100")
     run(calm.process("one"), procedure)
     for at in moments(len(count.read_text()), 3):
         stage = staged(tmp_path / str(at))
@@ -314,7 +314,7 @@ def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it
     stage = staged(tmp_path, world)
     interrupt_next_restore(stage)
     restore(stage, "100")
-    site = stage.process("two").site()
+    site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
     runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
@@ -331,7 +331,7 @@ def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tm
     zfs = stage.root / "shims" / "zfs"
     zfs.write_text(zfs.read_text().replace("case $1", '[ "$STAGE_NAME" != pve02 ] || exit 1\ncase $1'))
     stage.cluster.pools.unavailable["pve02", "rpool"] = "SUSPENDED"
-    site = stage.process("two").site()
+    site = stage.process("two").run_context()
     (known,) = journal_copies.read_runs(site).runs
 
     report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))

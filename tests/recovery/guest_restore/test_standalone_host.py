@@ -15,9 +15,9 @@ def test_a_restore_on_a_standalone_host_does_not_mention_quorum(tmp_path: Path) 
     world.vm(100, "pve01", vm_config(100))
     world.backup(100)
     world.nodes, world.listed = {"pve01": world["pve01"]}, ["pve01"]
-    world.ha.agents.clear()
+    world.ha.lrm_statuses.clear()
     world["pve01"].corosync = "absent"
-    site, procedure = staged(tmp_path, world).process("one").site(), replace(world.restore("100"), down=())
+    site, procedure = staged(tmp_path, world).process("one").run_context(), replace(world.restore("100"), down=())
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 

@@ -53,7 +53,7 @@ def codes(planned: planning.Planned) -> list[str]:
 
 
 def run(process: Process, guests: str) -> RunReport:
-    site, procedure = process.site(), trial_of(backed_up_world(), guests)
+    site, procedure = process.run_context(), trial_of(backed_up_world(), guests)
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
 
@@ -178,7 +178,7 @@ def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_
 
 def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tmp_path: Path) -> None:
     stage = staged(tmp_path)
-    stage.later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
+    stage.call_later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
 
     report = run(stage.process("one"), "100")
 

@@ -134,7 +134,7 @@ def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
 def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld) -> None:
     backup = backup_of(world)
     world.reinstall(*OTHERS)
-    world.newcomer("pve04")
+    world.add_standalone_node("pve04")
     world.kill("pve04")
 
     assert refusals(world, restoring(backup)) == ["NRS-E-0003:pve04"]
@@ -199,7 +199,7 @@ def test_a_host_with_another_name_is_renamed_only_if_the_operator_accepts_it(wor
 
 def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildWorld) -> None:
     procedure = restoring(backup_of(world))
-    world.alone.add(NODE)
+    world.standalone_nodes.add(NODE)
 
     assert refusals(world, procedure) == [f"NRS-W-0009:{NODE}"]
     assert step_ids(planned(world, procedure, "NRS-W-0009"))[-2:] == ["storage", "discard"]

@@ -39,7 +39,7 @@ def _hostname(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def restore(process: Process, run: str = "20261121-032104-0001") -> RunReport:
-    world, site = process.stage.world, process.site()
+    world, site = process.stage.world, process.run_context()
     assert isinstance(world, RebuildWorld)
     procedure = restoring(backup_of(world, OLD_STATE))
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, run)

@@ -46,7 +46,7 @@ def complete(stage: RestoreStage, arguments: str) -> None:
 
 
 def asked(stage: RestoreStage, *words: str) -> list[int]:
-    return [int(line.split()[2]) for _, line in stage.asked if any(word in line.split()[:2] for word in words)]
+    return [int(line.split()[2]) for _, line in stage.commands_run if any(word in line.split()[:2] for word in words)]
 
 
 def back_up(stage: RestoreStage, to: RestoreStage) -> str:
@@ -92,7 +92,9 @@ def test_a_guest_that_was_restored_without_a_start_is_started_later(tmp_path: Pa
 
 def test_a_site_that_returns_during_the_restore_prevents_the_start(tmp_path: Path) -> None:
     stage = staged(tmp_path, standby := site_lost())
-    process = stage.process("operator", at_moment=lambda _: standby.other.come_back() if stage.asked else None)
+    process = stage.process(
+        "operator", at_moment=lambda _: standby.other.power_on_node() if stage.commands_run else None
+    )
 
     report = run(process, f"{ONE} {OFF}")
 
@@ -106,7 +108,7 @@ def ready_to_return(directory: Path) -> tuple[RestoreStage, str]:
     standby = site_lost()
     there, home = staged(directory / "dr", standby), staged(directory / "prod", standby.other)
     complete(there, ONE)
-    standby.other.come_back()
+    standby.other.power_on_node()
     complete(home, "guest.stop 100 --hold-for dr")
     assert not [code for code in codes(typed(standby, "cluster.status")) if code.startswith("SBY")]
     complete(there, "guest.shutdown 100 --hold-for prod")
@@ -141,7 +143,7 @@ def test_original_guest_stays_outdated_after_a_failed_failback(tmp_path: Path) -
     home.truncate(backup)
 
     run(home.process("operator"), f"{RETURN} --no-verify")
-    context = home.process("undo").site()
+    context = home.process("undo").run_context()
     failed = max(journal_copies.read_runs(context).runs, key=lambda known: known.header.id)
     runs.undo(failed, runs.procedure_of(failed.header, RestoreGuests), context, 9, list(context.nodes.values()))
 
@@ -164,7 +166,7 @@ def test_an_ha_guest_is_held_and_gets_its_ha_state_back(tmp_path: Path) -> None:
 def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecked(tmp_path: Path) -> None:
     def check(stage: RestoreStage, _moment: int) -> None:
         standby = world_of(stage)
-        if stage.places and not standby.running:
+        if stage.owners and not standby.running:
             assert ("onboot: 0" in standby.config(100), standby.holds[100]["site"]["name"]) == (True, "prod")
         if take_up(stage.process("two"), RestoreGuests) is None and not standby.running:
             give_up_stray_leases(stage.process("three"))

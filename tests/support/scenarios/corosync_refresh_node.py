@@ -30,10 +30,10 @@ def apply_restart(stage: Stage, name: str, argv: list[str]) -> None:
     def join_membership() -> None:
         node.corosync, node.config_version = "running", version
         stage.world.ring += 4
-        stage.mirror(())
+        stage.update_world(())
 
-    stage.later(2.0, join_membership)
-    stage.later(4.0, lambda: setattr(node, "pmxcfs", "running"))
+    stage.call_later(2.0, join_membership)
+    stage.call_later(4.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
 def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
@@ -48,19 +48,19 @@ def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
     for name in ("pve01", "pve02"):
         stage.world[name].config_version = 4
     stage.world[SLEEPER].corosync, stage.world[SLEEPER].pmxcfs = "stopped", "read-only"
-    stage.mirror()
+    stage.update_world()
     return stage
 
 
 def planned(process: Process) -> planning.Planned:
     procedure = RefreshNode(SLEEPER)
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 def files(stage: ConfStage) -> list[str]:

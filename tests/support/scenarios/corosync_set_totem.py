@@ -26,11 +26,11 @@ def staged(directory: Path, **options: object) -> ConfStage:
 
 
 def planned(process: Process, procedure: SetTotem = SET) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process, run: str = RUN, procedure: SetTotem = SET) -> RunReport:
-    return runs.start(planned(process, procedure), process.site(), run)
+    return runs.start(planned(process, procedure), process.run_context(), run)
 
 
 def token(stage: ConfStage) -> str | None:

@@ -64,7 +64,7 @@ class LinkStage(ConfStage):
         timer = self._timer(name)
         if timer.exists() and name not in self._timers:
             self._timers.add(name)
-            self.later(float(timer.read_text()), lambda: self._fire(name))
+            self.call_later(float(timer.read_text()), lambda: self._fire(name))
         elif not timer.exists():
             self._timers.discard(name)
         self._filter(name)
@@ -79,7 +79,7 @@ class LinkStage(ConfStage):
             self._timer(name).unlink()
             (self.node(name) / "table").unlink(missing_ok=True)
             self._filter(name)
-            self.mirror((name,))
+            self.update_world((name,))
 
     def _filter(self, name: str) -> None:
         drops, node_link = (self.node(name) / "table").exists(), (name, LINK)
@@ -93,13 +93,13 @@ def staged(directory: Path) -> LinkStage:
 
 def planned(process: Process) -> planning.Planned:
     procedure = LinkTest(LINK, NODE)
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)
 
 
 BREAKS: dict[str, Callable[[LinkStage], object]] = {

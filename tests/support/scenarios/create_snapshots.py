@@ -27,4 +27,4 @@ def planned(
     process: Process, guests: str = "@all", name: str = NAME, accepts: tuple[Accept, ...] = (), **options: Any
 ) -> planning.Planned:
     procedure = CreateSnapshots(guests, name, **options)
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)

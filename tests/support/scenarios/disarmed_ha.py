@@ -31,10 +31,10 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     if "disarm-ha" in argv:
         world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarming"}
         services["vm:100"]["state"] = "freeze"
-        stage.later(18.0, finish_disarming)
+        stage.call_later(18.0, finish_disarming)
     elif "arm-ha" in argv:
-        stage.later(6.0, lambda: world.ha.manager.pop("disarm", None))
-        stage.later(26.0, finish_arming)
+        stage.call_later(6.0, lambda: world.ha.manager.pop("disarm", None))
+        stage.call_later(26.0, finish_arming)
 
 
 def staged(directory: Path) -> Stage:
@@ -53,4 +53,4 @@ def disarmed(directory: Path) -> Stage:
 
 
 def asked(stage: Stage) -> list[str]:
-    return [line for _, line in stage.asked]
+    return [line for _, line in stage.commands_run]

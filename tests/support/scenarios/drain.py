@@ -11,14 +11,14 @@ from tests.support.drain_stage import DrainStage
 
 
 def plan(stage: DrainStage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
+    return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
 
 
 def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
     process = stage.process(f"run{number}")
-    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
-    return runs.start(planned, process.site(), f"20261121-032104-000{number}")
+    return runs.start(planned, process.run_context(), f"20261121-032104-000{number}")
 
 
 def running(stage: DrainStage) -> dict[int, str]:

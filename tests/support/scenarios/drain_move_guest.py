@@ -42,13 +42,13 @@ def apply_ha_migration(stage: Stage, _name: str, argv: list[str]) -> None:
             stage.world[node].vms[vmid] = stage.world[source].vms.pop(vmid)
             service["node"] = node
 
-    stage.later(10.0, finish_migration)
+    stage.call_later(10.0, finish_migration)
 
 
 class HaMigrationStage(Stage):
     """An in-memory cluster in which a run changes only the state of guests, and so leaves no files behind."""
 
-    def left_behind(self) -> list[str]:
+    def leftover_files(self) -> list[str]:
         """Return an empty list of leftovers."""
         return []
 

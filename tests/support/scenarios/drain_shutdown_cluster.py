@@ -15,4 +15,4 @@ HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 def back(stage: SiteStage, key: str = "a") -> StartCluster:
     """Return the start procedure that another workstation builds from the run journal of the last shutdown."""
-    return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs), key)
+    return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").run_context()).runs), key)

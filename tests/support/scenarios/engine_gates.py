@@ -53,7 +53,7 @@ def without(procedure: Any, step: str, gate: str) -> Any:
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def begun(stage: Stage, position: Place, gate: str, fault: GateFault) -> bool:
@@ -69,9 +69,9 @@ def begun(stage: Stage, position: Place, gate: str, fault: GateFault) -> bool:
             injected_at.append(kill_point)
             fault(stage)
             if isinstance(stage, ConfStage):
-                stage.mirror()
+                stage.update_world()
 
     process.at_moment = inject_fault
-    runs.start(plan, process.site(), RUN)
+    runs.start(plan, process.run_context(), RUN)
     assert injected_at
     return any(event.step.startswith(position.step) and event.phase == "intent" for event in process.events)

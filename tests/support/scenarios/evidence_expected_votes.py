@@ -41,8 +41,8 @@ def alone(directory: Path) -> Stage:
 
 def planned(process: Process, votes: int = 1) -> planning.Planned:
     procedure = SetExpectedVotes(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
-    return runs.start(planned(process), process.site(), RUN)
+    return runs.start(planned(process), process.run_context(), RUN)

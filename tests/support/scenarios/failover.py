@@ -33,11 +33,11 @@ def staged(directory: Path) -> FailoverStage:
 
 
 def planned(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def start(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:
-    return runs.start(planned(process, procedure, *accepts), process.site(), RUN)
+    return runs.start(planned(process, procedure, *accepts), process.run_context(), RUN)
 
 
 def take_up(
@@ -59,9 +59,9 @@ HOME = dict.fromkeys((100, 101, 102), "pve02")
 
 def resumed(stage: FailoverStage, kill_point: int) -> None:
     report = take_up(stage.process("two"))
-    if report is None and stage.places == HOME:
+    if report is None and stage.owners == HOME:
         assert jobs_off(stage) == set(), "the run was killed before it started, so no job may be disabled"
         return
     assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
-    assert stage.runs == {100: "pve03", 101: "pve03"}, kill_point
+    assert stage.running_on == {100: "pve03", 101: "pve03"}, kill_point
     assert jobs_off(stage) == {"100-0", "101-0"}, kill_point

@@ -27,9 +27,9 @@ def staged(directory: Path) -> Stage:
 
 
 def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def run(stage: Stage, procedure: Any) -> RunReport:
     process = stage.process("one")
-    return runs.start(planned(process, procedure), process.site(), RUN)
+    return runs.start(planned(process, procedure), process.run_context(), RUN)

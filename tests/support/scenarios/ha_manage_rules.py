@@ -38,9 +38,9 @@ def ha(stage: Stage) -> HaCluster:
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def run(stage: Stage, procedure: Any, name: str = RUN) -> RunReport:
     process = stage.process(name)
-    return runs.start(planned(process, procedure), process.site(), name)
+    return runs.start(planned(process, procedure), process.run_context(), name)

@@ -50,7 +50,7 @@ def apply_pvecm_create(stage: Stage, name: str, argv: list[str]) -> None:
         node.overrides["detached-tasks"] = (0, f"task create\n{text}", "")
 
     def start_corosync() -> None:
-        stage.world.alone.discard(name)
+        stage.world.standalone_nodes.discard(name)
         node.corosync, node.pmxcfs = "running", "read-only"
 
     def finish_task() -> None:
@@ -59,25 +59,27 @@ def apply_pvecm_create(stage: Stage, name: str, argv: list[str]) -> None:
 
     set_task_status("unit active\nsaid Corosync Cluster Engine Authentication key generator.\n")
     if stage.fails:
-        stage.later(1.0, lambda: set_task_status("unit inactive\nexit 25\nsaid authentication key already exists\n"))
+        stage.call_later(
+            1.0, lambda: set_task_status("unit inactive\nexit 25\nsaid authentication key already exists\n")
+        )
     else:
-        stage.later(3.0, start_corosync)
-        stage.later(5.0, finish_task)
+        stage.call_later(3.0, start_corosync)
+        stage.call_later(5.0, finish_task)
 
 
 def staged(directory: Path, *, members: int = 0) -> CreateStage:
     """Return two standalone nodes, next to a cluster of *members* nodes. Without a cluster, pve01 has a guest."""
     world = World(members)
     for number in (1, 2):
-        world.newcomer(f"pve{members + number:02d}")
+        world.add_standalone_node(f"pve{members + number:02d}")
     if not members:
         world["pve01"].vms[100] = "running"
     return CreateStage(directory, world, apply_pvecm_create)
 
 
 def planned(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def start(process: Process) -> RunReport:
-    return runs.start(planned(process), process.site(), RUN)
+    return runs.start(planned(process), process.run_context(), RUN)

@@ -32,7 +32,7 @@ def powers_off(stage: Stage, _node: str, argv: list[str]) -> None:
         stage.world.kill(name)
         stage.proofs = (*stage.proofs, proof(name))
 
-    stage.later(4.0, power_off)
+    stage.call_later(4.0, power_off)
 
 
 def staged(directory: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False) -> MemberStage:
@@ -51,10 +51,10 @@ RESCUE = RemoveNode(("pve02", "pve03"), dead=True, off=(("pve02", "burnt"), ("pv
 
 
 def planned(process: Process, procedure: RemoveNode = ALIVE) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process, procedure: RemoveNode = ALIVE) -> RunReport:
     plan = planned(process, procedure)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)

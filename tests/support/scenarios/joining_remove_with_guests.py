@@ -18,9 +18,9 @@ def apply_removal_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the power-off and ``pvecm delnode``. All other commands have the same effects as in a drain."""
     assert isinstance(stage, DrainStage)
     if argv[0] == "systemd-run":
-        stage.later(4.0, partial(power_off_node, stage, name))
+        stage.call_later(4.0, partial(power_off_node, stage, name))
     elif argv[:2] == ["pvecm", "delnode"]:
-        stage.world.alone.add(argv[2])
+        stage.world.standalone_nodes.add(argv[2])
     else:
         does(stage, name, argv)
 

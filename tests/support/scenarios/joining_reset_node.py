@@ -36,9 +36,9 @@ class ResetStage(MemberStage):
         (self.root / "shims" / "systemd-run").chmod(0o755)
         self.logins = tuple((name, "") for name in self.world.nodes)
 
-    def mirror(self, fallbacks: Collection[str] | None = None) -> None:
+    def update_world(self, fallbacks: Collection[str] | None = None) -> None:
         """Update the cluster model. A standalone node has no authkey and no directories of other nodes."""
-        MemberStage.mirror(self, fallbacks)
+        MemberStage.update_world(self, fallbacks)
         for node in self.world.nodes.values():
             if node.corosync == "absent":
                 node.overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
@@ -58,9 +58,9 @@ def apply_reset_script(stage: Stage, name: str, argv: list[str]) -> None:
         node.overrides["detached-tasks"] = (0, f"task reset\nunit inactive\nexit {code}\nsaid no such name\n", "")
         if not stage.fails:
             node.corosync = "absent"
-            stage.mirror(())
+            stage.update_world(())
 
-    stage.later(6.0, finish_task)
+    stage.call_later(6.0, finish_task)
 
 
 def staged(directory: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
@@ -75,7 +75,7 @@ def staged(directory: Path, count: int = 3, *, listed: bool = False, device: boo
     if not listed:
         stage.run_script("pve01", ["/bin/sh", "-s"], f"PATH=/usr/local/sbin:$PATH; pvecm delnode {NODE}")
         stage.pass_time(5.0)
-        stage.asked.clear()
+        stage.commands_run.clear()
         for source, path in (("conf-local", stage.own(NODE)), ("conf-cluster", stage.own(NODE))):
             path.write_text(stage.world._conf(3))
             stage.world[NODE].overrides[source] = (0, path.read_text(), "")
@@ -83,10 +83,10 @@ def staged(directory: Path, count: int = 3, *, listed: bool = False, device: boo
 
 
 def planned(process: Process, procedure: ResetNode = RESET) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), ())
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def start(process: Process) -> RunReport:
     plan = planned(process)
     assert plan.report.refusals == ()
-    return runs.start(plan, process.site(), RUN)
+    return runs.start(plan, process.run_context(), RUN)

@@ -41,4 +41,4 @@ def back(name: str = "three", **options: Any) -> RollbackGuest:
 
 
 def planned(process: Process, procedure: RollbackGuest, *accepts: Accept) -> planning.Planned:
-    return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
+    return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
