@@ -74,7 +74,7 @@ from pvefleet.views.json_output import VERSION
 from pvefleet.views.translation import LOCALE
 from pvefleet.wizards.cluster_report import WizardReport
 from pvefleet.wizards.ha_report import HaWizardReport
-from tests.support.presented import present
+from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parent
 _PICTURE = re.compile(r"(<!-- picture: (\S+) at (\d+) columns -->).*?(<!-- end of picture -->)", re.DOTALL)

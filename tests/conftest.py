@@ -140,7 +140,7 @@ def kill_counts(counter_name: str) -> Counter[str]:
     Args:
         counter_name: ``SWEPT`` for kills in memory, ``KILLED`` for kills on a lab.
     """
-    module = sys.modules.get("tests.support.swept")
+    module = sys.modules.get("tests.support.sweep_sampling")
     return getattr(module, counter_name) if module else Counter()
 
 
@@ -149,7 +149,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     if "tests.support.labs" in sys.modules:
         from tests.support import labs
 
-        labs.end()
+        labs.stop_shared_labs()
     if "tests.support.forked" in sys.modules:
         from tests.support import forked
 
@@ -165,7 +165,7 @@ def pytest_testnodedown(node: Any) -> None:
     """Add the kill counts of an xdist worker to the totals."""
     worker_counts = getattr(node, "workeroutput", {}).get("killed", {})
     if any(worker_counts.values()):
-        import tests.support.swept as ours
+        import tests.support.sweep_sampling as ours
 
         for counter_name, counts in worker_counts.items():
             getattr(ours, counter_name).update(counts)
@@ -191,7 +191,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         if "tests.support.labs" in sys.modules:
             from tests.support import labs
 
-            labs.replace_later()
+            labs.mark_lab_for_replacement()
     if IN_CI and report.skipped and not hasattr(report, "wasxfail") and item.get_closest_marker("lab"):
         report.outcome = "failed"
         report.longrepr = f"{item.nodeid} needs the lab and was skipped: {report.longrepr}"

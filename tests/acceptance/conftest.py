@@ -26,36 +26,36 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.fixture(scope="session")
-def everybody(request: pytest.FixtureRequest) -> tuple[Host, ...]:
+def all_hosts(request: pytest.FixtureRequest) -> tuple[Host, ...]:
     """Return all nodes that ``--hosts`` names."""
     return tuple(testinfra.get_hosts(request.config.getoption("hosts").split(",")))
 
 
 @pytest.fixture(scope="session")
-def addresses(everybody: tuple[Host, ...]) -> dict[str, str]:
+def addresses(all_hosts: tuple[Host, ...]) -> dict[str, str]:
     """Map the host name of each node to the address that this name resolves to on that node."""
-    names = [host.check_output("uname -n") for host in everybody]
+    names = [host.check_output("uname -n") for host in all_hosts]
     return {
         name: host.check_output("getent ahosts %s", name).split()[0]
-        for name, host in zip(names, everybody, strict=True)
+        for name, host in zip(names, all_hosts, strict=True)
     }
 
 
 @pytest.fixture
-def others(host: Host, addresses: dict[str, str]) -> dict[str, str]:
+def other_nodes(host: Host, addresses: dict[str, str]) -> dict[str, str]:
     """Map the host names of all nodes except the node under test to their addresses."""
     own_name = host.check_output("uname -n")
     return {name: address for name, address in addresses.items() if name != own_name}
 
 
 @pytest.fixture(scope="session")
-def clocks(everybody: tuple[Host, ...]) -> dict[str, tuple[float, float]]:
+def clock_offsets(all_hosts: tuple[Host, ...]) -> dict[str, tuple[float, float]]:
     """Map each host name to the offset of the node's clock from the local clock and its uncertainty, in seconds.
 
     The tests only compare offsets with each other, so the local clock does not have to be correct.
     """
     offsets = {}
-    for host in everybody:
+    for host in all_hosts:
         name, before = host.check_output("uname -n"), time.time()
         clock, after = float(host.check_output("date +%s.%N")), time.time()
         offsets[name] = clock - (before + after) / 2, (after - before) / 2
@@ -63,9 +63,9 @@ def clocks(everybody: tuple[Host, ...]) -> dict[str, tuple[float, float]]:
 
 
 @pytest.fixture(scope="session")
-def members(everybody: tuple[Host, ...]) -> dict[str, Host]:
+def members(all_hosts: tuple[Host, ...]) -> dict[str, Host]:
     """Return the nodes that are cluster members, by host name."""
-    return {host.check_output("uname -n"): host for host in everybody if host.file("/etc/pve/corosync.conf").exists}
+    return {host.check_output("uname -n"): host for host in all_hosts if host.file("/etc/pve/corosync.conf").exists}
 
 
 @pytest.fixture
@@ -84,19 +84,19 @@ def conf(members: dict[str, Host]) -> CorosyncConf | None:
 
 
 @pytest.fixture
-def ways(others: dict[str, str], conf: CorosyncConf | None) -> set[tuple[str, str]]:
+def peer_addresses(other_nodes: dict[str, str], conf: CorosyncConf | None) -> set[tuple[str, str]]:
     """Return (name, address) pairs of the other nodes: the host name's address and each corosync link address."""
     links = {(node.name or "", address) for node in conf.nodes for _, address in node.addresses} if conf else set()
-    return {*others.items(), *((name, address) for name, address in links if name in others)}
+    return {*other_nodes.items(), *((name, address) for name, address in links if name in other_nodes)}
 
 
 @pytest.fixture
-def joiner(newcomer: Host, everybody: tuple[Host, ...], members: dict[str, Host]) -> Host:
+def joining_node(newcomer: Host, all_hosts: tuple[Host, ...], members: dict[str, Host]) -> Host:
     """Return the node under test if it will join a cluster.
 
     If there is no cluster yet, the first node in ``--hosts`` creates it, and the test is skipped for that node.
     """
-    first = everybody[0].check_output("uname -n")
+    first = all_hosts[0].check_output("uname -n")
     if not members and newcomer.check_output("uname -n") == first:
         pytest.skip("the node creates the cluster and keeps its guests")
     return newcomer

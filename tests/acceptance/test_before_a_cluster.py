@@ -29,8 +29,8 @@ def test_host_name_resolves_to_a_local_address(host: Host) -> None:
     assert not {address for address in resolved if address.startswith("127.") or address == "::1"}
 
 
-def test_other_node_names_resolve_correctly(host: Host, others: dict[str, str]) -> None:
-    for name, address in others.items():
+def test_other_node_names_resolve_correctly(host: Host, other_nodes: dict[str, str]) -> None:
+    for name, address in other_nodes.items():
         resolved = host.run("getent ahosts %s", name).stdout.split()
         # Nodes connect to each other by address, so another node's name need not resolve.
         assert not resolved or address in resolved, name
@@ -41,8 +41,8 @@ def test_pmxcfs_is_mounted_and_writable(host: Host) -> None:
     assert host.check_output("stat -c %A /etc/pve/local") == "lrwxr-xr-x"
 
 
-def test_node_has_no_guests(joiner: Host) -> None:
-    assert joiner.check_output("find /etc/pve/nodes -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'") == ""
+def test_node_has_no_guests(joining_node: Host) -> None:
+    assert joining_node.check_output("find /etc/pve/nodes -path '*/qemu-server/*.conf' -o -path '*/lxc/*.conf'") == ""
 
 
 def test_node_has_no_leftover_cluster_configuration(newcomer: Host) -> None:
@@ -51,11 +51,11 @@ def test_node_has_no_leftover_cluster_configuration(newcomer: Host) -> None:
     assert newcomer.run("systemctl is-active corosync").stdout.strip() != "active"
 
 
-def test_clock_matches_the_other_nodes(host: Host, clocks: dict[str, tuple[float, float]]) -> None:
-    own_offset, own_uncertainty = clocks[host.check_output("uname -n")]
+def test_clock_matches_the_other_nodes(host: Host, clock_offsets: dict[str, tuple[float, float]]) -> None:
+    own_offset, own_uncertainty = clock_offsets[host.check_output("uname -n")]
     skewed = {
         name: offset - own_offset
-        for name, (offset, uncertainty) in clocks.items()
+        for name, (offset, uncertainty) in clock_offsets.items()
         if abs(offset - own_offset) > MAX_CLOCK_SKEW_SECONDS + own_uncertainty + uncertainty
     }
     assert skewed == {}
@@ -65,14 +65,14 @@ def test_clock_is_synchronized_by_ntp(host: Host) -> None:
     assert host.check_output("timedatectl show -p NTPSynchronized --value") == "yes"
 
 
-def test_ssh_key_login_works_between_members(host: Host, others: dict[str, str], members: dict[str, Host]) -> None:
+def test_ssh_key_login_works_between_members(host: Host, other_nodes: dict[str, str], members: dict[str, Host]) -> None:
     if host.check_output("uname -n") not in members:
         pytest.skip("SSH keys are exchanged when the node joins")
     refused = {}
-    for name in others.keys() & members.keys():
+    for name in other_nodes.keys() & members.keys():
         known_hosts = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
         options = f"-o BatchMode=yes -o ConnectTimeout=5 -o HostKeyAlias={name} -o UserKnownHostsFile='{known_hosts}'"
-        result = host.run(f"ssh {options} root@{others[name]} true </dev/null")
+        result = host.run(f"ssh {options} root@{other_nodes[name]} true </dev/null")
         refused |= {name: result.stderr.strip()} if result.failed else {}
     assert refused == {}
 
@@ -101,23 +101,23 @@ def test_cluster_has_no_qdevice(member: Host) -> None:
     assert "device {" not in member.check_output("cat /etc/pve/corosync.conf")
 
 
-def test_all_nodes_run_the_same_major_release(everybody: tuple[Host, ...]) -> None:
-    versions = [host.check_output("pveversion").split("/")[1] for host in everybody]
+def test_all_nodes_run_the_same_major_release(all_hosts: tuple[Host, ...]) -> None:
+    versions = [host.check_output("pveversion").split("/")[1] for host in all_hosts]
     assert len({version.split(".")[0] for version in versions}) == 1, versions
 
 
 @pytest.mark.parametrize("port", [22, 8006])
-def test_other_nodes_accept_connections_on_tcp_port(host: Host, others: dict[str, str], port: int) -> None:
+def test_other_nodes_accept_connections_on_tcp_port(host: Host, other_nodes: dict[str, str], port: int) -> None:
     refused = [
         name
-        for name, address in others.items()
+        for name, address in other_nodes.items()
         if host.run("timeout 3 bash -c %s", f"exec 3<>/dev/tcp/{address}/{port}").failed
     ]
     assert refused == []
 
 
-def test_full_size_packets_reach_other_nodes_with_low_latency(host: Host, ways: set[tuple[str, str]]) -> None:
-    for name, address in sorted(ways):
+def test_full_size_packets_reach_other_nodes_with_low_latency(host: Host, peer_addresses: set[tuple[str, str]]) -> None:
+    for name, address in sorted(peer_addresses):
         device = re.search(r"dev (\S+)", host.check_output("ip -o route get %s", address))
         assert device, name
         size = int(host.check_output("cat /sys/class/net/%s/mtu", device[1])) - (48 if ":" in address else 28)

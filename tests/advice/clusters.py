@@ -10,7 +10,7 @@ from tests.advice import guests, replication, services
 from tests.advice.ha_daemons import ha_manager
 from tests.advice.memory_backend import MemoryBackend
 from tests.advice.model import QDEVICE, Disk, Model
-from tests.support.device import Device
+from tests.support.qdevice_model import QDeviceModel
 
 
 class Layout(Enum):
@@ -39,7 +39,7 @@ class Cluster(MemoryBackend):
         super().__init__(folder, Model({Layout.THREE_NODES: 3, Layout.STANDALONE: 1}.get(layout, 2)))
         self.may_lose_writes: set[int] = set()
         model, last = self.model, "pve03" if layout is Layout.THREE_NODES else "pve01"
-        model.device = Device() if layout is Layout.QDEVICE else None
+        model.device = QDeviceModel() if layout is Layout.QDEVICE else None
         model.conf = model._conf(3) if model.nodelist else ""
         for host in model.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = model.conf

@@ -100,7 +100,7 @@ class HaDaemons:
     def publish(self) -> None:
         """Update the ages of the status files, and the nodes whose watchdog is armed."""
         ages = {name: self.model.now - at for name, at in self.written_at.items()}
-        self.model.ha.manager_age, self.model.ha.agent_ages = ages.pop(_MANAGER_LOCK, 0), ages
+        self.model.ha.manager_age, self.model.ha.lrm_ages = ages.pop(_MANAGER_LOCK, 0), ages
         self.model.armed = {name for name, _ in self.watchdogs}
 
     def expired_watchdogs(self) -> set[str]:

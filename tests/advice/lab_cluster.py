@@ -15,8 +15,8 @@ from lab.spec import LabSpec
 from tests.advice.follower import Scenario, follow_advice
 from tests.advice.lab_backend import LabBackend, running_nodes
 from tests.support.disk_markers import Markers, assert_markers, write_markers
-from tests.support.labs import shared
-from tests.support.waiting import last_of, wait_for_script
+from tests.support.labs import shared_lab
+from tests.support.waiting import poll_until, wait_for_script
 from tests.system.conftest import FIRST_BLOCK, SETTLE_SECONDS, Operator
 
 TEMPLATE = "local:vztmpl/debian.tar.zst"
@@ -64,7 +64,7 @@ class LabCluster:
     def record_healthy_state(self) -> None:
         """Mark the disks, note the running guests, and check that the status is OK."""
         self.markers, self.expected_guests = write_markers(self.lab), self._running_guests()
-        status = last_of(self.operator.status, lambda ran: ran.exit == 0, SETTLE_SECONDS)
+        status = poll_until(self.operator.status, lambda ran: ran.exit == 0, SETTLE_SECONDS)
         assert status.exit == 0, status.findings
 
     def shell(self, node: str, script: str, stdin: str = "") -> str:
@@ -95,11 +95,11 @@ class LabCluster:
         placeholders: Mapping[str, str] | None = None,
     ) -> None:
         """Follow the advice, and print the transcript. Scenario and LabBackend describe the arguments."""
-        status = last_of(lambda: self.operator.fab("cluster.status"), lambda ran: ran.exit != 0, 20.0)
+        status = poll_until(lambda: self.operator.fab("cluster.status"), lambda ran: ran.exit != 0, 20.0)
         print(status.out)
         assert status.exit != 0, "the status does not report the fault"
         scenario = Scenario(
-            guest_problems=lambda: last_of(self._guest_problems, lambda problems: not problems, 20.0),
+            guest_problems=lambda: poll_until(self._guest_problems, lambda problems: not problems, 20.0),
             manual_actions=manual_actions or {},
             conditions=conditions,
             accepted_risks=accepted_risks,
@@ -134,7 +134,7 @@ class Labs:
 
     def healthy(self, layout: Layout) -> LabCluster:
         """Return the lab of the previous test if it has this *layout* and may be reused, or else start one."""
-        return LabCluster(shared(f"advice-{layout}", lambda: _start(layout, self.directories.mktemp("lab"))))
+        return LabCluster(shared_lab(f"advice-{layout}", lambda: _start(layout, self.directories.mktemp("lab"))))
 
 
 def _start(layout: Layout, directory: Path) -> Lab:

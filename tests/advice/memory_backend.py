@@ -32,7 +32,7 @@ from tests.advice.model import QNETD_HOST, Model
 from tests.advice.node_shell import ShellStage
 from tests.advice.programs import UnknownCommand, run_program
 from tests.support.staged_fleet import StageEnvironment
-from tests.support.world import _Scripted
+from tests.support.world import WorldConnection
 
 _MIN_PAUSE = 3.0
 """A poll costs real time, so a run polls less often than it would."""
@@ -54,7 +54,7 @@ class MemoryBackend:
 
     def wait(self, seconds: float) -> None:
         """Let time pass."""
-        self.stage.pass_time(seconds)
+        self.stage.advance_time(seconds)
 
     def pvefleet(self, arguments: Sequence[str]) -> Reply:
         """Run a pvefleet command in this process."""
@@ -159,7 +159,7 @@ class _Environment(StageEnvironment):
     counter: Iterator[int]
 
     def pause(self, seconds: float) -> None:
-        self.stage.pass_time(max(seconds, _MIN_PAUSE))
+        self.stage.advance_time(max(seconds, _MIN_PAUSE))
 
     def timestamp(self) -> str:
         return datetime.fromtimestamp(self.clock(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -178,7 +178,7 @@ class _Node:
         if reason := self.stage.world[self.name].unreachable:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=reason, tried=(self.via,))
         if b"\nnames='" in stdin:
-            return _Scripted(self.stage.world, self.name).run(argv, timeout=timeout, stdin=stdin)
+            return WorldConnection(self.stage.world, self.name).run(argv, timeout=timeout, stdin=stdin)
         # Tasks end at once, so there is nothing to wait for. The journal is empty.
         if argv[0] in ("flock", "journalctl") or "pvefleet-ended" in argv:
             return CommandResult(0, b"", b"")

@@ -18,9 +18,9 @@ from tests.advice import guests
 from tests.advice.model import Model
 from tests.advice.programs import PROGRAMS, run_program
 from tests.advice.simulation import Simulation
-from tests.support.queued import python3
 from tests.support.stage import Stage
-from tests.support.waiting import HANGS
+from tests.support.task_queue_shim import python3_shim
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _FORWARDED = (*(PROGRAMS.keys() - {"cp"}), "ssh", "pvesh", "pvesm", "pvenode", "zpool", "apt-get", "nft")
@@ -50,7 +50,7 @@ class ShellStage(Stage):
         """Write the shims, and the directories of each node."""
         Stage.__post_init__(self)
         self.simulation = Simulation(self.model)
-        shims = {"forward": _FORWARD.format(root=self.root), "python3": python3(), "systemd-run": _SYSTEMD_RUN}
+        shims = {"forward": _FORWARD.format(root=self.root), "python3": python3_shim(), "systemd-run": _SYSTEMD_RUN}
         for name, text in (shims | dict.fromkeys(("sleep", "journalctl"), "#!/bin/sh\n")).items():
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
@@ -77,7 +77,7 @@ class ShellStage(Stage):
         """The directory that stands for /etc/pve."""
         return self.root / "pve"
 
-    def pass_time(self, seconds: float) -> None:
+    def advance_time(self, seconds: float) -> None:
         """Advance the model."""
         self.simulation.advance(seconds)
         self.now = self.model.now
@@ -101,7 +101,7 @@ class ShellStage(Stage):
             finally:
                 requests.write(b"\n")
                 server.join()
-        self.pass_time(0)
+        self.advance_time(0)
         return result
 
     def _serve(self, name: str) -> None:
@@ -159,7 +159,7 @@ class ShellStage(Stage):
             argv = ["/bin/sh", "-c", shell.replace("/var/lib/pvefleet", str(folder))]
             environment = {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
             return subprocess.run(
-                argv, capture_output=True, env=environment, timeout=HANGS, check=False
+                argv, capture_output=True, env=environment, timeout=HANG_TIMEOUT_SECONDS, check=False
             ).stdout.decode()
 
         self._leases[name] = (self.now, read(held_run.SOURCES[0].shell))

@@ -12,7 +12,7 @@ from tests.advice.clusters import Cluster, Layout
 from tests.advice.follower import follow_advice
 from tests.advice.injection import Fault, inject, repair
 from tests.advice.programs import UnknownCommand
-from tests.support.swept import moments
+from tests.support.sweep_sampling import moments
 
 # The faults of guests come first, because they are injected with commands that need a healthy cluster.
 FAULTS = [

@@ -6,7 +6,7 @@ import pytest
 
 from lab.spec import QNETD
 from tests.advice.lab_cluster import STANDALONE, THREE_NODES, WITH_HA, WITH_QDEVICE, Labs
-from tests.support.labs import replace_later
+from tests.support.labs import mark_lab_for_replacement
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -83,7 +83,7 @@ def test_a_half_deleted_snapshot_is_removed_after_a_storage_error(labs: Labs) ->
 def test_a_vm_runs_again_after_its_node_has_died_during_a_migration(labs: Labs) -> None:
     """https://github.com/yuhongwei380/Promox-docs/issues/23"""
     cluster = labs.healthy(THREE_NODES)
-    replace_later()
+    mark_lab_for_replacement()
     cluster.write("pve01", "/etc/pvelab/durations.json", '{"zfs-send": 60}')
     cluster.shell("pve01", "systemd-run --collect qm migrate 103 pve02 --online --with-local-disks")
     cluster.wait_for("pve01", "qm config 103 | grep 'lock: migrate' && pgrep -f 'zfs.*[s]end'")
@@ -97,7 +97,7 @@ def test_a_vm_runs_again_after_its_node_has_died_during_a_migration(labs: Labs) 
 def test_a_full_pool_gets_room_when_a_second_replica_is_removed(labs: Labs) -> None:
     """https://github.com/osm-fr/infrastructure/issues/652"""
     cluster = labs.healthy(THREE_NODES)
-    replace_later()
+    mark_lab_for_replacement()
     cluster.shell("pve02", REPLICATED_VM)
     cluster.record_healthy_state()
     cluster.shell("pve03", LARGE_VM)
@@ -134,7 +134,7 @@ def test_a_container_starts_after_its_hookscript_has_failed_at_boot(labs: Labs) 
 def test_all_nodes_leave_maintenance_mode_after_a_failed_rolling_update(labs: Labs) -> None:
     """https://github.com/PegaProx/project-pegaprox/issues/141"""
     cluster = labs.healthy(WITH_HA)
-    replace_later()
+    mark_lab_for_replacement()
     for node in cluster.lab.names:
         cluster.shell(node, f"ha-manager crm-command node-maintenance enable {node}")
         cluster.wait_for(node, f"ha-manager status | grep 'lrm {node} (maintenance mode'")
@@ -147,7 +147,7 @@ def test_all_nodes_leave_maintenance_mode_after_a_failed_rolling_update(labs: La
 def test_the_qdevice_votes_again_after_qnetd_has_lost_its_certificate_database(labs: Labs) -> None:
     """https://github.com/bcleonard/proxmox-qdevice/issues/28, but with a QDevice that was already in use."""
     cluster = labs.healthy(WITH_QDEVICE)
-    replace_later()
+    mark_lab_for_replacement()
     cluster.shell(QNETD, "rm -r /etc/corosync/qnetd/nssdb; systemctl restart corosync-qnetd; true")
     cluster.wait_for("pve01", "corosync-qdevice-tool -s | grep 'State:.*Connect failed'")
 
@@ -174,7 +174,7 @@ def test_guests_start_after_their_pool_was_unavailable_at_boot(labs: Labs) -> No
 def test_pmxcfs_starts_after_a_restore_has_filled_its_mount_point(labs: Labs) -> None:
     """https://github.com/DerDanilo/proxmox-stuff/issues/5. The cause is inferred from the restore script."""
     cluster = labs.healthy(STANDALONE)
-    replace_later()
+    mark_lab_for_replacement()
     cluster.write("pve01", "/root/libfuse2", REFUSE_USED_MOUNT_POINT, "755")
     cluster.write("pve01", f"{UNITS}/pve-cluster.service.d/libfuse2.conf", run_before_start("/root/libfuse2"))
     cluster.shell("pve01", RESTORE_ETC)

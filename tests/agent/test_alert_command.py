@@ -16,7 +16,7 @@ from pvefleet.agent.report import AgentReport
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
 from tests.support.alert_receiver import Receiver, local_receiver
-from tests.support.fleets import Wired, fleet_of
+from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
@@ -50,7 +50,7 @@ class Cluster:
 
 
 @dataclass(kw_only=True)
-class NodeWithAlertState(Wired):
+class NodeWithAlertState(NetworkedNode):
     cluster: Cluster
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.agent.schedule import if_due_script
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked
 
@@ -34,7 +34,7 @@ def run_timer_script(root: Path, program: str = "") -> list[str]:
     (root / "lib/pvefleet/agent").mkdir(parents=True, exist_ok=True)
     text = if_due_script("pvefleet", "keys").replace("/var/lib", f"{root}/lib").replace("/etc", str(root))
     argv = ["/bin/sh", "-c", text.replace(RUNTIME_DIRECTORY, f"{root}/run")]
-    subprocess.run(argv, check=False, timeout=HANGS, env={"PATH": f"{root}/bin:/usr/bin:/bin"})
+    subprocess.run(argv, check=False, timeout=HANG_TIMEOUT_SECONDS, env={"PATH": f"{root}/bin:/usr/bin:/bin"})
     return (root / "calls").read_text().splitlines()
 
 

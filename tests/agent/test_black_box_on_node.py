@@ -16,7 +16,7 @@ from pvefleet.agent import black_box_on_node
 from pvefleet.agent.black_box_on_node import MAX_BYTES, keep
 from pvefleet.agent.installation import IF_DUE, PROGRAM
 from pvefleet.facts.black_box import FOLDER
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 @pytest.fixture
@@ -127,6 +127,6 @@ def test_recording_is_due_in_turn_after_five_minutes_or_a_membership_change(
     for directory in (FOLDER, "/var/lib/corosync", "/etc"):
         text = text.replace(directory, str(box))
 
-    subprocess.run(["/bin/sh", "-c", text], check=True, timeout=HANGS)
+    subprocess.run(["/bin/sh", "-c", text], check=True, timeout=HANG_TIMEOUT_SECONDS)
 
     assert (box / "node.record").exists() is due

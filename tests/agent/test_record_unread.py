@@ -11,14 +11,14 @@ from pvefleet.agent.record_command import record_black_boxes
 from pvefleet.agent.report import AgentState
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
-from tests.support.fleets import Wired, fleet_of
+from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW, World
 
 TIMEOUT = (124, "", "")
 
 
-class NodeWithBlackBox(Wired):
+class NodeWithBlackBox(NetworkedNode):
     """A node that accepts a black box, and knows nothing about its peers."""
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:

@@ -18,9 +18,9 @@ from pvefleet.facts.black_box import LastSeen
 from pvefleet.guests.list_command import list_guests
 from pvefleet.replication.status_command import replication_status
 from pvefleet.status.command import cluster_status
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.forked import Ran, pvefleet
+from tests.support.forked import ProcessResult, pvefleet
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
@@ -54,7 +54,7 @@ def kill_pve02(world: ReplicationWorld, last_seen_on_pve01: str, last_seen_on_pv
 
 def agent_messages(world: ReplicationWorld) -> list[str]:
     found = [finding for finding in cluster_status(fleet_of(world)).findings if finding.code.startswith("AGT")]
-    assert [objection(finding) for finding in found] == [""] * len(found)
+    assert [fix_problem(finding) for finding in found] == [""] * len(found)
     return [finding.message for finding in found]
 
 
@@ -124,7 +124,7 @@ def test_black_box_writing_order_starts_with_the_node_after_the_last_writer(writ
     assert turns == {name: position for position, name in enumerate(next_ones.split())}
 
 
-Command = Callable[..., Ran]
+Command = Callable[..., ProcessResult]
 
 
 @pytest.fixture(scope="module")

@@ -14,19 +14,19 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.fleet import Fleet
-from tests.support.stage import Stage, restarts
-from tests.support.staged_fleet import fleet_on
+from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.staged_fleet import fleet_for_stage
 from tests.support.world import World
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return Stage(tmp_path / "stage", World(3), restarts)
+    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
 
 
 @pytest.fixture
 def fleet(stage: Stage, tmp_path: Path) -> Fleet:
-    return fleet_on(stage, tmp_path / "state")
+    return fleet_for_stage(stage, tmp_path / "state")
 
 
 @pytest.mark.parametrize(

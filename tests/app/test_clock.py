@@ -11,8 +11,8 @@ from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.environment import Environment
-from tests.support.stage import Stage, restarts
-from tests.support.staged_fleet import fleet_on
+from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.staged_fleet import fleet_for_stage
 from tests.support.world import World
 
 
@@ -22,9 +22,9 @@ def test_rolling_corosync_restart_completes_although_the_wall_clock_jumps(tmp_pa
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         # The clock jumps while the run waits for the restart.
         stage.call_later(1.0, lambda: object.__setattr__(fleet.environment, "set_by", jump))
-        restarts(stage, name, argv)
+        apply_corosync_restart(stage, name, argv)
 
-    fleet = fleet_on(Stage(tmp_path / "stage", World(3), effects), tmp_path / "state")
+    fleet = fleet_for_stage(Stage(tmp_path / "stage", World(3), effects), tmp_path / "state")
 
     report = run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 

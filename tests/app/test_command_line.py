@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 HOSTS = """\
@@ -134,7 +134,7 @@ def test_sigint_before_the_task_starts_exits_silently_with_130(tmp_path: Path, p
         assert process.poll() is None
     process.send_signal(signal.SIGINT)
 
-    _, stderr = process.communicate(timeout=HANGS)
+    _, stderr = process.communicate(timeout=HANG_TIMEOUT_SECONDS)
     os.close(writer)
     assert (process.returncode, stderr) == (130, b"")
 

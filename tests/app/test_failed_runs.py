@@ -14,11 +14,11 @@ from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.manage_resources import SetGuests
 from tests.released.changes import CHANGES
-from tests.support.ha_stage import HaCluster, asked
-from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
-from tests.support.scenarios.ha_manage_guests import staged
+from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.scenarios.ha_failed_start import guest_fails_to_start
+from tests.support.scenarios.ha_manage_guests import make_ha_guests_stage
 from tests.support.stage import Stage
-from tests.support.staged_fleet import fleet_on
+from tests.support.staged_fleet import fleet_for_stage
 
 YES = ChangeOptions(yes=True)
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
@@ -26,7 +26,7 @@ SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
 
 def make_failed_run(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fleet, str]:
     """Run a procedure while native commands have no effect, and return the fleet and the ID of the closed run."""
-    fleet = fleet_on(stage, stage.root / "state")
+    fleet = fleet_for_stage(stage, stage.root / "state")
     effects, stage.effects = stage.effects, lambda *_: None
     report = run_change(fleet, procedure, options)
     stage.effects = effects
@@ -50,13 +50,13 @@ def test_resume_with_the_id_of_a_failed_run_plans_and_applies_the_change_again(t
 
 @pytest.mark.slow
 def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     fleet, _ = make_failed_run(stage, SET_RESTARTS)
 
     report = resume_run(fleet, "", YES)
 
     assert isinstance(report, RunNoteReport)
-    assert (report.what, asked(stage)) == ("no run is open", [])
+    assert (report.what, ha_manager_commands(stage)) == ("no run is open", [])
 
 
 @pytest.mark.slow
@@ -64,21 +64,21 @@ def test_resume_of_a_failed_run_asks_for_the_confirmation_text_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(SetGuests, "confirmation_text", lambda _self, _premise: "vm:102")
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     fleet, failed = make_failed_run(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
 
     with pytest.raises(Refused, match="cannot ask for the confirmation text"):
         resume_run(fleet, failed, YES)
-    assert asked(stage) == []
+    assert ha_manager_commands(stage) == []
 
     assert resume_run(fleet, failed, ChangeOptions(confirm="vm:102")).exit_code is ExitCode.OK
-    assert asked(stage) == ["ha-manager set vm:102 --state started --max_restart=3"]
+    assert ha_manager_commands(stage) == ["ha-manager set vm:102 --state started --max_restart=3"]
 
 
 def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
     assert isinstance(stage.world, HaCluster)
-    fleet = fleet_on(stage, stage.root / "state")
+    fleet = fleet_for_stage(stage, stage.root / "state")
     failed = run_change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
     assert isinstance(failed, RunReport)
 
@@ -88,8 +88,8 @@ def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_pa
 
 @pytest.mark.slow
 def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
-    fleet = fleet_on(stage, stage.root / "state")
+    stage = make_ha_guests_stage(tmp_path)
+    fleet = fleet_for_stage(stage, stage.root / "state")
     guests = stage.world["pve03"].vms
     stage.call_later(10.0, lambda: guests.update({102: "stopped"}))
     failed = run_change(fleet, SetGuests("102", state="ignored"), YES)
@@ -101,12 +101,12 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
         resume_run(fleet, failed.id, YES)
     guests[102] = "running"
 
-    assert (resume_run(fleet, failed.id, YES).exit_code, asked(stage)) == (ExitCode.OK, [])
+    assert (resume_run(fleet, failed.id, YES).exit_code, ha_manager_commands(stage)) == (ExitCode.OK, [])
 
 
 @pytest.mark.slow
 def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     fleet, failed = make_failed_run(stage, SET_RESTARTS)
     stage.world.ha_manager("set", "vm:102", "--max_restart=3")
@@ -120,7 +120,7 @@ def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     fleet, failed = make_failed_run(stage, SET_RESTARTS)
     later = run_change(fleet, SetGuests("102", options=(("max_restart", "5"),)), YES)
     assert isinstance(later, RunReport)
@@ -131,6 +131,6 @@ def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_clean_of_a_failed_run_that_closed_itself_succeeds(tmp_path: Path) -> None:
-    fleet, failed = make_failed_run(staged(tmp_path), SET_RESTARTS)
+    fleet, failed = make_failed_run(make_ha_guests_stage(tmp_path), SET_RESTARTS)
 
     assert clean_run(fleet, failed, YES).exit_code is ExitCode.OK

@@ -15,8 +15,8 @@ from pvefleet.app.task_list import SUBJECTS, task_list, tasks_by_group
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.release import VERSION
 from tests.support.forked import pvefleet, run
-from tests.support.presented import present
-from tests.support.waiting import HANGS
+from tests.support.report_output import present
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 TASKS_WITH_ARGUMENTS = [name for name in ns.task_names if ns[name].positional]
@@ -24,7 +24,7 @@ TASKS_WITH_ARGUMENTS = [name for name in ns.task_names if ns[name].positional]
 
 def help_output(*argv: str) -> str:
     result = subprocess.run(
-        [sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False
+        [sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
     )
     assert (result.returncode, result.stderr) == (0, "")
     return result.stdout

@@ -20,12 +20,12 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.runbooks.run_command import run_runbook
 from tests.support.drain_stage import DrainWorld
-from tests.support.runbooks import FRONT
-from tests.support.stage import Stage, restarts
-from tests.support.staged_fleet import fleet_on
+from tests.support.runbooks import FRONT_MATTER
+from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.staged_fleet import fleet_for_stage
 from tests.support.world import World
 
-RUNBOOK = FRONT.format("") + (
+RUNBOOK = FRONT_MATTER.format("") + (
     "## Check the cable\n- human: Check the cable.\n\n"
     "## Reload\n- ask: Reload now?\n```console\npve01# systemctl reload pveproxy\n```\n"
 )
@@ -37,8 +37,8 @@ def options_of(command: str) -> ChangeOptions:
 
 
 def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage(tmp_path / "stage", World(2), restarts)
-    fleet, command = fleet_on(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"
+    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    fleet, command = fleet_for_stage(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"
 
     for missing_option in ("--accept RST-W-0002=REASON", "--yes"):
         monkeypatch.setattr(sys, "argv", shlex.split(command))
@@ -56,8 +56,8 @@ def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, mo
 def test_pasting_each_suggested_resume_command_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
     file = tmp_path / "reload.md"
     file.write_text(RUNBOOK)
-    stage = Stage(tmp_path / "stage", DrainWorld(), restarts)
-    fleet, commands = fleet_on(stage, tmp_path / "state"), ChildCommands(ns)
+    stage = Stage(tmp_path / "stage", DrainWorld(), apply_corosync_restart)
+    fleet, commands = fleet_for_stage(stage, tmp_path / "state"), ChildCommands(ns)
 
     report = run_runbook(fleet, commands, str(file), settings=(), language="en", options=ChangeOptions(yes=True))
     for _ in range(2):

@@ -12,10 +12,16 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.unattended_change import change_unattended
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.errors import ExitCode
-from tests.support.scenarios.apply_snapshots import APPLY, DONE, OLD, left, world
-from tests.support.snapshot_stage import SnapshotStage, staged
+from tests.support.scenarios.apply_snapshots import (
+    APPLY,
+    EXPECTED_SNAPSHOTS,
+    OLD_SNAPSHOTS,
+    snapshots_by_guest,
+    world_with_daily_snapshots,
+)
+from tests.support.snapshot_stage import SnapshotStage, make_snapshot_stage
 from tests.support.stage import Killed
-from tests.support.staged_fleet import fleet_on
+from tests.support.staged_fleet import fleet_for_stage
 
 
 def full(stage: SnapshotStage) -> None:
@@ -50,28 +56,28 @@ def unlisted(stage: SnapshotStage) -> None:
 def test_unattended_snapshots_are_taken_on_healthy_nodes_when_one_node_is_faulty(
     tmp_path: Path, inject_fault: Callable[[SnapshotStage], None]
 ) -> None:
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
     inject_fault(stage)
 
-    report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    report = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
     assert isinstance(report, RunReport)
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
-    assert left(stage) == DONE | {101: OLD}
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {101: OLD_SNAPSHOTS}
     assert [step.id for step in report.steps if step.phase == "refused"] == ["create/101"]
 
 
 @pytest.mark.slow
 def test_node_that_failed_during_an_unattended_run_does_not_block_the_next_run(tmp_path: Path) -> None:
     """The node missed the end of the first run, so it still holds that run's lease when it returns."""
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
     stage.call_later(1.0, lambda: stage.world.kill("pve02"))
-    first = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    first = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
     assert any("is still held on pve02" in note for note in first.notes), first
 
     stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
-    second = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+    second = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
     assert isinstance(second, RunReport)
     assert [step.id for step in second.steps if step.phase != "done"] == []
@@ -84,18 +90,18 @@ def test_unattended_run_closes_a_killed_earlier_run_although_one_node_is_offline
     def raise_killed(_seconds: float) -> NoReturn:
         raise Killed
 
-    stage = staged(tmp_path / "stage", world())
-    fleet = fleet_on(stage, tmp_path / "state")
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
+    fleet = fleet_for_stage(stage, tmp_path / "state")
     object.__setattr__(fleet.environment, "pause", raise_killed)
     with pytest.raises(Killed):
         change_unattended(fleet, APPLY, ChangeOptions(unattended=True))
-    stage.pass_time(60.0)
+    stage.advance_time(60.0)
     stage.world.kill("pve02")
 
     for is_online in (False, True):
         if is_online:
             stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
-        report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
+        report = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
         assert isinstance(report, RunReport)
         assert {step.id for step in report.steps if step.phase == "refused"} == (set() if is_online else {"create/101"})

@@ -11,13 +11,19 @@ import pytest
 
 from tests.support.other_systems import MACOS, WINDOWS
 from tests.support.package import ROOT
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 def run_python(system: Mapping[str, str], home: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     variables = {"PATH": "/usr/bin:/bin", "HOME": str(home), **system}
     return subprocess.run(
-        [sys.executable, *argv], cwd=ROOT, env=variables, capture_output=True, text=True, timeout=HANGS, check=False
+        [sys.executable, *argv],
+        cwd=ROOT,
+        env=variables,
+        capture_output=True,
+        text=True,
+        timeout=HANG_TIMEOUT_SECONDS,
+        check=False,
     )
 
 

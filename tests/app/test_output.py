@@ -21,7 +21,7 @@ from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output
 from tests.support.replication_world import ReplicationWorld
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -38,7 +38,7 @@ def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 def run_pvefleet(*argv: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pvefleet", *argv]
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
 
 
 @pytest.mark.slow

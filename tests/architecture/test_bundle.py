@@ -16,7 +16,7 @@ from parsers import guest_conf
 from pvefleet.agent import single_file
 from pvefleet.core.errors import UsageError
 from tests.support.package import ROOT
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -29,7 +29,7 @@ def build_bundle(directory: Path, **variables: str) -> Path:
     """Build the bundle in *directory*, as ``make bundle`` does."""
     file = directory / "pvefleet.pyz"
     argv = [sys.executable, ROOT / "setup/bundle.py", file]
-    subprocess.run(argv, cwd=directory, env=os.environ | variables, timeout=HANGS, check=True)
+    subprocess.run(argv, cwd=directory, env=os.environ | variables, timeout=HANG_TIMEOUT_SECONDS, check=True)
     return file
 
 
@@ -46,7 +46,14 @@ def run_bundle(
     argv = [python, "-I", "-S", *(("-c", code) if code else (str(file),)), *arguments]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(file.parent), "COLUMNS": "100"}
     result = subprocess.run(
-        argv, input=stdin, cwd=file.parent, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+        argv,
+        input=stdin,
+        cwd=file.parent,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=HANG_TIMEOUT_SECONDS,
+        check=False,
     )
     return result.returncode, result.stdout, result.stderr
 
@@ -92,7 +99,7 @@ def test_bundle_has_the_same_output_and_exit_code_as_fab_in_a_checkout(bundle: P
     fab = [Path(sys.executable).with_name("fab"), *typed]
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(bundle.parent), "COLUMNS": "100"}
     fab_result = subprocess.run(
-        fab, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+        fab, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
     )
 
     code, out, err = run_bundle(bundle, *typed)

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.fleet.conftest import Site
-from tests.support.package import ROOT, empty_environment, pip, site_packages, wheel
-from tests.support.waiting import HANGS
+from tests.support.package import ROOT, build_wheel, create_empty_environment, pip, site_packages
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow
 
@@ -27,13 +27,13 @@ COMMON_MODULE_NAMES = ("fabfile", "lab", "parsers", "tasks", "tests")
 
 @pytest.fixture(scope="module")
 def wheel_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return wheel(tmp_path_factory.mktemp("wheel"))
+    return build_wheel(tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(scope="module")
 def python(wheel_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the interpreter of a new virtual environment in which the wheel is installed without its dependencies."""
-    python = empty_environment(tmp_path_factory.mktemp("environment"))
+    python = create_empty_environment(tmp_path_factory.mktemp("environment"))
     pip("--python", python, "install", "--no-index", "--no-deps", wheel_file)
     return python
 
@@ -60,7 +60,13 @@ def run_command(tool: Path, *argv: str, cwd: Path, home: Path, **variables: str)
     """Run a command; return its exit code, standard output and error."""
     environment = {"PATH": f"{tool.parent}:/usr/bin:/bin", "HOME": str(home), "COLUMNS": "100", **variables}
     result = subprocess.run(
-        [tool, *argv], cwd=cwd, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+        [tool, *argv],
+        cwd=cwd,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=HANG_TIMEOUT_SECONDS,
+        check=False,
     )
     return result.returncode, result.stdout, result.stderr
 
@@ -186,17 +192,17 @@ def test_wheel_built_from_the_sdist_has_the_same_files_as_one_from_the_checkout(
     wheel_file: Path, tmp_path: Path
 ) -> None:
     argv = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path)]
-    subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=HANGS, check=True)
+    subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=True)
     (source,) = tmp_path.glob("*.tar.gz")
 
-    with zipfile.ZipFile(wheel_file) as ours, zipfile.ZipFile(wheel(tmp_path, source=source)) as again:
+    with zipfile.ZipFile(wheel_file) as ours, zipfile.ZipFile(build_wheel(tmp_path, source=source)) as again:
         assert {member.filename: member.CRC for member in again.infolist()} == {
             member.filename: member.CRC for member in ours.infolist()
         }
 
 
 def test_an_editable_installation_runs_the_checkout(tmp_path: Path) -> None:
-    python = empty_environment(tmp_path / "environment")
+    python = create_empty_environment(tmp_path / "environment")
     (site_packages(python) / "libraries.pth").write_text(f"{site_packages(Path(sys.executable))}\n")
     pip("--python", python, "install", "--no-index", "--no-deps", "--no-build-isolation", "--editable", ROOT)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.runner.lab_readiness import why_no_lab
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
 
@@ -45,7 +45,7 @@ def run_pytest(directory: Path, source: str, *options: str, **environment: str) 
         env=inherited | {"PYTHONPATH": str(ROOT)} | environment,
         capture_output=True,
         text=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
         check=False,
     )
 

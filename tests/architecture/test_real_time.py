@@ -11,7 +11,7 @@ from pvefleet.core.errors import TimedOut
 from pvefleet.evidence.watch import BackgroundQuery
 from pvefleet.facts.sources import Source
 from pvefleet.fleet.local import LocalNode
-from tests.support import sources
+from tests.support import local_sources
 from tests.support.fleets import fleet_of
 from tests.support.waiting import wait_until
 from tests.support.world import World
@@ -22,7 +22,7 @@ def test_timeout_command_does_not_expire_in_tests_without_the_clocked_marker() -
 
 
 def test_fact_source_that_sets_path_does_not_time_out_without_the_clocked_marker() -> None:
-    assert sources.run(Source("slow", "sleep 0.1", 0.01)).by_name["slow"].exit == 0
+    assert local_sources.run_sources(Source("slow", "sleep 0.1", 0.01)).by_name["slow"].exit == 0
 
 
 def test_local_command_does_not_time_out_without_the_clocked_marker() -> None:
@@ -46,6 +46,6 @@ def test_background_liveness_probe_fails_a_test_without_the_clocked_marker() -> 
 
 @pytest.mark.clocked
 def test_timeouts_expire_in_tests_with_the_clocked_marker() -> None:
-    assert sources.run(Source("slow", "sleep 60", 0.1)).by_name["slow"].timed_out
+    assert local_sources.run_sources(Source("slow", "sleep 60", 0.1)).by_name["slow"].timed_out
     with pytest.raises(TimedOut):
         LocalNode("pve01").run(("sleep", "60"), timeout=0.01)

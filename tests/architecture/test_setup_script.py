@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
 NOBODY = 65534
@@ -81,7 +81,9 @@ esac""",
             for path in (self.directory, *self.directory.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
         env = {"PATH": str(self.directory / "bin"), "TMPDIR": str(self.directory), **variables}
-        return subprocess.run(argv, cwd=self.tree, env=env, capture_output=True, text=True, timeout=HANGS, check=False)
+        return subprocess.run(
+            argv, cwd=self.tree, env=env, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+        )
 
     @property
     def log(self) -> list[str]:
@@ -258,6 +260,6 @@ def test_venv_check_of_the_setup_script_accepts_the_current_interpreter() -> Non
     script = (ROOT / "setup/setup.sh").read_text()
     expression = script.split("can_make_venvs='")[1].split("'")[0]
     checked = subprocess.run(
-        [sys.executable, "-c", f"import importlib.util; assert {expression}"], timeout=HANGS, check=False
+        [sys.executable, "-c", f"import importlib.util; assert {expression}"], timeout=HANG_TIMEOUT_SECONDS, check=False
     )
     assert checked.returncode == 0

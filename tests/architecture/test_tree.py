@@ -13,7 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
@@ -28,7 +28,7 @@ def project_files() -> list[Path]:
         cwd=ROOT,
         capture_output=True,
         text=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
         check=False,
     )
     if listing.returncode == 0:

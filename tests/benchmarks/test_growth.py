@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.firewall_workload import WORKSTATION, firewall_check
 from benchmarks.growth import WORKLOADS
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 
 @pytest.mark.slow

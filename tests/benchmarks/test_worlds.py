@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import worlds
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 FAB = Path(sys.executable).with_name("fab")
 
@@ -31,6 +31,6 @@ def test_small_version_of_each_benchmark_recording_can_be_replayed(
     record(tmp_path / "recording")
 
     command = [str(FAB), task, "--json", "--replay", str(tmp_path / "recording")]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=HANGS, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
 
     assert result.returncode in (0, 4, 5), result.stderr

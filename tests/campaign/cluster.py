@@ -16,7 +16,7 @@ from lab.pve.replication import pvesr
 from lab.scenes import shell
 from tests.campaign.history import HOME, Guest
 from tests.campaign.ledger import VOLUME, Record
-from tests.support.labs import end
+from tests.support.labs import stop_shared_labs
 from tests.support.waiting import wait_for_script, wait_until
 
 _TEMPLATE = "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"
@@ -44,7 +44,7 @@ def log(text: str) -> None:
 @contextmanager
 def new_cluster(directory: Path, *, zfs: bool, ha: bool) -> Iterator[Cluster]:
     """Start a lab without guests. Without HA, Proxmox VE's timeouts can be shorter."""
-    end()
+    stop_shared_labs()
     lab = Lab.up(directory, guests=0, block=free_block(201), scale=0.125 if ha else 0.08, zfs=zfs, tied=True)
     try:
         lab.hosts_toml.write_text(lab.hosts_toml.read_text().replace("connect_seconds = 4", "connect_seconds = 2"))

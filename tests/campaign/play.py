@@ -11,7 +11,7 @@ from tests.campaign import ledger
 from tests.campaign.cluster import RECEIVERS, Cluster, log
 from tests.campaign.history import HOME, PARTNER, THIRD, TOOL, History
 from tests.campaign.recovery import Recovery, selector
-from tests.support.changing import Changing
+from tests.support.fab_process import FabProcess
 from tests.support.waiting import wait_for_script
 
 _STREAM_SECONDS = 3.0
@@ -72,7 +72,7 @@ class Play:
         window = _KILL_WINDOWS.get(history.activity, 0.0)
         self.cluster.slow_down(_STREAM_SECONDS if window else 0)
         log(f"pvefleet {' '.join(argv)}, to be interrupted")
-        change = Changing(self.lab.hosts_toml, self.lab.hosts_toml.with_name("operator"), *argv)
+        change = FabProcess(self.lab.hosts_toml, self.lab.hosts_toml.with_name("operator"), *argv)
         try:
             for event in change.events():
                 assert event["kind"] == "RunEvent", event

@@ -13,7 +13,7 @@ from tests.campaign import ledger
 from tests.campaign.cluster import Cluster, log
 from tests.campaign.history import HOME, Guest
 from tests.campaign.ledger import Failover
-from tests.support.waiting import last_of, wait_for_script
+from tests.support.waiting import poll_until, wait_for_script
 from tests.system.conftest import Operator
 
 REFUSED = 3
@@ -46,7 +46,9 @@ class Recovery:
 
     def require(self, *argv: str) -> dict[str, Any]:
         """Run a command that must succeed."""
-        code, report = last_of(lambda: self.attempt(*argv), lambda ran: ran[0] != REFUSED, _RETRY_SECONDS, min_pause=2)
+        code, report = poll_until(
+            lambda: self.attempt(*argv), lambda ran: ran[0] != REFUSED, _RETRY_SECONDS, min_pause=2
+        )
         assert code == 0, f"{' '.join(argv)}: {_problems(report)}"
         return report
 

@@ -20,7 +20,7 @@ from tests.campaign.cluster import RECEIVERS, Cluster, log, new_cluster
 from tests.campaign.history import HOME, PARTNER, THIRD, Guest, History
 from tests.campaign.play import Play
 from tests.campaign.recovery import REFUSED, Recovery
-from tests.support.rehearsing import WAYS, Rehearsal
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal
 from tests.support.variants import Variant
 from tests.support.waiting import wait_for_script, wait_until
 
@@ -97,7 +97,7 @@ def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(clust
     assert shell(cluster.lab, THIRD, RECEIVERS), "without the setting, the import is still pending"
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", RECOVERY_METHODS)
 def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster, way: str) -> None:
     recovery = recovery_of(cluster, VM, replace(CT, ha=True))
 

@@ -10,7 +10,7 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.restore_lab import Site
+from tests.support.restore_lab import RestoreLab
 from tests.system.conftest import FIRST_BLOCK
 
 pytestmark = [pytest.mark.lab, pytest.mark.zfs, pytest.mark.timeout(900)]
@@ -32,19 +32,19 @@ LOSE_POOL = (
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(tmp_path: Path) -> Iterator[RestoreLab]:
     lab = Lab.up(tmp_path / "lab", block=free_block(FIRST_BLOCK), nodes=2, blank=True, zfs=True, tied=True)
     try:
-        yield Site(lab, tmp_path)
+        yield RestoreLab(lab, tmp_path)
     finally:
         lab.down()
 
 
-def in_storage_vm(site: Site, script: str) -> str:
+def in_storage_vm(site: RestoreLab, script: str) -> str:
     return scenes.shell(site.lab, HOST, 'storage-vm sh -ec "$1"', script, seconds=120)
 
 
-def test_a_pool_that_was_not_exported_is_imported_and_its_guest_is_released(site: Site) -> None:
+def test_a_pool_that_was_not_exported_is_imported_and_its_guest_is_released(site: RestoreLab) -> None:
     in_storage_vm(site, CREATE_POOL)
     site.sh(HOST, "mkdir -p /etc/network; cat >/etc/network/interfaces", INTERFACES)
     site.sh(HOST, "cat >>/etc/pve/storage.cfg", "\nzfspool: tank\n\tpool tank\n\tcontent images\n\tsparse 1\n")

@@ -15,8 +15,8 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import encode
 from pvefleet.facts.acme import PRODUCTION, STAGING
-from tests.support.certificate_stage import staged
-from tests.support.certificates import CUSTOM, shown
+from tests.support.certificate_stage import make_certificate_stage
+from tests.support.certificates import CUSTOM_CERTIFICATE, openssl_output
 from tests.support.world import World
 
 ACME = f"account staging {STAGING}\naccount default {PRODUCTION}\nplugin dns cloudflare\napi cf\n"
@@ -31,7 +31,11 @@ def make_world(settings: str = "", issuer: str = "") -> World:
         node.overrides["acme"] = (0, (settings if node.name == "pve01" else "") + ACME, "")
     if issuer:
         text = str(world.answer("pve01", "certificates")[1])
-        world["pve01"].overrides["certificates"] = (0, shown(CUSTOM, mark="CD", issuer=issuer, name=NAME) + text, "")
+        world["pve01"].overrides["certificates"] = (
+            0,
+            openssl_output(CUSTOM_CERTIFICATE, mark="CD", issuer=issuer, name=NAME) + text,
+            "",
+        )
     return world
 
 
@@ -112,7 +116,7 @@ def test_an_acme_plugin_journal_and_plan_refer_to_the_data_file_but_not_its_cont
 
 
 def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_path: Path) -> None:
-    stage, plugin = staged(tmp_path / "stage"), AddAcmePlugin(plugin="new", api="cf", data="cf.env")
+    stage, plugin = make_certificate_stage(tmp_path / "stage"), AddAcmePlugin(plugin="new", api="cf", data="cf.env")
     site = replace(stage.process("one", kill_at=None).run_context(), read_secret=lambda _name: b"CF_Token=hunter2")
 
     def files_with_secret() -> list[str]:
@@ -131,7 +135,7 @@ def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_p
 @pytest.mark.parametrize("terms", [True, False])
 def test_acme_registration_with_external_account_binding_stores_the_key_nowhere(tmp_path: Path, terms: bool) -> None:
     """A CA without terms of service does not prompt for agreement."""
-    stage = staged(tmp_path / "stage", terms=terms)
+    stage = make_certificate_stage(tmp_path / "stage", terms=terms)
     registration = RegisterAcmeAccount(
         account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt"
     )

@@ -8,8 +8,8 @@ from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import CertificatesReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.certificates import CERTIFICATES
-from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
-from tests.support.presented import present
+from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.report_output import present
 from tests.support.world import World
 
 
@@ -21,10 +21,14 @@ def custom_on_pve02(*, served: bool) -> World:
     """Return a cluster model in which pve02 has a custom certificate from another CA that expires soon."""
     world = World(3)
     own = {"mark": "CD", "issuer": "CN=R3,O=Let's Encrypt", "name": "pve02.example.com"}
-    files = shown(CUSTOM, ends="Dec  5 00:00:00 2026 GMT", **own) + shown(NODE) + shown(AUTHORITY, mark="CA")
+    files = (
+        openssl_output(CUSTOM_CERTIFICATE, ends="Dec  5 00:00:00 2026 GMT", **own)
+        + openssl_output(NODE_CERTIFICATE)
+        + openssl_output(CA_CERTIFICATE, mark="CA")
+    )
     world["pve02"].overrides["certificates"] = (0, files, "")
     if served:
-        world["pve02"].overrides["certificate-served"] = (0, shown("", **own), "")
+        world["pve02"].overrides["certificate-served"] = (0, openssl_output("", **own), "")
     return world
 
 
@@ -32,7 +36,7 @@ def test_cluster_certs_shows_a_custom_certificate_as_served_instead_of_the_node_
     found = make_report(custom_on_pve02(served=True))
 
     rows = [(row.path, row.served, row.days_left) for row in found.certificates if row.node == "pve02"]
-    assert rows == [(CUSTOM, True, 16), (NODE, False, 733)]
+    assert rows == [(CUSTOM_CERTIFICATE, True, 16), (NODE_CERTIFICATE, False, 733)]
     assert [(row.node, row.fingerprint[:5]) for row in found.api] == [
         ("pve01", "AB:AB"),
         ("pve02", "CD:CD"),

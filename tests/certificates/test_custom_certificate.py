@@ -17,10 +17,10 @@ from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCerti
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
-from tests.support.certificate_stage import CertificateStage, fingerprint, staged
-from tests.support.certificates import CUSTOM, NODE
+from tests.support.certificate_stage import CertificateStage, fingerprint, make_certificate_stage
+from tests.support.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 from tests.support.tls import write_self_signed
 
 RUN = "20261121-032104-0001"
@@ -56,7 +56,7 @@ def files_containing(stage: CertificateStage, text: str) -> list[str]:
 
 
 def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp_path: Path, pem: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
 
     report = run(stage.process("one"), set_on_pve02(pem), pem)
 
@@ -66,19 +66,19 @@ def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp
 
 
 def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Path, pem: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     other = write_self_signed(tmp_path / "other.pem").read_text()
 
     report = run(stage.process("one"), set_on_pve02(pem), other)
 
     assert report.state is RunState.REFUSED
     assert "the private key does not match the certificate" in report.steps[0].why
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
     assert files_containing(stage, other.splitlines()[1]) == []
 
 
 def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path, pem: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     key = serialization.load_pem_private_key(pem.encode(), password=None)
     kind, locked = serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"hunter2")
 
@@ -88,26 +88,26 @@ def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path
 
     assert report.state is RunState.REFUSED
     assert "or is protected by a passphrase" in report.steps[0].why
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
 def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     stage.ignores_reload = ("pve02",)
     assert run(stage.process("one"), set_on_pve02(pem), pem).state is RunState.STUCK
     stage.ignores_reload = ()
 
-    report = take_up(stage.process("two"), SetCertificate, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), SetCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE)
+    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
 def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_the_node(
     tmp_path: Path, pem: str
 ) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     run(stage.process("one"), set_on_pve02(pem), pem)
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}/etc/pve/nodes/{os.uname().nodename}"
     backup.mkdir(parents=True)
@@ -119,15 +119,15 @@ def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_
     assert runs.start(plan, site, "20261121-032204-0002").state is RunState.STUCK
     stage.ignores_reload = ()
 
-    report = take_up(stage.process("three"), DeleteCertificate, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("three"), DeleteCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.fingerprint_of("pve02", CUSTOM) == stage.served["pve02"] == fingerprint(pem)
+    assert stage.fingerprint_of("pve02", CUSTOM_CERTIFICATE) == stage.served["pve02"] == fingerprint(pem)
 
 
 def test_cert_delete_has_nothing_to_do_on_a_node_without_a_custom_certificate(tmp_path: Path) -> None:
-    site = staged(tmp_path / "stage").process("one").run_context()
+    site = make_certificate_stage(tmp_path / "stage").process("one").run_context()
 
     report = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ()).report
     assert (report.steps, report.refusals, report.exit_code) == ((), (), 0)

@@ -16,13 +16,13 @@ from pvefleet.engine import planning, runs
 from pvefleet.facts import key_pairs
 from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.status.check import check_report
-from tests.support.certificate_stage import staged
-from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
-from tests.support.sources import run
-from tests.support.waiting import HANGS
+from tests.support.certificate_stage import make_certificate_stage
+from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.local_sources import run_sources
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World
 
-CA_KEY_MISSING = (0, f"ca missing {AUTHORITY} {key_pairs.CA_KEY}\n", "")
+CA_KEY_MISSING = (0, f"ca missing {CA_CERTIFICATE} {key_pairs.CA_KEY}\n", "")
 FILES = """
 mkdir -p etc/pve/priv etc/pve/local etc/default etc/ssh root/.ssh
 pair() { openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -out "$1" -keyout "$2"; }
@@ -44,10 +44,10 @@ ssh-keygen -p -P '' -N passphrase -a 1 -f root/.ssh/id_rsa
 
 
 def states_after(script: str, root: Path) -> list[str]:
-    subprocess.run(["/bin/sh", "-ec", script], cwd=root, check=True, capture_output=True, timeout=HANGS)
+    subprocess.run(["/bin/sh", "-ec", script], cwd=root, check=True, capture_output=True, timeout=HANG_TIMEOUT_SECONDS)
     shell = key_pairs.SOURCE.shell.replace("/root/", "/ROOT/").replace("/etc/", f"{root}/etc/")
-    source = replace(key_pairs.SOURCE, shell=shell.replace("/ROOT/", f"{root}/root/"), seconds=HANGS)
-    reading = key_pairs.parse_key_pairs(run(source))
+    source = replace(key_pairs.SOURCE, shell=shell.replace("/ROOT/", f"{root}/root/"), seconds=HANG_TIMEOUT_SECONDS)
+    reading = key_pairs.parse_key_pairs(run_sources(source))
     assert reading is not None
     return [pair.state for pair in reading.value or ()]
 
@@ -72,12 +72,14 @@ def test_a_missing_ca_key_is_one_finding_for_the_cluster() -> None:
     assert finding.message == "private key /etc/pve/priv/pve-root-ca.key is missing"
 
 
-@pytest.mark.parametrize("missing", [NODE, AUTHORITY])
+@pytest.mark.parametrize("missing", [NODE_CERTIFICATE, CA_CERTIFICATE])
 def test_no_fix_runs_updatecerts_while_the_ca_is_incomplete(missing: str) -> None:
     world = World(1)
-    files = "".join(f"missing={path}\n" if path == missing else shown(path) for path in (NODE, AUTHORITY))
+    files = "".join(
+        f"missing={path}\n" if path == missing else openssl_output(path) for path in (NODE_CERTIFICATE, CA_CERTIFICATE)
+    )
     world["pve01"].overrides["certificates"] = (0, files, "")
-    if missing == NODE:
+    if missing == NODE_CERTIFICATE:
         world["pve01"].overrides["key-pairs"] = CA_KEY_MISSING
 
     commands = {finding.commands for finding in findings_of(world) if finding.code.startswith("CRT")}
@@ -87,20 +89,27 @@ def test_no_fix_runs_updatecerts_while_the_ca_is_incomplete(missing: str) -> Non
 
 def test_a_custom_certificate_without_its_key_is_not_fixed_by_a_reload() -> None:
     world = World(3)
-    files = shown(CUSTOM, mark="CC") + shown(NODE) + shown(AUTHORITY, mark="CA")
-    world["pve02"].overrides |= {"certificates": (0, files, ""), "key-pairs": (0, f"custom missing {CUSTOM} key\n", "")}
+    files = (
+        openssl_output(CUSTOM_CERTIFICATE, mark="CC")
+        + openssl_output(NODE_CERTIFICATE)
+        + openssl_output(CA_CERTIFICATE, mark="CA")
+    )
+    world["pve02"].overrides |= {
+        "certificates": (0, files, ""),
+        "key-pairs": (0, f"custom missing {CUSTOM_CERTIFICATE} key\n", ""),
+    }
 
     assert [(finding.code, finding.subject) for finding in findings_of(world)] == [("CRT-W-0008", "pve02")]
 
 
 def test_a_renewal_without_the_ca_key_is_refused(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     for node in stage.world.nodes.values():
         node.overrides["key-pairs"] = CA_KEY_MISSING
-    site, before = stage.process("one").run_context(), stage.fingerprint_of("pve01", NODE)
+    site, before = stage.process("one").run_context(), stage.fingerprint_of("pve01", NODE_CERTIFICATE)
     procedure = RenewCertificates()
 
     with pytest.raises(Refused, match=r"pve-root-ca\.key is missing.*--authority"):
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
-    assert stage.fingerprint_of("pve01", NODE) == before
+    assert stage.fingerprint_of("pve01", NODE_CERTIFICATE) == before

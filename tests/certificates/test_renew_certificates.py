@@ -12,11 +12,11 @@ import pytest
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
-from tests.support.certificate_stage import CertificateStage, staged
-from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
+from tests.support.certificate_stage import CertificateStage, make_certificate_stage
+from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 ALL = RenewCertificates()
@@ -32,23 +32,23 @@ def start(process: Process, procedure: RenewCertificates = ALL) -> RunReport:
 
 
 def fingerprints(stage: CertificateStage) -> dict[str, str]:
-    return {name: stage.fingerprint_of(name, NODE) for name in NODES}
+    return {name: stage.fingerprint_of(name, NODE_CERTIFICATE) for name in NODES}
 
 
 def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    before, authority = fingerprints(stage), stage.fingerprint_of("pve01", AUTHORITY)
+    stage = make_certificate_stage(tmp_path / "stage")
+    before, authority = fingerprints(stage), stage.fingerprint_of("pve01", CA_CERTIFICATE)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert all(fingerprints(stage)[name] != before[name] for name in NODES)
     assert stage.served == fingerprints(stage)
-    assert stage.fingerprint_of("pve01", AUTHORITY) == authority
+    assert stage.fingerprint_of("pve01", CA_CERTIFICATE) == authority
 
 
 def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certificate(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", ignores_reload=("pve02",))
+    stage = make_certificate_stage(tmp_path / "stage", ignores_reload=("pve02",))
     before = fingerprints(stage)
 
     report = start(stage.process("one"))
@@ -62,32 +62,38 @@ def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certifi
 
 
 def test_renew_certs_keeps_a_custom_certificate_in_place_and_served(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    stage.file("pve02", CUSTOM).write_text("FE")
+    stage = make_certificate_stage(tmp_path / "stage")
+    stage.file("pve02", CUSTOM_CERTIFICATE).write_text("FE")
     stage.reload("pve02")
     stage.update_world()
 
     assert start(stage.process("one"), RenewCertificates(("pve02",))).state is RunState.DONE
-    assert (stage.fingerprint_of("pve02", CUSTOM), stage.served["pve02"]) == ("FE", "FE")
+    assert (stage.fingerprint_of("pve02", CUSTOM_CERTIFICATE), stage.served["pve02"]) == ("FE", "FE")
 
 
 def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that_ca(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    old = stage.fingerprint_of("pve01", AUTHORITY)
+    stage = make_certificate_stage(tmp_path / "stage")
+    old = stage.fingerprint_of("pve01", CA_CERTIFICATE)
 
     report = start(stage.process("one"), RenewCertificates(authority=True))
 
     assert report.state is RunState.DONE, report.steps
-    new = stage.fingerprint_of("pve01", AUTHORITY)
+    new = stage.fingerprint_of("pve01", CA_CERTIFICATE)
     assert new != old
-    assert {stage.file(name, NODE).read_text().split()[1] for name in NODES} == {new}
+    assert {stage.file(name, NODE_CERTIFICATE).read_text().split()[1] for name in NODES} == {new}
 
 
 @pytest.mark.parametrize(
     ("overrides", "why"),
     [
         (
-            {"certificates": (0, shown(NODE) + shown(AUTHORITY, ends="Nov 30 00:00:00 2026 GMT"), "")},
+            {
+                "certificates": (
+                    0,
+                    openssl_output(NODE_CERTIFICATE) + openssl_output(CA_CERTIFICATE, ends="Nov 30 00:00:00 2026 GMT"),
+                    "",
+                )
+            },
             "cannot sign certificates",
         ),
         ({"pmxcfs": (0, "lr-xr-xr-x\n", "")}, "read-only"),
@@ -97,7 +103,7 @@ def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that
 def test_renew_certs_is_refused_for_an_expiring_ca_read_only_pmxcfs_or_unreadable_certificates(
     tmp_path: Path, overrides: dict[str, object], why: str
 ) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_certificate_stage(tmp_path / "stage")
     stage.world["pve01"].overrides |= overrides  # type: ignore[arg-type]
 
     refusals = planned(stage.process("one"), ALL).report.refusals
@@ -109,15 +115,15 @@ def test_renew_certs_is_refused_for_an_expiring_ca_read_only_pmxcfs_or_unreadabl
 @pytest.mark.parametrize("authority", [False, True])
 def test_renew_certs_can_be_resumed_from_every_kill_point(tmp_path: Path, authority: bool) -> None:
     procedure = RenewCertificates(authority=authority)
-    points = KillPoints(staged(tmp_path / "calm"))
+    points = KillPoints(make_certificate_stage(tmp_path / "calm"))
     start(points.process, procedure)
 
     for kill_point in points.each(5):
-        stage = staged(tmp_path / f"killed-{kill_point}")
+        stage = make_certificate_stage(tmp_path / f"killed-{kill_point}")
         before = fingerprints(stage)
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point), procedure)
-        report = take_up(stage.process("two"), RenewCertificates)
+        report = resume_open_run(stage.process("two"), RenewCertificates)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all(fingerprints(stage)[name] != before[name] for name in NODES), kill_point

@@ -8,16 +8,20 @@ import pytest
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.facts.certificates import CERTIFICATES
-from tests.support.certificates import CUSTOM, NODE, shown
-from tests.support.presented import present
+from tests.support.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.report_output import present
 from tests.support.world import World
 
 
 def table(width: int) -> list[str]:
     """Return the certificate table of a cluster whose second node also has a custom certificate from another CA."""
     world = World(2)
-    own = shown(NODE, name="pve02.lab.test").replace("DNS:localhost", "DNS:localhost, DNS:pve02, IP Address:10.77.0.2")
-    custom = shown(CUSTOM, mark="CD", name="cluster.example.com", issuer="C=US,O=Let's Encrypt,CN=R11")
+    own = openssl_output(NODE_CERTIFICATE, name="pve02.lab.test").replace(
+        "DNS:localhost", "DNS:localhost, DNS:pve02, IP Address:10.77.0.2"
+    )
+    custom = openssl_output(
+        CUSTOM_CERTIFICATE, mark="CD", name="cluster.example.com", issuer="C=US,O=Let's Encrypt,CN=R11"
+    )
     world["pve02"].overrides["certificates"] = (0, own + custom, "")
     out = io.StringIO()
     present(certificates_report(world.facts(CERTIFICATES)), as_json=False, out=out, width=width)

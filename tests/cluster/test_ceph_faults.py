@@ -14,8 +14,14 @@ from pvefleet.facts.ceph import CEPH
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
-from tests.support.drain_stage import DrainStage, DrainWorld, does
-from tests.support.recorded_ceph import degraded_with_all_osds_up, edited, recorded, with_other_error, without_quorum
+from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command
+from tests.support.recorded_ceph import (
+    degraded_with_all_osds_up,
+    edit_recording,
+    with_other_error,
+    without_quorum,
+    world_from_recording,
+)
 from tests.support.scenarios.drain import plan
 
 
@@ -51,7 +57,7 @@ def codes(world: DrainWorld) -> list[str]:
 def test_cluster_check_reports_the_expected_findings_for_each_recorded_ceph_state(
     state: str, expected: list[str]
 ) -> None:
-    assert sorted(codes(recorded(state))) == expected
+    assert sorted(codes(world_from_recording(state))) == expected
 
 
 def test_unresponsive_ceph_monitors_are_reported_as_one_critical_finding() -> None:
@@ -62,7 +68,7 @@ def test_unresponsive_ceph_monitors_are_reported_as_one_critical_finding() -> No
 
 
 def test_osds_without_any_readable_monitor_are_not_reported_as_healthy() -> None:
-    world = recorded("healthy")
+    world = world_from_recording("healthy")
     for osd, node in enumerate(world.nodes.values()):
         node.overrides["ceph-daemons"] = (0, f"osd {osd}\n", "")
 
@@ -73,12 +79,12 @@ def test_unrecognized_ceph_health_error_is_reported_unless_it_is_muted() -> None
     (finding,) = ceph_findings(with_other_error())
 
     assert (finding.code, finding.message) == ("CEP-E-0011", "Ceph reports HEALTH_ERR: MON_DISK_CRIT")
-    assert codes(edited(with_other_error(), "ceph-status", '"muted":false', '"muted":true')) == []
+    assert codes(edit_recording(with_other_error(), "ceph-status", '"muted":false', '"muted":true')) == []
 
 
 def test_insecure_cephx_keys_get_the_rotation_as_their_fix() -> None:
     (finding,) = ceph_findings(
-        edited(with_other_error(), "ceph-status", "MON_DISK_CRIT", "AUTH_INSECURE_SERVICE_KEY_TYPE")
+        edit_recording(with_other_error(), "ceph-status", "MON_DISK_CRIT", "AUTH_INSECURE_SERVICE_KEY_TYPE")
     )
 
     assert finding.fix.endswith("pve-cephx-rotate-service-keys --rotate-cluster-keys")
@@ -89,34 +95,34 @@ def test_missing_replicas_are_reported_although_all_osds_are_up() -> None:
 
 
 def test_osd_that_was_dead_at_boot_is_located_through_the_crush_map() -> None:
-    world = recorded("osd-down")
+    world = world_from_recording("osd-down")
     world["pve03"].overrides["ceph-daemons"] = (0, "mon pve03\n", "")
 
     assert [finding.message for finding in ceph_findings(world)] == ["osd.2 on pve03 is down"]
 
 
 def test_ceph_monitor_and_osds_of_a_dead_node_are_reported_in_one_finding() -> None:
-    (finding,) = ceph_findings(recorded("host-dead"))
+    (finding,) = ceph_findings(world_from_recording("host-dead"))
 
     assert finding.subject == "pve03"
     assert finding.evidence[0] == "only 2 of 3 Ceph monitors are in quorum"
 
 
 def test_fix_for_a_down_ceph_monitor_names_its_systemd_unit() -> None:
-    (finding,) = ceph_findings(recorded("mon-down"))
+    (finding,) = ceph_findings(world_from_recording("mon-down"))
 
     assert (finding.subject, finding.commands) == ("pve03", ("journalctl -b -n 30 -u ceph-mon@pve03",))
 
 
 def test_inactive_placement_group_finding_names_the_down_osd_and_does_not_advise_destroying_it() -> None:
-    inactive, osd = ceph_findings(recorded("size1-osd-lost"))
+    inactive, osd = ceph_findings(world_from_recording("size1-osd-lost"))
 
     assert "down on pve03: osd.2" in inactive.evidence
     assert inactive.commands == osd.commands == ("fab runbook.show ceph-inactive-pgs",)
 
 
 def test_dead_ceph_node_is_still_reported_while_placement_groups_are_inactive() -> None:
-    world = recorded("size1-osd-lost")
+    world = world_from_recording("size1-osd-lost")
     world.kill("pve03")
 
     assert [(finding.code, "ceph-inactive-pgs" in finding.fix) for finding in ceph_findings(world)] == [
@@ -127,7 +133,7 @@ def test_dead_ceph_node_is_still_reported_while_placement_groups_are_inactive() 
 
 @pytest.mark.parametrize("state", ["mgr-down", "mgr-down-osd-down"])
 def test_placement_groups_are_not_clean_without_a_manager(state: str) -> None:
-    assert "no active manager" in ceph_health.all_pgs_clean(recorded(state).facts(CEPH)).why
+    assert "no active manager" in ceph_health.all_pgs_clean(world_from_recording(state).facts(CEPH)).why
 
 
 @pytest.mark.parametrize(
@@ -148,13 +154,13 @@ def test_placement_groups_are_not_clean_without_a_manager(state: str) -> None:
 def test_ceph_fault_blocks_a_reboot_unless_rebooting_the_first_node_can_repair_it(
     state: str, nodes: list[str], obstacle: str
 ) -> None:
-    findings = list(ceph_steps.recovery_findings(recorded(state).facts(*ceph_steps.READS), nodes))
+    findings = list(ceph_steps.recovery_findings(world_from_recording(state).facts(*ceph_steps.READS), nodes))
 
     assert [obstacle in finding.evidence[0] for finding in findings] == ([True] if obstacle else [])
 
 
 def test_ceph_norecover_flag_blocks_a_node_reboot() -> None:
-    world = edited(recorded("healthy"), "ceph-osds", '"flags":"', '"flags":"norecover,')
+    world = edit_recording(world_from_recording("healthy"), "ceph-osds", '"flags":"', '"flags":"norecover,')
 
     (finding,) = ceph_steps.recovery_findings(world.facts(*ceph_steps.READS), ["pve01"])
 
@@ -162,7 +168,7 @@ def test_ceph_norecover_flag_blocks_a_node_reboot() -> None:
 
 
 def test_reboot_is_refused_with_a_damaged_placement_group_until_the_risk_is_accepted(tmp_path: Path) -> None:
-    stage = DrainStage(tmp_path, recorded("inconsistent"), does)
+    stage = DrainStage(tmp_path, world_from_recording("inconsistent"), apply_drain_command)
 
     (refusal,) = plan(stage, Reboot(("pve02",))).refusals
     code, _, subject = refusal.partition(":")
@@ -176,7 +182,7 @@ def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tm
     for node in world.nodes.values():
         node.overrides |= dict.fromkeys(("ceph-stop-osds", "ceph-stop-monitors"), (124, "", ""))
 
-    planned = plan(DrainStage(tmp_path, world, does), Reboot(("pve02",)))
+    planned = plan(DrainStage(tmp_path, world, apply_drain_command), Reboot(("pve02",)))
 
     (finding,) = (finding for finding in planned.findings if finding.code.startswith(("OUT", "DRN-W-0004")))
     assert "probably have no quorum" in finding.evidence[0]
@@ -184,7 +190,7 @@ def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tm
 
 
 def test_reboot_plan_warns_about_a_ceph_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
-    planned = plan(DrainStage(tmp_path, recorded("size2-min1"), does), Reboot(("pve02",)))
+    planned = plan(DrainStage(tmp_path, world_from_recording("size2-min1"), apply_drain_command), Reboot(("pve02",)))
 
     assert [finding.subject for finding in planned.findings if finding.code == "CEP-W-0015"] == ["two"]
     assert planned.refusals == ()

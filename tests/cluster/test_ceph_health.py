@@ -10,7 +10,7 @@ from pvefleet.cluster import ceph_health
 from pvefleet.facts.ceph import CEPH, CEPH_STOP
 from pvefleet.facts.cluster_facts import ClusterFacts
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
 
 
 def ceph(world: DrainWorld) -> Ceph:
@@ -43,7 +43,7 @@ def set_pg_states(**counts: int) -> Callable[[DrainWorld], object]:
 def test_ceph_is_healthy_only_with_all_monitors_and_osds_up_and_clean_placement_groups(
     fault: Callable[[DrainWorld], object], why: str
 ) -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     fault(world)
 
     verdict = ceph_health.is_ceph_healthy(collect_facts(world))
@@ -52,7 +52,7 @@ def test_ceph_is_healthy_only_with_all_monitors_and_osds_up_and_clean_placement_
 
 
 def test_osd_that_is_marked_out_fails_the_osd_check_only_if_it_was_in_before() -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     ceph(world).down.append(4)
     ceph(world).out.append(4)
     facts = collect_facts(world)
@@ -91,7 +91,7 @@ def remove_monitor(world: DrainWorld) -> None:
 def test_node_is_safe_to_stop_only_if_ceph_ok_to_stop_confirms_its_osds_and_monitor(
     fault: Callable[[DrainWorld], object], why: str
 ) -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     fault(world)
 
     verdict = ceph_health.is_ok_to_stop(collect_facts(world), node="pve02")
@@ -101,7 +101,7 @@ def test_node_is_safe_to_stop_only_if_ceph_ok_to_stop_confirms_its_osds_and_moni
 
 
 def test_node_is_not_safe_to_stop_while_placement_groups_are_in_an_unknown_state() -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     output = '{"ok_to_stop":false,"osds":[2,3],"num_ok_pgs":12,"num_not_ok_pgs":0,"unknown_pgs":["4.0"]}'
     world["pve02"].overrides["ceph-stop-osds"] = (11, f"\n{output}\n", "Error EAGAIN: 1 pgs have unknown state")
 
@@ -109,7 +109,7 @@ def test_node_is_not_safe_to_stop_while_placement_groups_are_in_an_unknown_state
 
 
 def test_ceph_ok_to_stop_check_passes_for_every_node_of_a_cluster_without_ceph() -> None:
-    facts = collect_facts(inhabited())
+    facts = collect_facts(make_drain_world())
 
     assert all(ceph_health.is_ok_to_stop(facts, node=name).met for name in ("pve01", "pve02", "pve03"))
     assert ceph_health.monitor_nodes(facts) == ()

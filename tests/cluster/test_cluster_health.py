@@ -78,8 +78,8 @@ def test_link_check_for_one_node_ignores_a_link_failure_between_two_other_nodes(
             lambda ha: ha.lrm_statuses["pve02"].update(state="lost_agent_lock"),
             "the HA LRM on pve02 has lost its agent lock",
         ),
-        (lambda ha: ha.agent_ages.update(pve02=40), "the HA LRM on pve02 has not updated its status for 40 s"),
-        (lambda ha: ha.agent_ages.update(pve02=-400), "the HA LRM status of pve02 has a future timestamp"),
+        (lambda ha: ha.lrm_ages.update(pve02=40), "the HA LRM on pve02 has not updated its status for 40 s"),
+        (lambda ha: ha.lrm_ages.update(pve02=-400), "the HA LRM status of pve02 has a future timestamp"),
         (lambda ha: setattr(ha, "manager_age", 600), "the HA manager (CRM) is not updating its status"),
     ],
 )

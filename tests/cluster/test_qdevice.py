@@ -10,15 +10,15 @@ from pvefleet.cluster.expected_votes import configured_votes
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.cluster.status_report import StatusReport
 from pvefleet.status.reports import status_report
-from tests.support.device import Device
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 FIXTURES = Path(__file__).resolve().parents[1] / "fixtures"
 
 
-def make_world(count: int = 2, device: Device | None = None) -> World:
+def make_world(count: int = 2, device: QDeviceModel | None = None) -> World:
     world = World(count)
-    world.device = device or Device()
+    world.device = device or QDeviceModel()
     return world
 
 
@@ -39,17 +39,17 @@ def test_status_has_no_qdevice_row_if_no_qdevice_is_configured() -> None:
 
 
 def test_qdevice_with_the_lms_algorithm_has_one_vote_fewer_than_the_node_count() -> None:
-    report = status_report(make_world(3, Device("lms", 2)).facts())
+    report = status_report(make_world(3, QDeviceModel("lms", 2)).facts())
 
     assert codes(report) == []
     assert report.qdevice is not None
     assert (report.qdevice.votes, report.qdevice.votes_cast) == (2, 2)
-    assert configured_votes(make_world(3, Device("lms", 2)).facts()) == 5
+    assert configured_votes(make_world(3, QDeviceModel("lms", 2)).facts()) == 5
 
 
 @pytest.mark.parametrize("state", ["Connecting", "Connect failed"])
 def test_status_reports_a_node_that_is_not_connected_to_the_qnetd_server(state: str) -> None:
-    report = status_report(make_world(2, Device(states={"pve02": state})).facts())
+    report = status_report(make_world(2, QDeviceModel(states={"pve02": state})).facts())
 
     assert codes(report) == [("QDV-W-0001", "pve02")]
     assert report.findings[0].evidence == (f"state: {state}",)
@@ -59,7 +59,9 @@ def test_status_reports_a_node_that_is_not_connected_to_the_qnetd_server(state: 
 
 
 def test_qnetd_server_that_no_node_reaches_is_reported_as_one_finding() -> None:
-    report = status_report(make_world(2, Device(states={"pve01": "Connect failed", "pve02": "Connect failed"})).facts())
+    report = status_report(
+        make_world(2, QDeviceModel(states={"pve01": "Connect failed", "pve02": "Connect failed"})).facts()
+    )
 
     assert codes(report) == [("QDV-W-0001", "lab")]
     assert report.findings[0].message == "no node is connected to the QNetd server 192.0.2.100:5403"
@@ -68,7 +70,9 @@ def test_qnetd_server_that_no_node_reaches_is_reported_as_one_finding() -> None:
 
 
 def test_fix_for_an_unreachable_qnetd_server_also_covers_lost_certificates() -> None:
-    report = status_report(make_world(2, Device(states={"pve01": "Connect failed", "pve02": "Connect failed"})).facts())
+    report = status_report(
+        make_world(2, QDeviceModel(states={"pve01": "Connect failed", "pve02": "Connect failed"})).facts()
+    )
 
     *_, create, remove, setup = report.findings[0].advice
     assert (create.node, create.command.split()[0]) == ("192.0.2.100", "dpkg-reconfigure")
@@ -78,7 +82,7 @@ def test_fix_for_an_unreachable_qnetd_server_also_covers_lost_certificates() -> 
 
 
 def test_status_distinguishes_a_stopped_qdevice_daemon_from_a_disconnected_one() -> None:
-    report = status_report(make_world(2, Device(states={"pve02": "stopped"})).facts())
+    report = status_report(make_world(2, QDeviceModel(states={"pve02": "stopped"})).facts())
 
     assert codes(report) == [("QDV-W-0002", "pve02")]
     assert "Can't connect to QDevice socket" in report.findings[0].evidence[0]
@@ -92,13 +96,13 @@ def test_missing_qdevice_package_gets_the_same_finding_as_a_stopped_daemon() -> 
 
 
 def test_status_reports_a_connected_qdevice_that_casts_no_vote() -> None:
-    report = status_report(make_world(2, Device(voteless={"pve01", "pve02"})).facts())
+    report = status_report(make_world(2, QDeviceModel(voteless={"pve01", "pve02"})).facts())
 
     assert codes(report) == [("QDV-W-0003", "pve01"), ("QDV-W-0003", "pve02")]
 
 
 def test_stopped_corosync_is_reported_without_an_additional_qdevice_finding() -> None:
-    broken = make_world(3, Device("lms", 2))
+    broken = make_world(3, QDeviceModel("lms", 2))
     broken["pve02"].corosync = "stopped"
     broken["pve02"].overrides["qdevice"] = (3, "", "Can't connect to QDevice socket")
 
@@ -116,7 +120,9 @@ def read_capture(case: str) -> str:
     return next(FIXTURES.rglob(f"{case}.out")).read_text()
 
 
-def status_from_captures(quorum: str, qdevice: str, count: int, device: Device, *, exit_: int = 0) -> StatusReport:
+def status_from_captures(
+    quorum: str, qdevice: str, count: int, device: QDeviceModel, *, exit_: int = 0
+) -> StatusReport:
     """Return the status of a cluster whose first node returns output that was captured on a real node."""
     world = make_world(count, device)
     for name in list(world.nodes)[1:]:
@@ -127,7 +133,9 @@ def status_from_captures(quorum: str, qdevice: str, count: int, device: Device, 
 
 
 def test_status_shows_a_healthy_lms_qdevice_from_output_captured_on_three_real_nodes() -> None:
-    report = status_from_captures("corosync_quorumtool--s-qdevice", "corosync_qdevice_tool--lms", 3, Device("lms", 2))
+    report = status_from_captures(
+        "corosync_quorumtool--s-qdevice", "corosync_qdevice_tool--lms", 3, QDeviceModel("lms", 2)
+    )
 
     assert [code for code, _ in codes(report) if code[:3] in ("QDV", "QUO", "OUT")] == []
     assert report.qdevice == QdeviceRow("10.77.0.20:5403", "lms", 2, 2, ("pve01",), ())
@@ -136,7 +144,7 @@ def test_status_shows_a_healthy_lms_qdevice_from_output_captured_on_three_real_n
 
 def test_status_reports_an_offline_qnetd_server_from_output_captured_on_a_real_node() -> None:
     report = status_from_captures(
-        "corosync_quorumtool--s-p-hex-qnetd-gone", "corosync_qdevice_tool--verbose-qnetd-gone", 2, Device()
+        "corosync_quorumtool--s-p-hex-qnetd-gone", "corosync_qdevice_tool--verbose-qnetd-gone", 2, QDeviceModel()
     )
 
     assert "QDV-W-0001" in [code for code, _ in codes(report)]

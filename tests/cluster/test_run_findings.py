@@ -15,8 +15,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.journal import Entry
 from pvefleet.facts.held_run import RUNS, SOURCES
 from pvefleet.status.reports import status_report
-from tests.support.fixes import objection
-from tests.support.stage import Killed, Stage, restarts
+from tests.support.fixes import fix_problem
+from tests.support.stage import Killed, Stage, apply_corosync_restart
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
@@ -26,8 +26,8 @@ RESTART = RestartCorosync()
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
     """Return an in-memory cluster on which a run has just been killed midway."""
-    stage = Stage(tmp_path, World(3), restarts)
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
+    stage = Stage(tmp_path, World(3), apply_corosync_restart)
+    process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     site = process.run_context()
     with pytest.raises(Killed):
         runs.start(planning.plan(RESTART, site.observe(RESTART.reads), ()), site, RUN)
@@ -58,7 +58,7 @@ def test_status_notes_a_recently_active_run_as_in_progress(stage: Stage) -> None
     assert finding.message.startswith(
         "cluster.restart-corosync by somebody@somewhere is in progress (started 2026-11-21T03:"
     )
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_status_advises_resume_or_undo_for_a_run_without_a_journal_entry_for_hours(stage: Stage) -> None:
@@ -68,7 +68,7 @@ def test_status_advises_resume_or_undo_for_a_run_without_a_journal_entry_for_hou
     assert finding.code == "RUN-W-0001"
     assert finding.evidence[1] == "lease held on pve01, pve02, pve03; last journal entry 3h ago"
     assert finding.fix == f"Resume the run: fab run.resume {RUN}. Alternatively, undo the run: fab run.undo {RUN}"
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 @pytest.mark.parametrize("state", [RunState.PAUSED, RunState.STOPPED, RunState.STUCK])

@@ -22,13 +22,13 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.guest_world import GuestWorld
 from tests.support.host_network import ENABLED, link, rename_nics, set_firewall
-from tests.support.pasting import refusals
+from tests.support.pasting import refusals_for_command
 from tests.support.power_stage import PowerWorld
-from tests.support.scenarios.findings_one_cause import cluster
+from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02
 from tests.support.world import World
 
 Fault = Callable[[World], object]
@@ -140,8 +140,8 @@ def test_status_names_the_cause_of_a_split_and_advises_its_repair(
     assert advice in about_split[0].fix or advice in fix_text(next_step(findings))
     assert findings[0].commands[0] in fix_text(next_step(findings))
     assert "cluster.expected" not in about_split[0].fix
-    assert objection(about_split[0]) == ""
-    assert refusals(world, about_split[0].commands[0]) == ()
+    assert fix_problem(about_split[0]) == ""
+    assert refusals_for_command(world, about_split[0].commands[0]) == ()
 
 
 def test_status_quotes_the_errors_of_corosync_once() -> None:
@@ -161,7 +161,7 @@ def test_fix_for_different_authkeys_works_on_a_node_outside_the_membership(count
 
     assert finding.fix.startswith("Copy the authkey from pve01, on pve02")
     assert finding.commands[1:] == (restart,)
-    assert refusals(world, restart) == ()
+    assert refusals_for_command(world, restart) == ()
 
 
 def test_status_advises_copying_the_older_authkey_in_a_split_two_node_cluster() -> None:
@@ -312,7 +312,7 @@ def test_no_follow_up_poll_is_made_unless_a_responding_member_is_absent() -> Non
 
 
 def test_corosync_quorumtool_timeout_on_a_member_is_only_a_warning() -> None:
-    world = cluster()
+    world = world_with_guests_on_pve02()
     before = set(status(world).findings)
     world["pve02"].delays["quorum"] = 9
 

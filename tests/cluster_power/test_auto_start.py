@@ -26,12 +26,12 @@ from pvefleet.ha.disarm import ArmHa
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
 from tests.support.alerting import Watcher
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import CONF, DrainWorld
-from tests.support.scenarios.drain import plan, running
-from tests.support.scenarios.drain_shutdown_cluster import HOME, NODES
-from tests.support.site_stage import SiteStage, site, site_back
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld
+from tests.support.scenarios.drain import plan, running_guests
+from tests.support.scenarios.drain_shutdown_cluster import NODES, SITE_PLACEMENT
+from tests.support.site_stage import SiteStage, make_site_stage, site_after_power_on
 from tests.support.stage import Killed
-from tests.support.staged_fleet import StageEnvironment, fleet_on
+from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
 from tests.support.world import NOW
 
 YES = ChangeOptions(yes=True)
@@ -46,8 +46,8 @@ class _Environment(StageEnvironment):
 
 def host(stage: SiteStage, node: str = "") -> Fleet:
     """Return the cluster as the agent on *node* sees it, or else as a workstation does."""
-    stage.pass_time(1)
-    fleet = fleet_on(stage, stage.root / f"state-{node}")
+    stage.advance_time(1)
+    fleet = fleet_for_stage(stage, stage.root / f"state-{node}")
     environment = _Environment(fleet.environment.variables, False)
     for name, value in (("stage", stage), ("set_by", 0.0)):
         object.__setattr__(environment, name, value)
@@ -70,7 +70,7 @@ def wait_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def stage(tmp_path: Path) -> SiteStage:
-    return with_agents(site(tmp_path / "stage"))
+    return with_agents(make_site_stage(tmp_path / "stage"))
 
 
 def shut_down(stage: SiteStage, *, auto_start: bool = True) -> None:
@@ -85,7 +85,7 @@ def power_on(stage: SiteStage, *names: str, uptime: float = UPTIME) -> None:
     stage.switch_on(*names)
     for name in names or NODES:
         stage.world[name].uptime = uptime
-    stage.pass_time(5)
+    stage.advance_time(5)
 
 
 def poll(stage: SiteStage, node: str = "pve01") -> RunState | str:
@@ -135,11 +135,11 @@ def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
     status, storages, _ = stage.world["pve02"].overrides["room-storages"]
     stage.world["pve02"].overrides["room-storages"] = (0, str(storages).replace("nfs active", "nfs inactive"), "")
     assert poll(stage) == "storage nas is not active on pve02"
-    assert (running(stage), starts(stage)) == ({104: "pve03"}, [])
+    assert (running_guests(stage), starts(stage)) == ({104: "pve03"}, [])
 
     stage.world["pve02"].overrides["room-storages"] = (status, storages, "")
     assert [poll(stage, "pve02"), poll(stage)] == [RunState.DONE, "no automatic start is requested"]
-    assert (running(stage), starts(stage)) == (HOME, [RunState.DONE])
+    assert (running_guests(stage), starts(stage)) == (SITE_PLACEMENT, [RunState.DONE])
     assert not findings(stage).keys() & {"SIT-E-0020", "HAV-W-0008"}
     reboot(stage, "pve01")
     assert not agent_polls(stage, "pve01")
@@ -187,7 +187,7 @@ def test_status_suggests_cluster_start_after_a_shutdown_without_auto_start(stage
 
 
 def test_auto_start_without_an_agent_blocks_a_regular_shutdown_but_not_an_emergency_one(tmp_path: Path) -> None:
-    stage = site(tmp_path)
+    stage = make_site_stage(tmp_path)
 
     assert plan(stage, ShutdownCluster(NODES, auto_start=True)).refusals == ("SIT-W-0021:lab",)
     (finding,) = shutdown_marker.auto_start_findings(stage.world.facts(*ShutdownCluster.reads))
@@ -230,7 +230,7 @@ def test_auto_start_skips_a_guest_that_was_shut_down_since_the_boot(stage: SiteS
     stage.world["pve02"].overrides["task-history"] = (0, f"complete\n{tasks}", "")
 
     assert poll(stage) is RunState.DONE
-    assert running(stage).keys() == HOME.keys() - {100}
+    assert running_guests(stage).keys() == SITE_PLACEMENT.keys() - {100}
 
 
 @pytest.mark.slow
@@ -242,9 +242,9 @@ def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that
     power_on(stage)
 
     def crash(_: _Environment, seconds: float) -> None:
-        if 110 in running(stage):
+        if 110 in running_guests(stage):
             raise Killed
-        stage.pass_time(seconds)
+        stage.advance_time(seconds)
 
     with monkeypatch.context() as patch:
         patch.setattr(_Environment, "pause", crash)
@@ -258,7 +258,7 @@ def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that
     assert "SIT-E-0020" in findings(stage)
     if is_automatic:
         assert poll(stage) is RunState.DONE
-        assert (running(stage), starts(stage)) == (HOME, [RunState.CLEANED, RunState.DONE])
+        assert (running_guests(stage), starts(stage)) == (SITE_PLACEMENT, [RunState.CLEANED, RunState.DONE])
     else:
         assert poll(stage) == "the start has already begun"
 
@@ -271,14 +271,14 @@ def test_auto_start_starts_all_guests_after_two_consecutive_shutdowns(stage: Sit
     power_on(stage)
 
     assert poll(stage) is RunState.DONE
-    assert (running(stage), "disarm" in stage.manager) == (HOME, False)
+    assert (running_guests(stage), "disarm" in stage.manager) == (SITE_PLACEMENT, False)
 
 
 @pytest.mark.slow
 def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_noout(stage: SiteStage) -> None:
     assert isinstance(stage.world, DrainWorld)
     stage.world.ceph = ceph = Ceph(list(NODES), {str(number): NODES[number // 2] for number in range(6)})
-    stage.cluster.vm(105, "pve03", f"{CONF.format(105)}onboot: 1\n", status="stopped")
+    stage.cluster.vm(105, "pve03", f"{SHARED_DISK_CONF.format(105)}onboot: 1\n", status="stopped")
     stage.cluster.add("vm:105", "pve03", state="stopped", wanted="stopped", running=False)
     configs = dict(stage.cluster.shared.confs)
     shut_down(stage)
@@ -288,7 +288,11 @@ def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_n
     cluster_command.start(host(stage), "0", YES, discard=True)
 
     assert poll(stage) == "no automatic start is requested"
-    assert (running(stage), stage.cluster.shared.confs, "noout" in ceph.flags) == ({104: "pve03"}, configs, False)
+    assert (running_guests(stage), stage.cluster.shared.confs, "noout" in ceph.flags) == (
+        {104: "pve03"},
+        configs,
+        False,
+    )
     assert findings(stage)["HAV-W-0008"].commands == (f"{PROGRAM} ha.arm",)
 
 
@@ -304,7 +308,7 @@ def after_emergency(root: Path, *, record_age: float) -> SiteStage:
 
     pve02 missed the shutdown, and the caller's inventory had different node names.
     """
-    stage = with_agents(site_back(root))
+    stage = with_agents(site_after_power_on(root))
     started, earlier = datetime.fromtimestamp(NOW - 1000, UTC), "20260101-000000-0001"
     run, at = f"{started:%Y%m%d-%H%M%S}-0001", f"{started:%Y-%m-%dT%H:%M:%SZ}"
     premise = json.dumps({"hostnames": {f"prod-{name}": name for name in NODES}})
@@ -348,7 +352,7 @@ def test_auto_start_after_an_emergency_starts_locked_guests_and_those_of_a_misse
     stage.world["pve02"].overrides["task-history"] = (0, "complete\n", "")
 
     assert poll(stage) is RunState.DONE
-    assert (running(stage), "disarm" in stage.manager) == (HOME, False)
+    assert (running_guests(stage), "disarm" in stage.manager) == (SITE_PLACEMENT, False)
     assert "lock" not in stage.cluster.shared.confs["pve01", "qemu", 110]
 
 

@@ -15,7 +15,7 @@ from pvefleet.engine.scheduler import Scheduler
 from pvefleet.maintenance import node_outage
 from tests.support.scenarios.drain import run
 from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN
-from tests.support.site_stage import site
+from tests.support.site_stage import make_site_stage
 
 KILL = "kill --signal=KILL pve-ha-lrm"
 
@@ -61,7 +61,7 @@ def test_power_off_kills_only_a_disarmed_lrm_without_a_watchdog(
 def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stage = site(tmp_path)
+    stage = make_site_stage(tmp_path)
     run_lanes = Scheduler.run_lanes
 
     def run_lanes_then_respond(*arguments: Any, **options: Any) -> Any:

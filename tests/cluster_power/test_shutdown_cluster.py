@@ -12,20 +12,20 @@ from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import DrainWorld
-from tests.support.old_site import old_site
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_shutdown_cluster import HOME, NODES, SHUTDOWN, back
-from tests.support.site_stage import SiteStage, site
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.pve91_site_stage import make_pve91_site
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.drain_shutdown_cluster import NODES, SHUTDOWN, SITE_PLACEMENT, make_cluster_start
+from tests.support.site_stage import SiteStage, make_site_stage
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> SiteStage:
-    return site(tmp_path / "stage")
+    return make_site_stage(tmp_path / "stage")
 
 
 def commands_run(stage: SiteStage, *programs: str) -> list[str]:
@@ -39,8 +39,8 @@ def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     assert report.notes == ()
-    assert stage.is_dark
-    assert stage.down_with == []
+    assert stage.all_nodes_are_off
+    assert stage.running_at_shutdown == []
     assert commands_run(stage, "ha-manager", "qm", "pct") == [
         "pve01 ha-manager crm-command disarm-ha",
         "pve02 pct shutdown 102",
@@ -58,13 +58,13 @@ def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_
 def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
-    stage.pass_time(5)
+    stage.advance_time(5)
     stage.commands_run.clear()
 
-    report = run(stage, back(stage), 2)
+    report = run(stage, make_cluster_start(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
-    assert running(stage) == HOME
+    assert running_guests(stage) == SITE_PLACEMENT
     assert commands_run(stage, "ha-manager", "qm", "pct") == [
         "pve01 qm start 110",
         "pve02 qm start 100",
@@ -78,33 +78,33 @@ def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteSt
 def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
-    stage.pass_time(5)
+    stage.advance_time(5)
     for node in stage.world.nodes.values():
         node.pmxcfs = "read-only"
 
-    premise = back(stage).premise(stage.process("early").run_context().observe(StartCluster.reads))
+    premise = make_cluster_start(stage).premise(stage.process("early").run_context().observe(StartCluster.reads))
 
     assert premise.through == "pve01"
 
 
 @pytest.mark.slow
 def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_them_to_ha(tmp_path: Path) -> None:
-    stage = old_site(tmp_path / "stage")
+    stage = make_pve91_site(tmp_path / "stage")
 
     report = run(stage, SHUTDOWN)
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.is_dark
-    assert stage.down_with == []
+    assert stage.all_nodes_are_off
+    assert stage.running_at_shutdown == []
     assert "pve02 qm shutdown 103" in commands_run(stage, "qm"), "qm shuts down a guest that HA ignores"
 
     stage.switch_on()
-    stage.pass_time(5)
+    stage.advance_time(5)
     stage.commands_run.clear()
-    report = run(stage, back(stage), 2)
+    report = run(stage, make_cluster_start(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
-    assert running(stage) == HOME
+    assert running_guests(stage) == SITE_PLACEMENT
     assert "pve02 qm start 103" not in commands_run(stage, "qm"), "HA starts the HA guests"
     assert "state started" in stage.cluster.ha.resources
 
@@ -131,7 +131,7 @@ def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(sta
     assert report.state is RunState.STUCK
     (stuck,) = [step for step in report.steps if step.phase == "stuck"]
     assert (stuck.id, "VM 100 on pve02 did not shut down: it is busy" in stuck.why) == ("down/2", True)
-    assert running(stage) == {100: "pve02", 110: "pve01"}
+    assert running_guests(stage) == {100: "pve02", 110: "pve01"}
     assert not any(node.unreachable for node in stage.world.nodes.values())
 
 
@@ -171,8 +171,8 @@ def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting
     assert "noout" in ceph.flags
 
     stage.switch_on()
-    stage.pass_time(5)
-    report = run(stage, back(stage), 2)
+    stage.advance_time(5)
+    report = run(stage, make_cluster_start(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
     steps = [step.id for step in report.steps]
@@ -185,24 +185,24 @@ def test_undo_of_a_cluster_shutdown_before_any_power_off_restarts_all_guests(sta
     stage.refuses("qm shutdown 100 ")
     run(stage, SHUTDOWN)
 
-    report = take_up(stage.process("two"), ShutdownCluster, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), ShutdownCluster, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert running(stage) == HOME
+    assert running_guests(stage) == SITE_PLACEMENT
     assert "disarm" not in stage.manager
-    assert back(stage).ran is None
+    assert make_cluster_start(stage).ran is None
 
 
 @pytest.mark.slow
 def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdown(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
-    stage.pass_time(5)
+    stage.advance_time(5)
     stage.place(110, "pve01", "pve03")
     stage.run_guest("pve02", 100)
     stage.commands_run.clear()
-    procedure = back(stage)
+    procedure = make_cluster_start(stage)
     rows = {row.guest: (row.how, row.why) for row in plan(stage, procedure).guests}
 
     assert run(stage, procedure, 2).state is RunState.DONE
@@ -221,18 +221,18 @@ def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdow
 def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
-    stage.pass_time(5)
+    stage.advance_time(5)
     stage.fails(110)
 
-    report = run(stage, back(stage), 2)
+    report = run(stage, make_cluster_start(stage), 2)
 
     assert report.state is RunState.PARTLY
-    assert running(stage).keys() == HOME.keys() - {110}
+    assert running_guests(stage).keys() == SITE_PLACEMENT.keys() - {110}
     assert "VM 110 on pve01 failed to start" in report.steps[-1].why
 
     stage.fails()
-    assert run(stage, back(stage, "b"), 3).state is RunState.DONE
-    assert running(stage) == HOME
+    assert run(stage, make_cluster_start(stage, "b"), 3).state is RunState.DONE
+    assert running_guests(stage) == SITE_PLACEMENT
 
 
 def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: SiteStage) -> None:
@@ -250,8 +250,8 @@ def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage:
 def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_arm_ha(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on("pve01", "pve02")
-    stage.pass_time(5)
-    procedure = back(stage)
+    stage.advance_time(5)
+    procedure = make_cluster_start(stage)
     assert plan(stage, procedure).refusals == ("SIT-W-0001:pve03",)
 
     process = stage.process("two")
@@ -259,7 +259,7 @@ def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), (accept,))
     report = runs.start(planned, process.run_context(), "20261121-032104-0002")
 
-    assert running(stage).keys() == {100, 102, 110}
+    assert running_guests(stage).keys() == {100, 102, 110}
     assert report.state is RunState.PARTLY
     assert "pve03" in next(step.why for step in report.steps if step.id == "ha/arm"), (
         "HA could start the guests of pve03 a second time"
@@ -273,50 +273,50 @@ def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_ki
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: SiteStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), ShutdownCluster)
+        report = resume_open_run(stage.process("two"), ShutdownCluster)
         if report is None:
             # The last node finishes the run itself, three seconds before it powers off.
-            stage.pass_time(3)
-        if report is None and not stage.is_dark:
-            assert running(stage) == HOME, kill_point
+            stage.advance_time(3)
+        if report is None and not stage.all_nodes_are_off:
+            assert running_guests(stage) == SITE_PLACEMENT, kill_point
             return
-        assert stage.is_dark, (kill_point, report)
-        assert stage.down_with == [], kill_point
+        assert stage.all_nodes_are_off, (kill_point, report)
+        assert stage.running_at_shutdown == [], kill_point
         stage.switch_on()
-        stage.pass_time(5)
+        stage.advance_time(5)
         stage.commands_run.clear()
         # A process that missed the end of the run closes it, and powers nothing off in doing so.
-        take_up(stage.process("three"), ShutdownCluster)
+        resume_open_run(stage.process("three"), ShutdownCluster)
         assert commands_run(stage, "systemd-run", "qm", "pct", "ha-manager") == [], kill_point
-        assert run(stage, back(stage), 2).state is RunState.DONE, kill_point
-        assert running(stage) == HOME, kill_point
+        assert run(stage, make_cluster_start(stage), 2).state is RunState.DONE, kill_point
+        assert running_guests(stage) == SITE_PLACEMENT, kill_point
 
-    branches.sweep(tmp_path, site, begin, check)
+    kill_sweep.sweep(tmp_path, make_site_stage, begin, check)
 
 
 @pytest.mark.sweep
 def test_resumed_cluster_start_starts_each_guest_once_at_every_kill_point(tmp_path: Path) -> None:
     def powered_on_after_shutdown(directory: Path) -> SiteStage:
-        stage = site(directory)
+        stage = make_site_stage(directory)
         run(stage, SHUTDOWN)
         stage.switch_on()
-        stage.pass_time(5)
+        stage.advance_time(5)
         stage.commands_run.clear()
         return stage
 
     def begin(process: Process) -> None:
         stage = process.stage
         assert isinstance(stage, SiteStage)
-        procedure = back(stage)
+        procedure = make_cluster_start(stage)
         planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         runs.start(planned, process.run_context(), "20261121-032104-0002")
 
     def check(stage: SiteStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), StartCluster)
+        report = resume_open_run(stage.process("two"), StartCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert running(stage) == HOME, kill_point
+            assert running_guests(stage) == SITE_PLACEMENT, kill_point
         starts = commands_run(stage, "qm", "pct")
         assert len(starts) == len(set(starts)), kill_point
 
-    branches.sweep(tmp_path, powered_on_after_shutdown, begin, check)
+    kill_sweep.sweep(tmp_path, powered_on_after_shutdown, begin, check)

@@ -17,25 +17,31 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.change_links import AddLink
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.engine import planning, runs
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.conf_stage import ConfStage
-from tests.support.scenarios.corosync_change_links import CHANGES, NEW, Change, asked, staged
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.corosync_change_links import (
+    CHANGES,
+    NEW_ADDRESSES,
+    LinkChangeCase,
+    make_link_change_stage,
+    successful_address_probe,
+)
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 
 
 @pytest.fixture(params=CHANGES)
-def change(request: pytest.FixtureRequest) -> Change:
+def change(request: pytest.FixtureRequest) -> LinkChangeCase:
     return CHANGES[request.param]
 
 
-def plan_change(process: Process, change: Change) -> planning.Planned:
+def plan_change(process: Process, change: LinkChangeCase) -> planning.Planned:
     return planning.plan(change.procedure, process.run_context().observe(change.procedure.reads), ())
 
 
-def start(process: Process, change: Change) -> RunReport:
+def start(process: Process, change: LinkChangeCase) -> RunReport:
     plan = plan_change(process, change)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
@@ -57,8 +63,10 @@ def assert_single_config_version(stage: ConfStage) -> int:
 
 
 @pytest.mark.slow
-def test_link_change_is_applied_on_all_nodes_and_leaves_no_temporary_files(change: Change, tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", change)
+def test_link_change_is_applied_on_all_nodes_and_leaves_no_temporary_files(
+    change: LinkChangeCase, tmp_path: Path
+) -> None:
+    stage = make_link_change_stage(tmp_path / "stage", change)
 
     report = start(stage.process("one"), change)
 
@@ -69,26 +77,28 @@ def test_link_change_is_applied_on_all_nodes_and_leaves_no_temporary_files(chang
 
 
 @pytest.mark.slow
-def test_link_change_keeps_at_least_one_corosync_link_running_at_all_times(change: Change, tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", change)
+def test_link_change_keeps_at_least_one_corosync_link_running_at_all_times(
+    change: LinkChangeCase, tmp_path: Path
+) -> None:
+    stage = make_link_change_stage(tmp_path / "stage", change)
     link_counts: list[int] = []
 
     def count(_moment: int) -> None:
         link_counts.append(len(stage.world.running_links()))
 
-    start(stage.process("one", at_moment=count), change)
+    start(stage.process("one", on_kill_point=count), change)
 
     assert min(link_counts) >= 1
 
 
-def sweep(change: Change, directory: Path, check: Callable[[ConfStage, int], None]) -> None:
+def sweep(change: LinkChangeCase, directory: Path, check: Callable[[ConfStage, int], None]) -> None:
     """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
-    branches.sweep(directory, partial(staged, change=change), partial(start, change=change), check)
+    kill_sweep.sweep(directory, partial(make_link_change_stage, change=change), partial(start, change=change), check)
 
 
-def make_resume_check(change: Change) -> Callable[[ConfStage, int], None]:
+def make_resume_check(change: LinkChangeCase) -> Callable[[ConfStage, int], None]:
     def check(stage: ConfStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(change.procedure))
+        report = resume_open_run(stage.process("two"), type(change.procedure))
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert link_networks(stage) == change.after, kill_point
@@ -98,9 +108,9 @@ def make_resume_check(change: Change) -> Callable[[ConfStage, int], None]:
     return check
 
 
-def make_undo_check(change: Change) -> Callable[[ConfStage, int], None]:
+def make_undo_check(change: LinkChangeCase) -> Callable[[ConfStage, int], None]:
     def check(stage: ConfStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(change.procedure), runs.undo, sweep="undone")
+        report = resume_open_run(stage.process("two"), type(change.procedure), runs.undo, sweep="undone")
         if report is not None:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
             assert link_networks(stage) == change.before, kill_point
@@ -112,14 +122,14 @@ def make_undo_check(change: Change) -> Callable[[ConfStage, int], None]:
 
 @pytest.mark.sweep
 def test_link_change_killed_at_any_point_completes_when_another_process_resumes_it(
-    change: Change, tmp_path: Path
+    change: LinkChangeCase, tmp_path: Path
 ) -> None:
     sweep(change, tmp_path, make_resume_check(change))
 
 
 @pytest.mark.sweep
 def test_link_change_killed_at_any_point_is_reverted_when_another_process_undoes_it(
-    change: Change, tmp_path: Path
+    change: LinkChangeCase, tmp_path: Path
 ) -> None:
     sweep(change, tmp_path, make_undo_check(change))
 
@@ -127,23 +137,25 @@ def test_link_change_killed_at_any_point_is_reverted_when_another_process_undoes
 @pytest.mark.slow
 def test_add_link_takes_missing_addresses_from_hosts_toml_for_cluster_members_only(tmp_path: Path) -> None:
     """hosts.toml also has addresses of nodes that have not joined yet. Command-line addresses take precedence."""
-    command_line_addresses = {"pve01": NEW["pve01"]}
-    inventory_addresses = NEW | {"pve01": "10.79.0.101", "pve09": "10.79.0.9"}
+    command_line_addresses = {"pve01": NEW_ADDRESSES["pve01"]}
+    inventory_addresses = NEW_ADDRESSES | {"pve01": "10.79.0.101", "pve09": "10.79.0.9"}
     change = replace(
         CHANGES["add"],
-        procedure=AddLink(link=1, asked=asked(), addresses=command_line_addresses, usual=inventory_addresses),
+        procedure=AddLink(
+            link=1, asked=successful_address_probe(), addresses=command_line_addresses, usual=inventory_addresses
+        ),
     )
-    stage = staged(tmp_path / "stage", change)
+    stage = make_link_change_stage(tmp_path / "stage", change)
 
     assert start(stage.process("one"), change).state is RunState.DONE
-    assert link_addresses(corosync_conf.read(stage.record.read_text()), 1) == NEW
+    assert link_addresses(corosync_conf.read(stage.record.read_text()), 1) == NEW_ADDRESSES
 
 
 @pytest.mark.slow
 def test_add_link_needs_manual_intervention_if_the_new_link_does_not_connect(tmp_path: Path) -> None:
     """The addresses exist, but no packet passes. The run reports the link, and the rollback timer stays armed."""
     change = CHANGES["add"]
-    stage = staged(tmp_path / "stage", change)
+    stage = make_link_change_stage(tmp_path / "stage", change)
     stage.world.cut.add(("pve03", 1))
 
     report = start(stage.process("one"), change)
@@ -159,7 +171,7 @@ def test_add_link_needs_manual_intervention_if_the_new_link_does_not_connect(tmp
 def test_change_link_tolerates_a_brief_link_outage_between_its_two_reloads(tmp_path: Path) -> None:
     """Only one link is left at that point, and a busy node may lose it for a second. The run must not stop halfway."""
     change = CHANGES["change"]
-    stage = staged(tmp_path / "stage", change)
+    stage = make_link_change_stage(tmp_path / "stage", change)
     process = stage.process("one")
     down: list[int] = []
 
@@ -169,7 +181,7 @@ def test_change_link_tolerates_a_brief_link_outage_between_its_two_reloads(tmp_p
             stage.world.cut.add(("pve03", 0))
             stage.call_later(1.0, lambda: stage.world.cut.discard(("pve03", 0)))
 
-    process.at_moment = cut_link_briefly
+    process.on_kill_point = cut_link_briefly
     report = start(process, change)
 
     assert down

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.corosync import rollback_timer
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 OLD, NEW, RESTORED = (f"totem {{\n  config_version: {n}\n  token: {t}\n}}\n" for n, t in ((3, 1), (4, 2), (5, 1)))
 
@@ -91,7 +91,7 @@ class FakeNode:
             "PATH=/usr/local/sbin": f"PATH={self.directory / 'shims'}:/usr/local/sbin",
         }.items():
             text = text.replace(real_path, str(test_path))
-        subprocess.run(["/bin/sh", "-c", text], timeout=HANGS, check=False)
+        subprocess.run(["/bin/sh", "-c", text], timeout=HANG_TIMEOUT_SECONDS, check=False)
 
     @property
     def files(self) -> tuple[str, str]:
@@ -226,5 +226,7 @@ def test_corosync_rollback_deadline_follows_the_uptime_when_the_wall_clock_is_ch
     "text", [rollback_timer._ROLLBACK, rollback_timer._STAGE, rollback_timer._ARM, rollback_timer._CANCEL]
 )
 def test_corosync_rollback_scripts_pass_the_syntax_check_of_dash(text: str) -> None:
-    result = subprocess.run(["/bin/dash", "-n"], input=text, text=True, capture_output=True, timeout=HANGS, check=False)
+    result = subprocess.run(
+        ["/bin/dash", "-n"], input=text, text=True, capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+    )
     assert result.stderr == ""

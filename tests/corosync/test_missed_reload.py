@@ -11,7 +11,7 @@ from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.run import RunState
 from pvefleet.corosync.set_totem import SetTotem
 from tests.support.conf_stage import ConfStage
-from tests.support.scenarios.corosync_set_totem import nothing, start, versions
+from tests.support.scenarios.corosync_set_totem import config_versions, ignore_command, run_set_totem
 from tests.support.world import World
 
 SET_WINDOW = SetTotem(("window_size=60",))
@@ -37,33 +37,33 @@ def count_reloads(stage: ConfStage) -> int:
 
 
 def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
+    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=1)
 
-    report = start(stage.process("one"), procedure=SET_WINDOW)
+    report = run_set_totem(stage.process("one"), procedure=SET_WINDOW)
 
     assert report.state is RunState.DONE, report.steps
-    assert (versions(stage), count_reloads(stage), stage.leftover_files()) == ({4}, 1, [])
+    assert (config_versions(stage), count_reloads(stage), stage.leftover_files()) == ({4}, 1, [])
 
 
 @pytest.mark.slow
 def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=2)
+    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=2)
 
-    report = start(stage.process("one"), procedure=SET_WINDOW)
+    report = run_set_totem(stage.process("one"), procedure=SET_WINDOW)
 
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 1)
 
 
 @pytest.mark.slow
 def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the_write(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
+    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=1)
     original = stage.record.read_text()
 
     def cut_after_the_write(_moment: int) -> None:
         if stage.record.read_text() != original:
             stage.world["pve03"].corosync = "stopped"
 
-    report = start(stage.process("one", at_moment=cut_after_the_write), procedure=SET_WINDOW)
+    report = run_set_totem(stage.process("one", on_kill_point=cut_after_the_write), procedure=SET_WINDOW)
 
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 0)
 
@@ -78,8 +78,8 @@ def test_reload_for_the_link_timers_is_repeated_when_it_is_lost(tmp_path: Path) 
             if self.reloads != 2:
                 ConfStage._reloaded(self, version, conf)
 
-    stage = LosesSecondReload(tmp_path, World(3), nothing)
+    stage = LosesSecondReload(tmp_path, World(3), ignore_command)
 
-    report = start(stage.process("one"))
+    report = run_set_totem(stage.process("one"))
 
     assert (report.state, count_reloads(stage)) == (RunState.DONE, 2), report.steps

@@ -15,11 +15,19 @@ from pvefleet.cluster.run import RunState
 from pvefleet.corosync.refresh_node import RefreshNode, RefreshPremise
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.conf_stage import ConfStage
-from tests.support.gates import name_of
-from tests.support.scenarios.corosync_refresh_node import RESTART, RUN, SLEEPER, files, planned, staged, start
-from tests.support.takeover import take_up
+from tests.support.gates import check_name
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.corosync_refresh_node import (
+    OUTDATED_NODE,
+    RESTART,
+    RUN,
+    corosync_files,
+    plan_refresh,
+    run_refresh,
+    stage_with_outdated_node,
+)
 
 
 def restarted_nodes(stage: ConfStage) -> list[str]:
@@ -27,49 +35,49 @@ def restarted_nodes(stage: ConfStage) -> list[str]:
 
 
 def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_outdated_node(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_refresh(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.own(SLEEPER).read_text() == stage.record.read_text()
-    assert restarted_nodes(stage) == [SLEEPER]
-    assert files(stage) == ["corosync.conf"] * 3
+    assert stage.own(OUTDATED_NODE).read_text() == stage.record.read_text()
+    assert restarted_nodes(stage) == [OUTDATED_NODE]
+    assert corosync_files(stage) == ["corosync.conf"] * 3
 
 
 def test_refresh_node_stops_and_quotes_the_error_if_corosync_rejects_the_file(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", broken=(SLEEPER,))
+    stage = stage_with_outdated_node(tmp_path / "stage", broken=(OUTDATED_NODE,))
 
-    report = start(stage.process("one"))
+    report = run_refresh(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert report.steps[0].why.endswith(f"{SLEEPER} reported: parse error (exit status 1)")
-    assert files(stage) == ["corosync.conf"] * 3
+    assert report.steps[0].why.endswith(f"{OUTDATED_NODE} reported: parse error (exit status 1)")
+    assert corosync_files(stage) == ["corosync.conf"] * 3
     assert restarted_nodes(stage) == []
 
 
 def test_refresh_node_refuses_a_node_that_was_removed_from_the_cluster(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    text = stage.record.read_text().replace(f"name: {SLEEPER}", "name: pve09")
+    stage = stage_with_outdated_node(tmp_path / "stage")
+    text = stage.record.read_text().replace(f"name: {OUTDATED_NODE}", "name: pve09")
     for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
         path.write_text(text)
     stage.update_world()
 
-    assert f"CHG-E-0003:{SLEEPER}" in planned(stage.process("one")).report.refusals
+    assert f"CHG-E-0003:{OUTDATED_NODE}" in plan_refresh(stage.process("one")).report.refusals
 
 
 @pytest.mark.sweep
 def test_refresh_node_killed_at_any_point_completes_with_one_restart_when_resumed(tmp_path: Path) -> None:
     def check(stage: ConfStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), RefreshNode)
+        report = resume_open_run(stage.process("two"), RefreshNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert restarted_nodes(stage) == [SLEEPER], kill_point
-            assert stage.world[SLEEPER].corosync == "running", kill_point
-            assert files(stage) == ["corosync.conf"] * 3, kill_point
+            assert restarted_nodes(stage) == [OUTDATED_NODE], kill_point
+            assert stage.world[OUTDATED_NODE].corosync == "running", kill_point
+            assert corosync_files(stage) == ["corosync.conf"] * 3, kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, staged, start, check)
+    kill_sweep.sweep(tmp_path, stage_with_outdated_node, run_refresh, check)
 
 
 @pytest.mark.sweep
@@ -78,13 +86,13 @@ def test_undoing_a_killed_refresh_node_releases_the_lease_without_restarting_cor
 
     def check(stage: ConfStage, kill_point: int) -> None:
         before = restarted_nodes(stage)
-        report = take_up(stage.process("two"), RefreshNode, runs.undo, sweep="undone")
+        report = resume_open_run(stage.process("two"), RefreshNode, runs.undo, sweep="undone")
         if report is not None:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
             assert restarted_nodes(stage) == before, kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, staged, start, check)
+    kill_sweep.sweep(tmp_path, stage_with_outdated_node, run_refresh, check)
 
 
 def another_version(stage: ConfStage) -> None:
@@ -104,10 +112,10 @@ def no_quorum(stage: ConfStage) -> None:
 def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_the_plan(
     tmp_path: Path, fault: Callable[[ConfStage], None]
 ) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_outdated_node(tmp_path / "stage")
     process = stage.process("one")
-    plan = planned(process)
-    old = stage.own(SLEEPER).read_text()
+    plan = plan_refresh(process)
+    old = stage.own(OUTDATED_NODE).read_text()
     broken: list[int] = []
 
     def inject_fault_after_start(moment: int) -> None:
@@ -115,12 +123,12 @@ def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_t
             broken.append(moment)
             fault(stage)
 
-    process.at_moment = inject_fault_after_start
+    process.on_kill_point = inject_fault_after_start
     report = runs.start(plan, process.run_context(), RUN)
 
     assert broken
     assert report.state is RunState.REFUSED, report.steps
-    assert stage.own(SLEEPER).read_text() == old
+    assert stage.own(OUTDATED_NODE).read_text() == old
     assert restarted_nodes(stage) == []
 
 
@@ -134,13 +142,13 @@ class RefreshNodeWithoutGate(RefreshNode):
         for lane in RefreshNode(self.node).lanes(premise):
             *first, last = lane.steps
             yield Lane(
-                (*first, replace(last, gate=tuple(check for check in last.gate if name_of(check) != self.dropped)))
+                (*first, replace(last, gate=tuple(check for check in last.gate if check_name(check) != self.dropped)))
             )
 
 
 def restore_old_file(stage: ConfStage) -> None:
     """Restore the node's old corosync.conf."""
-    own = stage.own(SLEEPER)
+    own = stage.own(OUTDATED_NODE)
     own.write_text(own.read_text().replace("config_version: 4", "config_version: 3"))
     stage.update_world()
 
@@ -148,18 +156,20 @@ def restore_old_file(stage: ConfStage) -> None:
 GATE_FAULTS: dict[str, Callable[[ConfStage], object]] = {
     "reference_conf_unchanged": another_version,
     "has_local_conf": restore_old_file,
-    "is_config_valid": lambda stage: stage.world[SLEEPER].overrides.update({"conf-test": (8, "", "parse error")}),
-    "has_cluster_authkey": lambda stage: stage.world[SLEEPER].overrides.update(
+    "is_config_valid": lambda stage: stage.world[OUTDATED_NODE].overrides.update({"conf-test": (8, "", "parse error")}),
+    "has_cluster_authkey": lambda stage: stage.world[OUTDATED_NODE].overrides.update(
         {"authkey": (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")}
     ),
-    "has_space_for_corosync": lambda stage: stage.world[SLEEPER].overrides.update({"corosync-room": (0, "4096\n", "")}),
+    "has_space_for_corosync": lambda stage: stage.world[OUTDATED_NODE].overrides.update(
+        {"corosync-room": (0, "4096\n", "")}
+    ),
 }
 
 
 def test_every_gate_of_the_refresh_node_restart_has_a_fault_in_the_fault_table(tmp_path: Path) -> None:
-    (lane,) = planned(staged(tmp_path / "stage").process("one")).lanes
+    (lane,) = plan_refresh(stage_with_outdated_node(tmp_path / "stage").process("one")).lanes
 
-    assert {name_of(check) for check in lane.steps[-1].gate} == set(GATE_FAULTS)
+    assert {check_name(check) for check in lane.steps[-1].gate} == set(GATE_FAULTS)
 
 
 @pytest.mark.sweep
@@ -167,19 +177,19 @@ def test_every_gate_of_the_refresh_node_restart_has_a_fault_in_the_fault_table(t
 def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
     """The fault appears between the file copy and the restart, so only the gate can stop the restart."""
     for dropped in ("", gate):
-        stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = stage_with_outdated_node(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        procedure = RefreshNodeWithoutGate(SLEEPER, dropped)
+        procedure = RefreshNodeWithoutGate(OUTDATED_NODE, dropped)
         plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         broken: list[int] = []
 
         def inject_fault_after_write(moment: int, stage: ConfStage = stage, broken: list[int] = broken) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
-            if not broken and any(f'"file/{SLEEPER}","phase":"done"' in text for text in journals):
+            if not broken and any(f'"file/{OUTDATED_NODE}","phase":"done"' in text for text in journals):
                 broken.append(moment)
                 GATE_FAULTS[gate](stage)
 
-        process.at_moment = inject_fault_after_write
+        process.on_kill_point = inject_fault_after_write
         runs.start(plan, process.run_context(), RUN)
 
         assert broken
@@ -187,10 +197,10 @@ def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_remo
 
 
 def test_refresh_node_plans_no_steps_for_a_node_that_is_already_up_to_date(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    start(stage.process("one"))
+    stage = stage_with_outdated_node(tmp_path / "stage")
+    run_refresh(stage.process("one"))
 
-    report = planned(stage.process("two")).report
+    report = plan_refresh(stage.process("two")).report
 
     assert (report.steps, report.refusals) == ((), ())
     assert [finding.code for finding in report.findings] == ["CHG-I-0006"]

@@ -15,10 +15,10 @@ from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane
-from tests.support import branches, takeover
-from tests.support.device import Device
+from tests.support import interrupted_runs, kill_sweep
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Killed, Process, Stage, restarts
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
 from tests.support.world import NOW, World, WorldNode
 
 RESTART = "systemctl restart corosync"
@@ -26,7 +26,7 @@ RESTART = "systemctl restart corosync"
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return Stage(tmp_path / "stage", World(3), restarts)
+    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
 
 
 def plan_restart(
@@ -45,7 +45,7 @@ def start(process: Process, run: str = "20261121-032104-0001") -> RunReport:
 def take_over_run(
     process: Process, action: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    return takeover.take_up(process, RestartCorosync, action, sweep=sweep)
+    return interrupted_runs.resume_open_run(process, RestartCorosync, action, sweep=sweep)
 
 
 def restarted_nodes(stage: Stage) -> list[str]:
@@ -67,7 +67,7 @@ def test_restart_corosync_waits_for_a_healthy_cluster_before_the_next_node(stage
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         nodes = stage.world.nodes.values()
         healthy_at_restart.append(all(node.corosync == "running" and node.pmxcfs == "running" for node in nodes))
-        restarts(stage, name, argv)
+        apply_corosync_restart(stage, name, argv)
 
     stage.effects = effects
     start(stage.process("one"))
@@ -82,14 +82,17 @@ def test_restart_corosync_killed_at_any_point_and_resumed_restarts_each_node_onc
     def check(stage: Stage, kill_point: int) -> None:
         report = take_over_run(stage.process("two"))
         if report is None:
-            takeover.give_up_stray_leases(stage.process("three"))
+            interrupted_runs.release_stray_leases(stage.process("three"))
             if restarted_nodes(stage) != nodes:
                 report = start(stage.process("four"), "20261121-040000-0002")
         assert report is None or report.state is RunState.DONE, kill_point
         assert restarted_nodes(stage) == nodes, kill_point
         assert not journal_copies.read_runs(stage.process("five").run_context()).leases, kill_point
 
-    assert branches.sweep(tmp_path, lambda directory: Stage(directory, World(4), restarts), start, check) > 40
+    assert (
+        kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(4), apply_corosync_restart), start, check)
+        > 40
+    )
 
 
 @pytest.mark.sweep
@@ -100,30 +103,30 @@ def test_undoing_a_killed_restart_corosync_restarts_no_further_node(tmp_path: Pa
         before = restarted_nodes(stage)
         report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
         if report is None:
-            takeover.give_up_stray_leases(stage.process("three"))
+            interrupted_runs.release_stray_leases(stage.process("three"))
         assert report is None or report.state is RunState.UNDONE, kill_point
         assert restarted_nodes(stage) == before, kill_point
         assert not journal_copies.read_runs(stage.process("four").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, lambda directory: Stage(directory, World(3), restarts), start, check)
+    kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(3), apply_corosync_restart), start, check)
 
 
 @pytest.mark.sweep
 def test_restart_corosync_process_restarts_no_node_after_another_process_took_over_its_run(tmp_path: Path) -> None:
     """At each kill point the first process pauses, a second process finishes the run, and the first continues."""
-    uninterrupted = Stage(tmp_path / "calm", World(3), restarts)
+    uninterrupted = Stage(tmp_path / "calm", World(3), apply_corosync_restart)
     points = KillPoints(uninterrupted)
     start(points.process)
 
     for moment in points.each():
-        stage = Stage(tmp_path / f"overtaken-{moment}", World(3), restarts)
+        stage = Stage(tmp_path / f"overtaken-{moment}", World(3), apply_corosync_restart)
 
         def overtake(at: int, stage: Stage = stage, moment: int = moment) -> None:
             if at == moment:
                 take_over_run(stage.process("two"), sweep="overtaken")
 
         try:
-            report = start(stage.process("one", at_moment=overtake))
+            report = start(stage.process("one", on_kill_point=overtake))
         except (Superseded, Refused):
             pass
         else:
@@ -158,7 +161,7 @@ def test_restart_corosync_needs_manual_intervention_if_a_node_does_not_rejoin(st
 def test_stuck_restart_corosync_resumes_with_the_next_node_once_the_node_has_rejoined(stage: Stage) -> None:
     stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
     start(stage.process("one"))
-    stage.effects = restarts
+    stage.effects = apply_corosync_restart
     stage.world["pve01"].corosync = "running"
     stage.world["pve01"].started += 1
 
@@ -204,7 +207,7 @@ def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(s
     run = "20261121-032104-0001"
 
     def pause_after_the_first(stage: Stage, name: str, argv: list[str]) -> None:
-        restarts(stage, name, argv)
+        apply_corosync_restart(stage, name, argv)
         if name == "pve01":
             for node in stage.world.nodes:
                 (stage.root / "nodes" / node / "pvefleet" / "runs" / run / "pause").touch()
@@ -214,7 +217,7 @@ def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(s
     assert report.state is RunState.PAUSED
     assert restarted_nodes(stage) == ["pve01"]
 
-    stage.effects = restarts
+    stage.effects = apply_corosync_restart
     resumed = take_over_run(stage.process("two"))
     assert resumed is not None
     assert resumed.state is RunState.DONE
@@ -269,11 +272,11 @@ def test_restart_corosync_restarts_a_node_despite_a_fault_only_if_its_gate_is_re
     tmp_path: Path, gate: str
 ) -> None:
     """The fault appears between the plan and the first step, so only the gate can stop the step."""
-    guarded, unguarded = (Stage(tmp_path / name, World(3), restarts) for name in ("guarded", "careless"))
+    guarded, unguarded = (Stage(tmp_path / name, World(3), apply_corosync_restart) for name in ("guarded", "careless"))
     for stage, drop in ((guarded, ""), (unguarded, gate)):
         process = stage.process("one")
         plan = plan_restart(process, procedure=RestartCorosyncWithoutGate(dropped=drop))
-        process.at_moment = lambda _moment, stage=stage: _inject_fault_after_start(stage, GATE_FAULTS[gate])
+        process.on_kill_point = lambda _moment, stage=stage: _inject_fault_after_start(stage, GATE_FAULTS[gate])
         try:
             report = runs.start(plan, process.run_context(), "20261121-032104-0001")
         except Refused:
@@ -289,7 +292,7 @@ def test_fault_while_a_restarted_node_settles_prevents_the_restart_of_the_next_n
     """The only poll between the two restarts is the one that confirms that the cluster has stayed healthy."""
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        restarts(stage, name, argv)
+        apply_corosync_restart(stage, name, argv)
         stage.call_later(7.5, lambda: GATE_FAULTS[gate](stage.world))
 
     process = Stage(tmp_path, World(3), effects).process("one")
@@ -370,10 +373,10 @@ def test_restart_corosync_refuses_a_node_whose_dev_shm_is_full(stage: Stage) -> 
 def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted_node(tmp_path: Path) -> None:
     """The corosync-qdevice daemon stops together with corosync and does not always start again."""
     world = World(4)
-    world.device = device = Device()
+    world.device = device = QDeviceModel()
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        restarts(stage, name, argv)
+        apply_corosync_restart(stage, name, argv)
         device.states[name] = "stopped"
 
     report = start(Stage(tmp_path / "stage", world, effects).process("one"))
@@ -384,7 +387,7 @@ def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted
 
 
 def test_restart_corosync_refuses_an_armed_watchdog_on_a_single_link_even_if_accepted(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3, links=1), restarts)
+    stage = Stage(tmp_path / "stage", World(3, links=1), apply_corosync_restart)
     for node in stage.world.nodes.values():
         arm_watchdog(node)
 
@@ -396,7 +399,7 @@ def test_restart_corosync_refuses_an_armed_watchdog_on_a_single_link_even_if_acc
 
 
 def test_restart_corosync_on_two_nodes_requires_an_accepted_risk_and_no_armed_watchdog(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(2), restarts)
+    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
     accept = Accept("RST-W-0002", "", "at night")
 
     assert plan_restart(stage.process("one")).report.refusals[0] == "RST-W-0002:lab"

@@ -20,19 +20,19 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.write_conf import ConfChangePremise
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
-from tests.support import branches, takeover
+from tests.support import interrupted_runs, kill_sweep
 from tests.support.conf_stage import ConfStage
-from tests.support.gates import name_of
+from tests.support.gates import check_name
 from tests.support.scenarios.corosync_set_totem import (
     RUN,
-    SET,
-    another_ring,
-    planned,
-    recovering,
-    staged,
-    start,
-    token,
-    versions,
+    SET_TOKEN,
+    config_versions,
+    configured_token,
+    ha_files_during_recovery,
+    make_totem_stage,
+    plan_set_totem,
+    report_different_ring_id,
+    run_set_totem,
 )
 from tests.support.stage import Killed, Process
 from tests.support.world import World
@@ -41,34 +41,34 @@ from tests.support.world import World
 def take_over_run(
     process: Process, action: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    return takeover.take_up(process, SetTotem, action, sweep=sweep)
+    return interrupted_runs.resume_open_run(process, SetTotem, action, sweep=sweep)
 
 
 @pytest.mark.slow
 def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_files(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_set_totem(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert token(stage) == "5000"
-    assert versions(stage) == {4}
+    assert configured_token(stage) == "5000"
+    assert config_versions(stage) == {4}
     assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
 def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_change_only(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    start(stage.process("one"))
-    assert are_link_timers_current(stage.process("two").run_context().observe(SET.reads)).met
+    stage = make_totem_stage(tmp_path / "stage")
+    run_set_totem(stage.process("one"))
+    assert are_link_timers_current(stage.process("two").run_context().observe(SET_TOKEN.reads)).met
     assert [name for name, line in stage.commands_run if line == "corosync-cfgtool -R"] == ["pve01"]
 
-    start(stage.process("two"), "20261121-032104-0002", SetTotem(("join=60",)))
+    run_set_totem(stage.process("two"), "20261121-032104-0002", SetTotem(("join=60",)))
     assert sum(line == "corosync-cfgtool -R" for _, line in stage.commands_run) == 1
 
 
 def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
-    report = planned(staged(tmp_path / "stage").process("one")).report
+    report = plan_set_totem(make_totem_stage(tmp_path / "stage").process("one")).report
 
     assert "+  token: 5000" in report.diff
     assert "-  config_version: 3" in report.diff
@@ -77,9 +77,9 @@ def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(tmp_path: Path) -> None:
-    process = staged(tmp_path / "stage").process("one")
+    process = make_totem_stage(tmp_path / "stage").process("one")
 
-    report = runs.start(planned(process, SetTotem(("netmtu=1400",))), process.run_context(), RUN)
+    report = runs.start(plan_set_totem(process, SetTotem(("netmtu=1400",))), process.run_context(), RUN)
 
     advice = "Restart corosync on one node at a time to apply netmtu=1400."
     assert report.next == (advice, "fab cluster.restart-corosync")
@@ -88,17 +88,17 @@ def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(
 
 def sweep(directory: Path, check: Callable[[ConfStage, int], None]) -> None:
     """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
-    assert branches.sweep(directory, staged, start, check) > 50
+    assert kill_sweep.sweep(directory, make_totem_stage, run_set_totem, check) > 50
 
 
 def check_resume(stage: ConfStage, kill_point: int) -> None:
     report = take_over_run(stage.process("two"))
     if report is None:
-        assert (token(stage) == "5000") == (versions(stage) == {4}), kill_point
+        assert (configured_token(stage) == "5000") == (config_versions(stage) == {4}), kill_point
         return
     assert report.state is RunState.DONE, (kill_point, report.steps)
-    assert token(stage) == "5000", kill_point
-    assert versions(stage) == {4}, kill_point
+    assert configured_token(stage) == "5000", kill_point
+    assert config_versions(stage) == {4}, kill_point
     assert stage.leftover_files() == [], kill_point
 
 
@@ -106,8 +106,8 @@ def check_undo(stage: ConfStage, kill_point: int) -> None:
     report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
     if report is not None:
         assert report.state is RunState.UNDONE, (kill_point, report.steps)
-        assert token(stage) is None, kill_point
-        assert len(versions(stage)) == 1, kill_point
+        assert configured_token(stage) is None, kill_point
+        assert len(config_versions(stage)) == 1, kill_point
         assert stage.leftover_files() == [], kill_point
 
 
@@ -117,10 +117,10 @@ def test_set_totem_killed_at_any_point_completes_when_another_process_resumes_it
 
 
 def test_set_totem_refuses_nodes_with_different_corosync_versions(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     stage.world["pve02"].overrides["corosync-version"] = (0, "Corosync Cluster Engine, version '3.1.7'\n", "")
 
-    refusals = planned(stage.process("one")).report.refusals
+    refusals = plan_set_totem(stage.process("one")).report.refusals
 
     assert [refusal.split(":")[0] for refusal in refusals] == ["EDT-E-0016"]
 
@@ -132,40 +132,40 @@ def test_set_totem_killed_at_any_point_is_reverted_when_another_process_undoes_i
 
 @pytest.mark.slow
 def test_undoing_set_totem_after_the_write_restores_the_old_values_with_a_higher_version(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     written_at: list[int] = []
 
     def kill_after_write(moment: int) -> None:
-        if token(stage) == "5000" and not written_at:
+        if configured_token(stage) == "5000" and not written_at:
             written_at.append(moment)
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=kill_after_write))
+        run_set_totem(stage.process("one", on_kill_point=kill_after_write))
 
     report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
     assert "corosync-cfgtool -R" in report.next[0], "link timers need another reload to follow the old token"
-    assert token(stage) is None
-    assert versions(stage) == {5}
+    assert configured_token(stage) is None
+    assert config_versions(stage) == {5}
     assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
 def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollback(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    (edit,) = planned(stage.process("one")).premise.edits
+    stage = make_totem_stage(tmp_path / "stage")
+    (edit,) = plan_set_totem(stage.process("one")).premise.edits
 
     def kill_after_write(_moment: int) -> None:
-        if token(stage) == "5000":
+        if configured_token(stage) == "5000":
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=kill_after_write))
+        run_set_totem(stage.process("one", on_kill_point=kill_after_write))
     # Simulate the rollback: the run was not resumed in time, and one node had not received the new file.
-    stage.pass_time(60)
+    stage.advance_time(60)
     for path in (stage.record, *(stage.own(name) for name in stage.world.nodes)):
         path.write_text(edit.revert)
     for path in (*stage.root.glob("nodes/*/pvefleet/fallback"), *stage.root.glob("nodes/*/systemd/*")):
@@ -183,43 +183,43 @@ def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollb
     undo_report = take_over_run(stage.process("three"), runs.undo, sweep="undone")
     assert undo_report is not None
     assert undo_report.state is RunState.UNDONE, undo_report.steps
-    assert versions(stage) == {5}
-    assert start(stage.process("four"), "20261121-040000-0002").state is RunState.DONE
-    assert token(stage) == "5000"
+    assert config_versions(stage) == {5}
+    assert run_set_totem(stage.process("four"), "20261121-040000-0002").state is RunState.DONE
+    assert configured_token(stage) == "5000"
 
 
 @pytest.mark.slow
 def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
 
     def kill_after_arming(_moment: int) -> None:
         if len(list(stage.root.glob("nodes/*/pvefleet/fallback/deadline"))) == 3:
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=kill_after_arming))
+        run_set_totem(stage.process("one", on_kill_point=kill_after_arming))
     report = take_over_run(stage.process("two"), runs.clean, sweep="cleaned")
 
     assert report is not None
     assert report.state is RunState.CLEANED, report.steps
-    assert versions(stage) == {3}
+    assert config_versions(stage) == {3}
     assert stage.leftover_files() == []
 
 
 def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", broken=("pve02",))
+    stage = make_totem_stage(tmp_path / "stage", broken=("pve02",))
 
-    report = start(stage.process("one"))
+    report = run_set_totem(stage.process("one"))
 
     assert report.state is RunState.STOPPED
-    assert versions(stage) == {3}
+    assert config_versions(stage) == {3}
     assert "corosync on pve02 would reject the new configuration: parse error" in report.steps[1].why
 
 
 def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_set_totem(process)
     for path in (stage.record, *(stage.own(name) for name in stage.world.nodes)):
         path.write_text(path.read_text().replace("config_version: 3", "config_version: 7"))
     stage._reloaded(7)
@@ -227,12 +227,12 @@ def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: 
     with pytest.raises(Refused, match="has changed since the plan"):
         runs.start(plan, process.run_context(), RUN)
 
-    assert versions(stage) == {7}
+    assert config_versions(stage) == {7}
     assert stage.leftover_files() == []
 
 
 def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_armed(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     directory = stage.node("pve03") / "pvefleet" / "fallback"
     directory.mkdir()
     (directory / "plan").write_text("version 9\n")
@@ -240,7 +240,7 @@ def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_arme
     (stage.node("pve03") / "units" / "pvefleet-fallback.timer").touch()
     stage.update_world()
 
-    assert planned(stage.process("one")).report.refusals == ("CHG-E-0002:pve03",)
+    assert plan_set_totem(stage.process("one")).report.refusals == ("CHG-E-0002:pve03",)
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,7 +253,7 @@ class SetTotemWithoutGate(SetTotem):
         for lane in SetTotem(self.settings, self.accepted).lanes(premise):
             yield Lane(
                 tuple(
-                    replace(step, gate=tuple(check for check in step.gate if name_of(check) != self.dropped))
+                    replace(step, gate=tuple(check for check in step.gate if check_name(check) != self.dropped))
                     if step.id.startswith("write/")
                     else step
                     for step in lane.steps
@@ -262,7 +262,7 @@ class SetTotemWithoutGate(SetTotem):
 
 
 GATE_FAULTS: dict[str, Callable[[World], object]] = {
-    "all_nodes_are_members": another_ring,
+    "all_nodes_are_members": report_different_ring_id,
     "links_are_connected": lambda world: world.cut.add(("pve03", 1)),
     "all_run_same_config": lambda world: setattr(world["pve03"], "config_version", 2),
     "pmxcfs_writable_on_all": lambda world: setattr(world["pve03"], "pmxcfs", "read-only"),
@@ -271,7 +271,7 @@ GATE_FAULTS: dict[str, Callable[[World], object]] = {
         node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in world.nodes.values()
     ],
     "no_resource_in_transition": lambda world: [
-        node.overrides.update({"ha-files": recovering()}) for node in world.nodes.values()
+        node.overrides.update({"ha-files": ha_files_during_recovery()}) for node in world.nodes.values()
     ],
 }
 ONLY_DETECTED_BY_GATE = {"disk_space_on_all", "no_resource_in_transition"}
@@ -281,10 +281,10 @@ RECHECKED_BY_SCRIPT = {"conf_is_written", "rollback_is_armed"}
 
 
 def test_every_gate_of_the_set_totem_write_has_a_fault_or_is_rechecked_by_the_script(tmp_path: Path) -> None:
-    plan = planned(staged(tmp_path / "stage").process("one"))
+    plan = plan_set_totem(make_totem_stage(tmp_path / "stage").process("one"))
     (write,) = [step for step in plan.lanes[0].steps if step.id.startswith("write/")]
 
-    assert {name_of(check) for check in write.gate} == set(GATE_FAULTS) | RECHECKED_BY_SCRIPT
+    assert {check_name(check) for check in write.gate} == set(GATE_FAULTS) | RECHECKED_BY_SCRIPT
 
 
 @pytest.mark.sweep
@@ -292,9 +292,9 @@ def test_every_gate_of_the_set_totem_write_has_a_fault_or_is_rechecked_by_the_sc
 def test_set_totem_writes_corosync_conf_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
     """The fault appears after all rollback timers are armed, so only the gate can stop the write."""
     for dropped in ("", gate):
-        stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_totem_stage(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        plan = planned(process, SetTotemWithoutGate(SET.settings, dropped=dropped))
+        plan = plan_set_totem(process, SetTotemWithoutGate(SET_TOKEN.settings, dropped=dropped))
 
         def inject_fault_after_arming(_moment: int, stage: ConfStage = stage) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")]
@@ -302,11 +302,11 @@ def test_set_totem_writes_corosync_conf_despite_a_fault_only_if_its_gate_is_remo
                 GATE_FAULTS[gate](stage.world)
                 stage.update_world()
 
-        process.at_moment = inject_fault_after_arming
+        process.on_kill_point = inject_fault_after_arming
         report = runs.start(plan, process.run_context(), RUN)
 
         assert (report.state is RunState.DONE) is (dropped in ONLY_DETECTED_BY_GATE)
-        assert (token(stage) == "5000") is bool(dropped), (dropped, report.steps)
+        assert (configured_token(stage) == "5000") is bool(dropped), (dropped, report.steps)
 
 
 @pytest.mark.slow
@@ -315,7 +315,7 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
 
     The step has changed nothing, so the run does not wait for its verification.
     """
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     process = stage.process("one")
     before = stage.record.read_text()
 
@@ -324,8 +324,8 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
         if any('"write/4","phase":"intent"' in text for text in journals):
             stage.record.write_text(before + "# somebody was here\n")
 
-    process.at_moment = edit_file_after_gate
-    report = start(process)
+    process.on_kill_point = edit_file_after_gate
+    report = run_set_totem(process)
 
     assert report.state is RunState.STOPPED
     assert report.exit_code == 20
@@ -334,21 +334,21 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
         "refused",
         f"{stage.record} has changed since the plan was made",
     )
-    assert token(stage) is None
+    assert configured_token(stage) is None
 
     stage.record.write_text(before)
     resumed = take_over_run(stage.process("two"))
 
     assert resumed is not None
     assert resumed.state is RunState.DONE
-    assert token(stage) == "5000"
+    assert configured_token(stage) == "5000"
     assert stage.leftover_files() == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("after_step", ["stage/", "arm/", "write/"])
 def test_set_totem_tolerates_a_brief_link_outage_between_its_steps(tmp_path: Path, after_step: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_totem_stage(tmp_path / "stage")
     process = stage.process("one")
     down: list[int] = []
 
@@ -358,8 +358,8 @@ def test_set_totem_tolerates_a_brief_link_outage_between_its_steps(tmp_path: Pat
             stage.world.cut.add(("pve03", 1))
             stage.call_later(1.0, lambda: stage.world.cut.discard(("pve03", 1)))
 
-    process.at_moment = cut_link_briefly
-    report = start(process)
+    process.on_kill_point = cut_link_briefly
+    report = run_set_totem(process)
 
     assert down
     assert report.state is RunState.DONE, report.steps

@@ -13,19 +13,19 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import journal_copies, runs
-from tests.support import branches
+from tests.support import kill_sweep
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.corosync_test_link import (
-    BREAKS,
+    FAULTS_BY_GATE,
     LINK,
     NODE,
     RUN,
     LinkStage,
-    planned,
-    staged,
-    start,
+    make_link_test_stage,
+    plan_link_test,
+    run_link_test,
 )
 from tests.support.stage import Killed
-from tests.support.takeover import take_up
 
 
 def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
@@ -35,9 +35,9 @@ def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
 
 
 def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_link_test_stage(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_link_test(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert stage.cuts == 1
@@ -45,10 +45,10 @@ def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -
 
 
 def test_link_failover_test_is_refused_if_the_other_link_is_down(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_link_test_stage(tmp_path / "stage")
     stage.world.cut.add(("pve03", 0))
 
-    assert planned(stage.process("one")).report.refusals[0] == f"CHG-E-0007:link{LINK}"
+    assert plan_link_test(stage.process("one")).report.refusals[0] == f"CHG-E-0007:link{LINK}"
 
 
 RECOVERY_ACTIONS: dict[str, tuple[Callable[..., RunReport], RunState]] = {
@@ -66,50 +66,50 @@ def test_link_failover_test_killed_at_any_point_restores_the_link_on_resume_undo
     action, final_state = RECOVERY_ACTIONS[sweep]
 
     def check(stage: LinkStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), LinkTest, action, sweep=sweep)
+        report = resume_open_run(stage.process("two"), LinkTest, action, sweep=sweep)
         if report is not None:
             assert report.state is final_state, (kill_point, report.steps)
             assert_link_restored(stage, kill_point)
 
-    branches.sweep(tmp_path, staged, start, check)
+    kill_sweep.sweep(tmp_path, make_link_test_stage, run_link_test, check)
 
 
 def test_timer_restores_the_cut_link_if_a_killed_link_failover_test_is_not_resumed_in_time(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_link_test_stage(tmp_path / "stage")
 
     def kill_after_cut(_moment: int) -> None:
         if stage.world.cut:
             raise Killed
 
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=kill_after_cut))
+        run_link_test(stage.process("one", on_kill_point=kill_after_cut))
     assert stage.world.cut == {(NODE, LINK)}
-    stage.pass_time(120)
+    stage.advance_time(120)
 
     assert stage.world.cut == set()
-    report = take_up(stage.process("two"), LinkTest)
+    report = resume_open_run(stage.process("two"), LinkTest)
     assert report is not None
     assert report.state is RunState.DONE, report.steps
     assert stage.world.cut == set()
 
 
 def test_every_gate_of_the_link_failover_test_has_a_fault_in_the_fault_table(tmp_path: Path) -> None:
-    (lane,) = planned(staged(tmp_path / "stage").process("one")).lanes
+    (lane,) = plan_link_test(make_link_test_stage(tmp_path / "stage").process("one")).lanes
 
-    assert {getattr(check, "func", check).__name__ for check in lane.steps[0].gate} == set(BREAKS)
+    assert {getattr(check, "func", check).__name__ for check in lane.steps[0].gate} == set(FAULTS_BY_GATE)
 
 
-@pytest.mark.parametrize("gate", BREAKS)
+@pytest.mark.parametrize("gate", FAULTS_BY_GATE)
 def test_link_failover_test_cuts_no_link_if_a_fault_appears_after_the_plan(tmp_path: Path, gate: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_link_test_stage(tmp_path / "stage")
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_link_test(process)
 
     def inject_fault_after_start(_moment: int) -> None:
         if list(stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")):
-            BREAKS[gate](stage)
+            FAULTS_BY_GATE[gate](stage)
 
-    process.at_moment = inject_fault_after_start
+    process.on_kill_point = inject_fault_after_start
     report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.REFUSED

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.corosync.checks import corosync_report
 from tests.support.corosync_world import CorosyncWorld, cmap_text, conf_text
-from tests.support.presented import before_next, fitting, present
+from tests.support.report_output import lines_that_must_fit, present, without_next_line
 
 SCHEMA = Path(__file__).resolve().parents[2] / "docs/schemas/cluster.corosync.json"
 
@@ -34,7 +34,7 @@ def make_drifted_world() -> CorosyncWorld:
 
 
 def test_corosync_report_matches_the_expected_text_at_80_columns() -> None:
-    assert before_next(render_report(make_drifted_world(), 80)) == (
+    assert without_next_line(render_report(make_drifted_world(), 80)) == (
         """\
 CRITICAL  lab: pve03 appears to be down, and 1 more
 
@@ -113,7 +113,10 @@ def test_corosync_report_has_no_line_wider_than_the_terminal_except_commands(wid
     world.write(conf_text(links=1, version=5).replace("10.77.0.1", "10.77.0.199"), "pve02")
     # Commands are never wrapped, so that they can be pasted.
     commands = {command for finding in corosync_report(world.corosync_facts()).findings for command in finding.commands}
-    assert max(len(line) for line in fitting(render_report(world, width)) if line.strip() not in commands) <= width
+    assert (
+        max(len(line) for line in lines_that_must_fit(render_report(world, width)) if line.strip() not in commands)
+        <= width
+    )
 
 
 def test_corosync_report_is_not_truncated_at_200_columns() -> None:

@@ -21,7 +21,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.support.world import World
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"

@@ -14,7 +14,7 @@ from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list
 from tests.support.guest_world import GuestWorld
-from tests.support.presented import present
+from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 

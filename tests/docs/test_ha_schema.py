@@ -13,7 +13,7 @@ import pytest
 
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
 from tests.support.ha_world import HaWorld
-from tests.support.presented import present
+from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.agent.installation import PROGRAM
 from tests.support.ups_examples import apcupsd_script, nut_command
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 EMERGENCY = "pvefleet cluster.shutdown --emergency --deadline 300 --auto-start --confirm lab"
 
@@ -26,7 +26,7 @@ def run_example(text: str, directory: Path, pvefleet_status: int) -> tuple[int, 
         env={"PATH": str(directory)},
         capture_output=True,
         text=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
         check=False,
     )
     return result.returncode, result.stdout.splitlines()

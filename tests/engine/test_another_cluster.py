@@ -21,8 +21,8 @@ from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.section import Section
 from tests.released.changes import CHANGES
-from tests.support.stage import Killed, Process, Stage, restarts
-from tests.support.takeover import take_up
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
 from tests.support.world import World
 
 RUN, NEXT = "20261121-032104-0001", "20261122-032104-0001"
@@ -37,8 +37,8 @@ def start(process: Process, run: str) -> None:
 @pytest.fixture
 def first(tmp_path: Path) -> Stage:
     """Return a cluster in which a run was killed midway."""
-    stage = Stage(tmp_path / "first", World(3), restarts)
-    process = stage.process("ours", at_moment=lambda _: process.die() if stage.commands_run else None)
+    stage = Stage(tmp_path / "first", World(3), apply_corosync_restart)
+    process = stage.process("ours", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process, RUN)
     return stage
@@ -51,7 +51,7 @@ def second(tmp_path: Path) -> Stage:
     world.key = "b" * 64
     for node in world.nodes.values():
         node.authority = "d" * 64
-    return Stage(tmp_path / "second", world, restarts)
+    return Stage(tmp_path / "second", world, apply_corosync_restart)
 
 
 def process_for(stage: Stage, origin: Stage) -> Process:
@@ -133,7 +133,7 @@ def test_resuming_a_format_1_journal_adds_the_cluster_fingerprint_to_every_copy(
     process = first.process("two")
     (before,) = journal_copies.read_runs(process.run_context()).runs
 
-    report = take_up(process, RestartCorosync)
+    report = resume_open_run(process, RestartCorosync)
 
     assert before.judgement.match is ClusterMatch.NOT_KNOWN
     assert before.header.fingerprint == UNKNOWN_FINGERPRINT

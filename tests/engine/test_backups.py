@@ -20,8 +20,7 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.backup_on_node import KEPT, keep
 from tests.support import join_stage, joining
 from tests.support.conf_stage import ConfStage
-from tests.support.disk import AUTHORITY, SECRET, STORAGE, fill
-from tests.support.queued import python3
+from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG, populate_node_root
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import evidence_expected_votes as expecting
 from tests.support.scenarios import failover as failing_over
@@ -29,6 +28,7 @@ from tests.support.scenarios import joining_create as creating
 from tests.support.scenarios import joining_remove_node as removing
 from tests.support.scenarios import joining_reset_node as resetting
 from tests.support.stage import Process, Stage
+from tests.support.task_queue_shim import python3_shim
 from tests.support.world import World
 
 NAME = "20261121-032104-0001"
@@ -37,7 +37,7 @@ NAME = "20261121-032104-0001"
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Path]:
     """Yield the root directory of a node whose pmxcfs database is open."""
-    store = fill(tmp_path)
+    store = populate_node_root(tmp_path)
     yield tmp_path
     store.close()
 
@@ -50,12 +50,12 @@ def test_node_backup_contains_the_pmxcfs_database_its_files_and_the_node_setting
     metadata = keep(NAME, "cluster.set-totem", root=node)
 
     backup = node / "var/lib/pvefleet/backups" / NAME
-    assert (backup / "etc/pve/storage.cfg").read_bytes() == STORAGE
+    assert (backup / "etc/pve/storage.cfg").read_bytes() == STORAGE_CFG
     assert (backup / "etc/pve/nodes/pve01/config").read_bytes() == b""
     assert (backup / "etc/corosync/authkey").read_bytes() == SECRET
     assert "cluster.set-totem" in (backup / "RESTORE").read_text()
     with closing(sqlite3.connect(backup / "config.db")) as database:
-        assert database.execute("SELECT data FROM tree WHERE name = 'storage.cfg'").fetchone() == (STORAGE,)
+        assert database.execute("SELECT data FROM tree WHERE name = 'storage.cfg'").fetchone() == (STORAGE_CFG,)
     manifest = json.loads((backup / "manifest.json").read_text())
     assert set(manifest["files"]) >= {"config.db", "etc/pve/priv/shadow.cfg", "etc/network/interfaces"}
     assert manifest["database_version"] == metadata["database_version"] > 0
@@ -65,7 +65,7 @@ def test_node_backup_records_the_cluster_fingerprint_and_a_command_to_verify_it(
     metadata = keep(NAME, "cluster.backup", root=node)
 
     backup = node / "var/lib/pvefleet/backups" / NAME
-    assert metadata["fingerprint"] == ":".join(hashlib.sha256(content).hexdigest() for content in (SECRET, AUTHORITY))
+    assert metadata["fingerprint"] == ":".join(hashlib.sha256(content).hexdigest() for content in (SECRET, CA_PEM))
     instructions = (backup / "RESTORE").read_text()
     command = next(line for line in instructions.splitlines() if "sha256sum" in line)
     key = node / "etc/corosync/authkey"
@@ -82,9 +82,7 @@ def test_backup_of_a_standalone_node_is_verified_by_its_ca_certificate(node: Pat
     keep(NAME, "cluster.backup", root=node)
 
     instructions = (node / "var/lib/pvefleet/backups" / NAME / "RESTORE").read_text()
-    assert (
-        f'echo "{hashlib.sha256(AUTHORITY).hexdigest()}  /etc/pve/pve-root-ca.pem" | sha256sum --check' in instructions
-    )
+    assert f'echo "{hashlib.sha256(CA_PEM).hexdigest()}  /etc/pve/pve-root-ca.pem" | sha256sum --check' in instructions
 
 
 def test_node_backup_directories_are_accessible_only_to_their_owner(node: Path) -> None:
@@ -183,15 +181,15 @@ def test_every_node_makes_a_backup_named_after_the_run_before_corosync_conf_chan
 
 
 MEMBERSHIP_CHANGES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport], list[str]]] = {
-    "cluster.create": (creating.staged, creating.start, ["pve01", "pve02"]),
+    "cluster.create": (creating.stage_with_standalone_nodes, creating.run_cluster_creation, ["pve01", "pve02"]),
     "cluster.join": (
-        lambda directory: join_stage.staged(directory, 2, "pve03"),
-        lambda process: joining.start(process, "pve03"),
+        lambda directory: join_stage.make_join_stage(directory, 2, "pve03"),
+        lambda process: joining.start_join(process, "pve03"),
         ["pve01", "pve02", "pve03"],
     ),
-    "cluster.remove": (removing.staged, removing.start, ["pve01", "pve02", "pve03"]),
-    "cluster.refresh-node": (refreshing.staged, refreshing.start, ["pve01", "pve02", "pve03"]),
-    "cluster.reset": (resetting.staged, resetting.start, ["pve01", "pve02", "pve03"]),
+    "cluster.remove": (removing.make_removal_stage, removing.run_removal, ["pve01", "pve02", "pve03"]),
+    "cluster.refresh-node": (refreshing.stage_with_outdated_node, refreshing.run_refresh, ["pve01", "pve02", "pve03"]),
+    "cluster.reset": (resetting.make_reset_stage, resetting.run_reset, ["pve01", "pve02", "pve03"]),
 }
 """For each task: the functions that build its cluster and start its run, and the nodes that make a backup."""
 
@@ -210,8 +208,8 @@ def test_every_membership_change_backs_up_the_nodes_before_any_other_command(tmp
 
 
 EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport]]] = {
-    "cluster.expected": (expecting.alone, expecting.start),
-    "guest.failover": (failing_over.staged, failing_over.start),
+    "cluster.expected": (expecting.stage_with_one_survivor, expecting.run_expected_votes),
+    "guest.failover": (failing_over.make_failover_stage, failing_over.run_failover),
 }
 
 
@@ -220,7 +218,7 @@ EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.R
 def test_an_emergency_task_succeeds_although_the_disk_is_too_full_for_a_backup(tmp_path: Path, name: str) -> None:
     make_stage, start_run = EMERGENCIES[name]
     stage = make_stage(tmp_path / "stage")
-    (stage.root / "shims/python3").write_text(python3(full=True))
+    (stage.root / "shims/python3").write_text(python3_shim(full=True))
 
     assert start_run(stage.process("one")).state is RunState.DONE
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import branches
-from tests.support.stage import Process, Stage, restarts
+from tests.support import kill_sweep
+from tests.support.stage import Process, Stage, apply_corosync_restart
 from tests.support.world import World
 
 
 def make_stage(directory: Path) -> Stage:
-    return Stage(directory, World(2), restarts)
+    return Stage(directory, World(2), apply_corosync_restart)
 
 
 def write_files(process: Process) -> None:
@@ -27,7 +27,7 @@ def test_each_kill_point_of_a_sweep_sees_only_the_files_written_before_it(tmp_pa
         assert len(list(stage.root.glob("written-*"))) == kill_point
         (stage.root / "written-by-the-next-one").touch()
 
-    branches.kill_at_each(tmp_path, make_stage, write_files, check, range(4))
+    kill_sweep.kill_at_each(tmp_path, make_stage, write_files, check, range(4))
 
 
 def test_a_failed_check_at_a_kill_point_fails_the_sweep_with_its_message(tmp_path: Path) -> None:
@@ -35,4 +35,4 @@ def test_a_failed_check_at_a_kill_point_fails_the_sweep_with_its_message(tmp_pat
         assert kill_point < 1, "it was lost"
 
     with pytest.raises((pytest.fail.Exception, AssertionError), match="it was lost"):
-        branches.kill_at_each(tmp_path, make_stage, write_files, check, range(4))
+        kill_sweep.kill_at_each(tmp_path, make_stage, write_files, check, range(4))

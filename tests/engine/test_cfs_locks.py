@@ -12,9 +12,9 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from pvefleet.ha.manage_resources import RemoveGuests, SetGuests
 from tests.released.changes import CHANGES
-from tests.support.ha_stage import HaCluster, asked
+from tests.support.ha_stage import HaCluster, ha_manager_commands
 from tests.support.scenarios import corosync_set_totem
-from tests.support.scenarios.ha_manage_guests import staged
+from tests.support.scenarios.ha_manage_guests import make_ha_guests_stage
 from tests.support.stage import Stage
 
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
@@ -31,7 +31,7 @@ def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("procedure", [SET_RESTARTS, RemoveGuests("102")], ids=["direct", "inside a script"])
 def test_ha_manager_runs_after_the_stale_lock_has_expired(tmp_path: Path, procedure: Any) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     stage.leave_stale_lock("domain-ha", program="ha-manager")
 
     report, messages = run(stage, procedure)
@@ -53,7 +53,7 @@ def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
-    stage = corosync_set_totem.staged(tmp_path)
+    stage = corosync_set_totem.make_totem_stage(tmp_path)
     stage.leave_stale_lock("file-corosync_conf")
 
     report, messages = run(stage, SetTotem(("token=5000",)))
@@ -63,7 +63,7 @@ def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path
 
 
 def test_a_stale_cfs_lock_of_another_subsystem_does_not_delay_a_step(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     stage.leave_stale_lock("file-replication_cfg", program="pvesr")
 
     report, messages = run(stage, SET_RESTARTS)
@@ -73,7 +73,7 @@ def test_a_stale_cfs_lock_of_another_subsystem_does_not_delay_a_step(tmp_path: P
 
 
 def test_a_gate_is_checked_again_after_waiting_for_a_cfs_lock(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     manager = stage.world.ha.manager
     stage.leave_stale_lock("domain-ha", program="ha-manager")
@@ -81,11 +81,11 @@ def test_a_gate_is_checked_again_after_waiting_for_a_cfs_lock(tmp_path: Path) ->
 
     report, _ = run(stage, SET_RESTARTS)
 
-    assert (report.state, report.steps[0].why, asked(stage)) == (RunState.REFUSED, "HA is disarmed", [])
+    assert (report.state, report.steps[0].why, ha_manager_commands(stage)) == (RunState.REFUSED, "HA is disarmed", [])
 
 
 def test_lock_that_never_expires_fails_the_step_with_the_native_error(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     stage.leave_stale_lock("domain-ha", program="ha-manager", expires_after=100_000.0)
 
     report, _ = run(stage, SET_RESTARTS)

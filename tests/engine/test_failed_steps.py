@@ -17,7 +17,7 @@ from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import SCENARIOS
 from tests.support.stage import Stage
-from tests.support.swept import moments
+from tests.support.sweep_sampling import moments
 
 pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]
 

@@ -28,10 +28,10 @@ from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate import Failback
-from tests.support.living_stage import LivingStage, living
+from tests.support.interrupted_runs import open_runs
 from tests.support.stage import Killed, Process
-from tests.support.swept import SAMPLING, SWEPT
-from tests.support.takeover import open_runs
+from tests.support.sweep_sampling import SAMPLING, SWEPT
+from tests.support.write_tracking_stage import WriteTrackingStage, make_write_tracking_stage
 
 PROCEDURES: dict[str, Any] = {
     "failover": Failover(FailoverOptions("pve02"), (("pve02", "a test says so"),)),
@@ -53,7 +53,7 @@ class Interleavings(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.directory = Path(tempfile.mkdtemp(prefix="interleavings-"))
-        self.stage: LivingStage = living(self.directory / "stage")
+        self.stage: WriteTrackingStage = make_write_tracking_stage(self.directory / "stage")
         self.processes = 0
 
     @initialize()
@@ -144,7 +144,7 @@ class Interleavings(RuleBasedStateMachine):
     @invariant()
     def nothing_is_overwritten_silently(self) -> None:
         """Check that no replication and no migration has silently overwritten data."""
-        assert self.stage.eaten == []
+        assert self.stage.lost_writes == []
 
     def _change(self, name: str, kill: int, events: Mapping[int, str]) -> None:
         procedure, process = PROCEDURES[name], self._process(kill, events)
@@ -162,8 +162,8 @@ class Interleavings(RuleBasedStateMachine):
     def _write_and_replicate(self) -> None:
         """Let the guests write, the replication schedulers run, and the guests write again."""
         self.stage.write()
-        self.stage.pass_time(60)
-        self.stage.tick()
+        self.stage.advance_time(60)
+        self.stage.run_replication()
         self.stage.write()
 
     def _process(self, kill: int, events: Mapping[int, str]) -> Process:
@@ -180,7 +180,7 @@ class Interleavings(RuleBasedStateMachine):
                 case "guests rest":
                     self.stage.rest()
 
-        return self.stage.process(f"number-{self.processes}", kill_at=kill, at_moment=trigger_event)
+        return self.stage.process(f"number-{self.processes}", kill_at=kill, on_kill_point=trigger_event)
 
     def _return(self) -> None:
         if self.stage.dead:
@@ -191,7 +191,7 @@ class Interleavings(RuleBasedStateMachine):
     def _try(self, action: Callable[[], None]) -> None:
         with contextlib.suppress(Killed, Refused, Superseded):
             action()
-        self.stage.pass_time(30)
+        self.stage.advance_time(30)
 
 
 @pytest.mark.slow

@@ -22,9 +22,9 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
@@ -53,7 +53,7 @@ class Crates:
 
     def effects(self, stage: Stage, node: str, argv: list[str]) -> None:
         if argv == ["watch"]:
-            stage.pass_time(self.seconds)
+            stage.advance_time(self.seconds)
         if argv[:2] != ["systemctl", "start"]:
             return
         crate = argv[2]
@@ -269,7 +269,7 @@ def test_ctrl_c_pauses_the_run_on_all_nodes_and_a_resume_completes_it(tmp_path: 
     ]
     assert all(path.exists() for path in pause_files)
 
-    report = take_up(stage.process("two"), Pack)
+    report = resume_open_run(stage.process("two"), Pack)
     assert report is not None
     assert report.state is RunState.DONE
     assert not any(path.exists() for path in pause_files)
@@ -304,6 +304,6 @@ def test_parallel_lanes_run_no_command_twice_when_killed_at_any_point_and_resume
         stage = make_stage(tmp_path / f"killed-{kill_point}", crates)
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point), Pack(4))
-        report = take_up(stage.process("two"), Pack)
+        report = resume_open_run(stage.process("two"), Pack)
         assert report is None or report.state is RunState.DONE, kill_point
         assert set(crates.started.values()) <= {1}, kill_point

@@ -10,17 +10,17 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.step_execution import superseded_error
 from pvefleet.snapshots.create import CreateSnapshots
-from tests.support.scenarios.create_snapshots import RUN, planned, world
-from tests.support.snapshot_stage import staged
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.create_snapshots import RUN, plan_snapshot_creation, world_without_snapshots
+from tests.support.snapshot_stage import make_snapshot_stage
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 
 
 def run_with_late_node(process: Process) -> RunReport:
     """Snapshot VM 100 on pve01 and VM 101 on pve02, which answers only after the run has taken its lease."""
     stage = process.stage
     stage.world["pve02"].unreachable = UnreachableReason.TIMEOUT
-    plan = planned(process, "100,101")
+    plan = plan_snapshot_creation(process, "100,101")
     stage.call_later(0.2, lambda: setattr(stage.world["pve02"], "unreachable", None))
     return runs.start(plan, process.run_context(), RUN)
 
@@ -30,7 +30,7 @@ def lease_file(stage: Stage) -> Path:
 
 
 def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
-    stage = staged(tmp_path, world(2))
+    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
 
     report = run_with_late_node(stage.process("one"))
 
@@ -43,15 +43,15 @@ def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
 
 
 def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_path: Path) -> None:
-    stage = staged(tmp_path, world(2))
+    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
     process = stage.process("one")
-    process.at_moment = lambda _kill_point: process.die() if lease_file(stage).exists() else None
+    process.on_kill_point = lambda _kill_point: process.die() if lease_file(stage).exists() else None
     with suppress(Killed):
         run_with_late_node(process)
     assert lease_file(stage).exists()
 
     assert "pve02" in journal_copies.read_runs(stage.process("two").run_context()).runs[0].header.nodes
-    report = take_up(stage.process("three"), CreateSnapshots)
+    report = resume_open_run(stage.process("three"), CreateSnapshots)
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
@@ -59,7 +59,7 @@ def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_pa
 
 
 def test_late_node_with_the_lease_of_another_run_is_left_alone(tmp_path: Path) -> None:
-    stage = staged(tmp_path, world(2))
+    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
     lease_file(stage).parent.mkdir(parents=True)
     lease_file(stage).write_text("20261120-000000-0001\t1\tother@laptop\n")
 

@@ -23,7 +23,7 @@ from tests.support import restore_stage
 from tests.support.failed_runs import FailedRun, State, cluster_state, leftovers_of
 from tests.support.native_faults import native_call, verb_of
 from tests.support.native_leftovers import Ending
-from tests.support.swept import moments
+from tests.support.sweep_sampling import moments
 
 pytestmark = pytest.mark.slow
 
@@ -47,7 +47,7 @@ SCENARIOS = scenarios.SCENARIOS | {
     },
     "guest.restore, container": scenarios.Scenario(
         restore_stage.damaged_container_world().restore("103"),
-        lambda directory: restore_stage.staged(directory, restore_stage.damaged_container_world()),
+        lambda directory: restore_stage.make_restore_stage(directory, restore_stage.damaged_container_world()),
     ),
 }
 MIGRATIONS = ("qm migrate 100", "pct migrate 102")
@@ -144,7 +144,7 @@ def test_undo_reports_success_only_if_the_cluster_is_back_at_the_start(
     for run in failed_runs(tmp_path, monkeypatch, name, call, Ending.ERROR, Ending.KILLED):
         run.operator.type(f"fab run.undo {run.operator.last.id}")
 
-        run.stage.pass_time(100.0)
+        run.stage.advance_time(100.0)
         result = run.operator.last
         assert isinstance(result, RunReport | PvefleetError)
         if isinstance(result, RunReport) and result.state is RunState.UNDONE and not result.not_undone:

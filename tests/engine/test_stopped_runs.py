@@ -15,21 +15,26 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.rollback import RollbackGuest
-from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
-from tests.support.snapshot_stage import Job, SnapshotStage, staged
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.snapshots_rollback_guest import (
+    RUN,
+    make_rollback,
+    plan_rollback,
+    world_with_three_snapshots,
+)
+from tests.support.snapshot_stage import SnapshotStage, SnapshotTask, make_snapshot_stage
 from tests.support.stage import Killed
-from tests.support.takeover import take_up
 
 NODES = ["pve01", "pve02", "pve03"]
 
 
 def cluster(directory: Path) -> SnapshotStage:
     """Return an in-memory cluster in which the rollback of VM 100 fails, and VMs 201 and 202 have stale locks."""
-    model = world(ha=True)
+    model = world_with_three_snapshots(ha=True)
     for vmid in (201, 202):
         model.vm(vmid, "pve02", "lock: backup\n")
     model.vm(203, "pve02", "scsi0: local-zfs:vm-203-disk-0,size=4G\n")
-    return staged(directory, model, fails={100: "I/O error"})
+    return make_snapshot_stage(directory, model, fails={100: "I/O error"})
 
 
 @pytest.fixture
@@ -37,7 +42,7 @@ def stage(tmp_path: Path) -> SnapshotStage:
     """Return an in-memory cluster with a failed, open rollback."""
     stage = cluster(tmp_path)
     process = stage.process("rollback")
-    assert runs.start(planned(process, back()), process.run_context(), RUN).state is RunState.STUCK
+    assert runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN).state is RunState.STUCK
     stage.fails.clear()
     return stage
 
@@ -61,7 +66,7 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
     assert reports[0].notes[-1].startswith(f"run {RUN} concerns other guests and is still open;")
     assert lease_holders(stage) == NODES
     assert (stage.root / "locks/pvefleet/owner").read_text() == f"{RUN}\n"
-    resumed = take_up(stage.process("resume"), RollbackGuest)
+    resumed = resume_open_run(stage.process("resume"), RollbackGuest)
     assert resumed is not None
     assert (resumed.state, stage.leftover_files()) == (RunState.DONE, [])
 
@@ -100,7 +105,7 @@ def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_doe
 
 
 def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
-    stage.guests.jobs["pve03"]["other"] = Job("other", ["qm", "rollback", "100", "three"], 0, runs=True)
+    stage.guests.jobs["pve03"]["other"] = SnapshotTask("other", ["qm", "rollback", "100", "three"], 0, runs=True)
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
@@ -127,8 +132,8 @@ def test_a_run_whose_process_may_be_alive_blocks_unlocking_another_guest(tmp_pat
     stage = cluster(tmp_path)
     process = stage.process("rollback", kill_at=20)
     with pytest.raises(Killed):
-        runs.start(planned(process, back()), process.run_context(), RUN)
-    stage.pass_time(60.0)
+        runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
+    stage.advance_time(60.0)
     assert len(journal_copies.read_runs(stage.process("reader").run_context()).runs) == 1
 
     with pytest.raises(LeaseHeld):
@@ -140,8 +145,8 @@ def kill_rollback(directory: Path, workstation: str) -> SnapshotStage:
     stage = cluster(directory)
     process = stage.process(workstation, kill_at=20)
     with pytest.raises(Killed):
-        runs.start(planned(process, back()), process.run_context(), RUN)
-    stage.pass_time(60.0)
+        runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
+    stage.advance_time(60.0)
     return stage
 
 
@@ -162,8 +167,8 @@ def test_a_live_run_on_this_workstation_blocks_unlocking_another_guest(tmp_path:
 def test_a_killed_run_resumed_on_another_workstation_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
     with pytest.raises(Killed):
-        take_up(stage.process("elsewhere", kill_at=22), RollbackGuest)
-    stage.pass_time(60.0)
+        resume_open_run(stage.process("elsewhere", kill_at=22), RollbackGuest)
+    stage.advance_time(60.0)
     assert journal_copies.read_runs(stage.process("reader").run_context()).runs[0].entries[-1].epoch == 2
 
     with pytest.raises(LeaseHeld):

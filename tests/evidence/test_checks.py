@@ -21,7 +21,12 @@ from pvefleet.core.evidence import (
     Vantage,
 )
 from pvefleet.evidence.checks import checked_reading, default_minimum, evaluate_evidence
-from tests.support.scenarios.evidence_checks import PATHS, WORD, look, silent
+from tests.support.scenarios.evidence_checks import (
+    OPERATOR_STATEMENT,
+    PROBE_PATHS,
+    evidence_of_no_response,
+    make_probe_result,
+)
 
 ARMED = FencingState("pve01", "active", "active", False, seconds_without_quorum=200.0, seconds_since_lrm_round=210.0)
 OFF = (PowerReading(100.0, Power.OFF, "PowerState Off"), PowerReading(103.0, Power.OFF, "PowerState Off"))
@@ -35,18 +40,22 @@ class TestEvidenceLevels:
     @pytest.mark.parametrize(
         ("evidence", "level", "met_levels"),
         [
-            (silent(), Level.E1, ["E1"]),
-            (silent(WORKSTATION, "pve01"), Level.E1, ["E1"]),
-            (silent("pve01", "pve03"), Level.E1, ["E1"]),
-            (silent("pve01"), Level.E0, []),
-            (silent(WORKSTATION), Level.E0, []),
+            (evidence_of_no_response(), Level.E1, ["E1"]),
+            (evidence_of_no_response(WORKSTATION, "pve01"), Level.E1, ["E1"]),
+            (evidence_of_no_response("pve01", "pve03"), Level.E1, ["E1"]),
+            (evidence_of_no_response("pve01"), Level.E0, []),
+            (evidence_of_no_response(WORKSTATION), Level.E0, []),
             (Evidence("pve02", (), ()), Level.E0, []),
-            (silent(fencing=(ARMED,)), Level.E2, ["E1", "E2"]),
-            (silent(statement=WORD), Level.E3, ["E1", "E3"]),
-            (silent(statement=WORD, fencing=(ARMED,)), Level.E3, ["E1", "E2", "E3"]),
-            (silent(power=OFF), Level.E4, ["E1", "E4"]),
-            (silent(power=OFF, statement=WORD, fencing=(ARMED,)), Level.E4, ["E1", "E2", "E3", "E4"]),
-            (silent("pve01", power=OFF, statement=WORD, fencing=(ARMED,)), Level.E0, []),
+            (evidence_of_no_response(fencing=(ARMED,)), Level.E2, ["E1", "E2"]),
+            (evidence_of_no_response(statement=OPERATOR_STATEMENT), Level.E3, ["E1", "E3"]),
+            (evidence_of_no_response(statement=OPERATOR_STATEMENT, fencing=(ARMED,)), Level.E3, ["E1", "E2", "E3"]),
+            (evidence_of_no_response(power=OFF), Level.E4, ["E1", "E4"]),
+            (
+                evidence_of_no_response(power=OFF, statement=OPERATOR_STATEMENT, fencing=(ARMED,)),
+                Level.E4,
+                ["E1", "E2", "E3", "E4"],
+            ),
+            (evidence_of_no_response("pve01", power=OFF, statement=OPERATOR_STATEMENT, fencing=(ARMED,)), Level.E0, []),
         ],
     )
     def test_each_combination_of_evidence_reaches_the_expected_level(
@@ -57,9 +66,9 @@ class TestEvidenceLevels:
 
     @pytest.mark.parametrize("method", list(ProbeMethod))
     def test_one_sign_of_life_outweighs_all_evidence_that_a_node_is_down(self, method: ProbeMethod) -> None:
-        best = silent(power=OFF, statement=WORD, fencing=(ARMED,))
+        best = evidence_of_no_response(power=OFF, statement=OPERATOR_STATEMENT, fencing=(ARMED,))
         proof = evaluate_evidence(
-            replace(best, probes=(*best.probes, look("pve03", method, "x", ProbeSign.ALIVE))), Level.E2
+            replace(best, probes=(*best.probes, make_probe_result("pve03", method, "x", ProbeSign.ALIVE))), Level.E2
         )
         assert (proof.alive, proof.level, proof.suffices, levels_met(proof)) == (True, Level.E0, False, [])
         assert [(finding.code, finding.acceptable) for finding in proof.findings] == [
@@ -71,13 +80,16 @@ class TestEvidenceLevels:
 
     def test_a_bmc_that_reports_power_on_is_a_sign_of_life(self) -> None:
         proof = evaluate_evidence(
-            silent(statement=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3
+            evidence_of_no_response(
+                statement=OPERATOR_STATEMENT, power=(PowerReading(1.0, Power.ON, "PowerState On"),)
+            ),
+            Level.E3,
         )
         assert (proof.alive, proof.suffices) == (True, False)
 
     @pytest.mark.parametrize("name", [WORKSTATION, "pve01"])
     def test_a_vantage_point_that_reaches_no_other_node_gives_no_evidence(self, name: str) -> None:
-        complete = silent(WORKSTATION, "pve01")
+        complete = evidence_of_no_response(WORKSTATION, "pve01")
         deaf = tuple(
             replace(vantage, deaf="hears nobody") if vantage.name == name else vantage for vantage in complete.vantages
         )
@@ -87,7 +99,7 @@ class TestEvidenceLevels:
 
     @pytest.mark.parametrize("sign", [ProbeSign.UNKNOWN, None])
     def test_a_missing_or_inconclusive_probe_does_not_count_as_no_response(self, sign: ProbeSign | None) -> None:
-        complete = silent(WORKSTATION, "pve01")
+        complete = evidence_of_no_response(WORKSTATION, "pve01")
         missing = complete.probes[2]
         probes = tuple(probe for probe in complete.probes if probe is not missing)
         evidence = replace(
@@ -128,17 +140,17 @@ class TestWatchdog:
     def test_any_doubt_about_the_watchdog_reset_prevents_evidence_level_e2(
         self, change: dict[str, object], doubt: str
     ) -> None:
-        proof = evaluate_evidence(silent(fencing=(replace(ARMED, **change),)), Level.E2)  # type: ignore[arg-type]
+        proof = evaluate_evidence(evidence_of_no_response(fencing=(replace(ARMED, **change),)), Level.E2)  # type: ignore[arg-type]
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert any(doubt in line for line in proof.rungs[1].lines), proof.rungs[1].lines
 
     def test_watchdog_evidence_suffices_only_if_the_required_level_is_e2(self) -> None:
-        assert evaluate_evidence(silent(fencing=(ARMED,)), Level.E2).suffices
-        assert not evaluate_evidence(silent(fencing=(ARMED,)), Level.E3).suffices
+        assert evaluate_evidence(evidence_of_no_response(fencing=(ARMED,)), Level.E2).suffices
+        assert not evaluate_evidence(evidence_of_no_response(fencing=(ARMED,)), Level.E3).suffices
 
     def test_one_peer_that_knows_the_fencing_state_is_enough_for_level_e2(self) -> None:
         uninformed = FencingState("pve03", None, None, None, None, None)
-        assert evaluate_evidence(silent(fencing=(uninformed, ARMED)), Level.E2).suffices
+        assert evaluate_evidence(evidence_of_no_response(fencing=(uninformed, ARMED)), Level.E2).suffices
 
 
 class TestOperatorStatement:
@@ -163,12 +175,15 @@ class TestOperatorStatement:
     def test_an_operator_statement_needs_the_exact_text_and_a_reason(
         self, statement: OperatorStatement | None, why: str
     ) -> None:
-        proof = evaluate_evidence(silent(statement=statement), Level.E3)
+        proof = evaluate_evidence(evidence_of_no_response(statement=statement), Level.E3)
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert why in proof.rungs[2].why
 
     def test_level_e3_quotes_the_reason_from_the_operator_statement(self) -> None:
-        assert "I pulled both plugs" in evaluate_evidence(silent(statement=WORD), Level.E3).rungs[2].why
+        assert (
+            "I pulled both plugs"
+            in evaluate_evidence(evidence_of_no_response(statement=OPERATOR_STATEMENT), Level.E3).rungs[2].why
+        )
 
 
 class TestBmc:
@@ -186,7 +201,7 @@ class TestBmc:
     def test_level_e4_needs_two_power_off_readings_some_seconds_apart(
         self, power: tuple[PowerReading, ...], holds: bool
     ) -> None:
-        assert evaluate_evidence(silent(power=power), Level.E4).suffices is holds
+        assert evaluate_evidence(evidence_of_no_response(power=power), Level.E4).suffices is holds
 
     @pytest.mark.parametrize(
         ("host_name", "power"),
@@ -205,13 +220,13 @@ class TestMinimum:
 
     @pytest.mark.parametrize("minimum", [Level.E0, Level.E1])
     def test_unanswered_probes_alone_never_suffice_even_if_the_minimum_is_e0_or_e1(self, minimum: Level) -> None:
-        proof = evaluate_evidence(silent(), minimum)
+        proof = evaluate_evidence(evidence_of_no_response(), minimum)
         assert (proof.level, proof.minimum, proof.suffices) == (Level.E1, Level.E2, False)
         assert [(finding.code, finding.acceptable) for finding in proof.findings] == [("EVD-E-0003", False)]
 
     def test_insufficient_evidence_gives_a_finding_with_a_line_for_each_missing_level(self) -> None:
         (finding,) = evaluate_evidence(
-            silent(fencing=(replace(ARMED, seconds_without_quorum=30.0),)), Level.E4
+            evidence_of_no_response(fencing=(replace(ARMED, seconds_without_quorum=30.0),)), Level.E4
         ).findings
         assert finding.message == (
             "pve02 is not confirmed down: evidence level is E1 (unresponsive), but E4 (BMC reports power "
@@ -220,7 +235,7 @@ class TestMinimum:
         assert [line[:2] for line in finding.evidence] == ["E2", "E3", "E4"]
 
     def test_sufficient_evidence_produces_no_findings(self) -> None:
-        assert evaluate_evidence(silent(power=OFF), Level.E4).findings == ()
+        assert evaluate_evidence(evidence_of_no_response(power=OFF), Level.E4).findings == ()
 
 
 SIGNS = st.sampled_from([*[ProbeSign.SILENT] * 6, ProbeSign.UNKNOWN, ProbeSign.ALIVE])
@@ -231,9 +246,13 @@ OPTIONAL_BOOLEANS = st.sampled_from([None, True, False, False])
 @st.composite
 def evidences(draw: st.DrawFn) -> Evidence:
     """Generate arbitrary evidence, biased towards evidence that the node is down."""
-    names = draw(st.lists(st.sampled_from(sorted(PATHS)), unique=True))
-    vantages = tuple(Vantage(name, PATHS[name], draw(st.sampled_from(["", "", "", "hears nobody"]))) for name in names)
-    probes = [look(name, method, place, draw(SIGNS)) for name in names for method, place in PATHS[name]]
+    names = draw(st.lists(st.sampled_from(sorted(PROBE_PATHS)), unique=True))
+    vantages = tuple(
+        Vantage(name, PROBE_PATHS[name], draw(st.sampled_from(["", "", "", "hears nobody"]))) for name in names
+    )
+    probes = [
+        make_probe_result(name, method, place, draw(SIGNS)) for name in names for method, place in PROBE_PATHS[name]
+    ]
     kept = tuple(probe for probe in probes if draw(st.integers(0, 9)))
     fencing = draw(
         st.lists(
@@ -257,7 +276,9 @@ def evidences(draw: st.DrawFn) -> Evidence:
     )
     power = draw(st.lists(readings, max_size=3))
     statement = draw(
-        st.sampled_from([None, WORD, OperatorStatement("pve02 is off", ""), OperatorStatement("yes", "x")])
+        st.sampled_from(
+            [None, OPERATOR_STATEMENT, OperatorStatement("pve02 is off", ""), OperatorStatement("yes", "x")]
+        )
     )
     return Evidence("pve02", vantages, kept, tuple(fencing), tuple(power), statement)
 
@@ -294,13 +315,17 @@ def lacks_sign_of_life(reduced: Evidence, complete: Evidence) -> bool:
 class TestEvidenceProperties:
     @pytest.mark.slow
     @given(
-        evidences(), st.sampled_from(sorted(PATHS)), st.sampled_from(list(ProbeMethod)), st.sampled_from(list(Level))
+        evidences(),
+        st.sampled_from(sorted(PROBE_PATHS)),
+        st.sampled_from(list(ProbeMethod)),
+        st.sampled_from(list(Level)),
     )
     def test_a_sign_of_life_always_gives_evidence_level_e0(
         self, evidence: Evidence, name: str, method: ProbeMethod, minimum: Level
     ) -> None:
         proof = evaluate_evidence(
-            replace(evidence, probes=(*evidence.probes, look(name, method, "anywhere", ProbeSign.ALIVE))), minimum
+            replace(evidence, probes=(*evidence.probes, make_probe_result(name, method, "anywhere", ProbeSign.ALIVE))),
+            minimum,
         )
         assert (proof.level, proof.alive, proof.suffices) == (Level.E0, True, False)
         assert not any(finding.acceptable for finding in proof.findings)

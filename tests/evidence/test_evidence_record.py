@@ -18,8 +18,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE, Formation
 from pvefleet.facts.observation import Seen
-from tests.support.device import Device
 from tests.support.ha_world import HaWorld
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import NOW
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22), links=((0, "10.77.0.2"), (1, "10.78.0.2")))
@@ -274,7 +274,7 @@ class TestWatchdog:
 
     def test_a_recent_lrm_status_update_prevents_evidence_level_e2(self) -> None:
         cluster = world()
-        cluster.ha.agent_ages["pve02"] = 20
+        cluster.ha.lrm_ages["pve02"] = 20
         assert level(gather_evidence(cluster)) is Level.E1
 
     def test_a_node_with_an_idle_lrm_gives_no_watchdog_evidence(self) -> None:
@@ -335,7 +335,7 @@ class TestWatchdog:
     ) -> None:
         """Until then, the QDevice may have voted for the other node, whose watchdog had no reason to fire."""
         cluster = HaWorld(2)
-        cluster.device = Device(voteless=set() if votes_here else {"pve01"})
+        cluster.device = QDeviceModel(voteless=set() if votes_here else {"pve01"})
         cluster.add("vm:100", "pve02")
         cluster.die("pve02", seconds=300)
         facts = facts_of(cluster)

@@ -17,9 +17,9 @@ from pvefleet.evidence import liveness_monitor
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
-from tests.support.stage import Stage, restarts
-from tests.support.staged_fleet import fleet_on
-from tests.support.vantage import Scripted
+from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.staged_fleet import fleet_for_stage
+from tests.support.vantage_point import ScriptedVantagePoint
 from tests.support.world import NOW, World
 
 
@@ -33,7 +33,7 @@ class ImmediateQuery:
 
 
 @dataclass(kw_only=True)
-class Peer(Scripted):
+class Peer(ScriptedVantagePoint):
     """A vantage point whose probe script times out for the first *stalled_seconds*."""
 
     stage: Stage
@@ -49,9 +49,9 @@ class Cluster:
     """pve04 is off, and only its three peers can probe it."""
 
     def __init__(self, directory: Path, *stalled_seconds: float) -> None:
-        self.stage = Stage(directory, World(4), restarts)
+        self.stage = Stage(directory, World(4), apply_corosync_restart)
         self.stage.world.kill("pve04")
-        fleet = fleet_on(self.stage, directory)
+        fleet = fleet_for_stage(self.stage, directory)
         self.fleet = replace(fleet, entries=tuple(replace(entry, gateway="bastion") for entry in fleet.entries))
         self.peers = tuple(
             Peer(name=f"pve0{number}", stage=self.stage, stalled_seconds=seconds)
@@ -96,7 +96,7 @@ def test_failed_rounds_do_not_make_a_node_that_is_shutting_down_presumed_dead(tm
     cluster = Cluster(tmp_path, 60, 60, 60)
     cluster.peers[0].answers["ping-0-0"] = ("0", "", "")
     assert not cluster.allows_removal()
-    cluster.stage.pass_time(60)
+    cluster.stage.advance_time(60)
     assert cluster.poll().proofs[0].alive
 
     cluster.peers[0].answers.clear()

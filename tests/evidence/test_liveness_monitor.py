@@ -21,7 +21,7 @@ from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.probe_types import Observations
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.vantage import Scripted
+from tests.support.vantage_point import ScriptedVantagePoint
 from tests.support.waiting import wait_until
 from tests.support.world import World
 
@@ -32,7 +32,7 @@ REPLIES = ("0", "", "")
 
 
 @dataclass
-class Peer(Scripted):
+class Peer(ScriptedVantagePoint):
     """A vantage point that counts its probe rounds.
 
     Attributes:

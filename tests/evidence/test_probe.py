@@ -18,7 +18,7 @@ from pvefleet.evidence.local_probe import probe_from_this_host
 from pvefleet.evidence.probe import build_probe_script, run_probes
 from pvefleet.evidence.probe_types import ProbeAddress, Suspect
 from pvefleet.fleet.local import LocalNode
-from tests.support.vantage import Scripted
+from tests.support.vantage_point import ScriptedVantagePoint
 
 FORWARDED, LINK = Endpoint("127.0.0.9", 2222), Endpoint("10.77.0.2", 22)
 PVE02 = Suspect("alias02", "pve02", (ProbeAddress(FORWARDED),), (ProbeAddress(LINK),))
@@ -29,7 +29,7 @@ def classify(
     method: ProbeMethod, status: str, text: str = "", stderr: str = "", *, at: Endpoint = LINK
 ) -> tuple[ProbeSign, str]:
     """Return the sign and the reason that one scripted probe answer produces."""
-    node = Scripted({f"{method.value}-0-0": (status, text, stderr)})
+    node = ScriptedVantagePoint({f"{method.value}-0-0": (status, text, stderr)})
     suspect = Suspect("alias02", "pve02", (), (ProbeAddress(at),))
     probed = run_probes(node, build_probe_script([suspect]), vantage="pve01", nonce="feedface")["alias02"]
     (result,) = (probe for probe in probed.results if probe.way is method)
@@ -98,7 +98,7 @@ def test_a_port_forwarder_is_probed_by_tcp_only_and_not_pinged() -> None:
 class TestPeer:
     def test_the_probe_script_also_reads_the_lrm_status_of_the_probed_node(self) -> None:
         lrm_status = json.dumps({"state": "active", "mode": "active", "timestamp": 17, "results": {}})
-        node = Scripted({"agent-0": ("0", lrm_status, "")})
+        node = ScriptedVantagePoint({"agent-0": ("0", lrm_status, "")})
         probed = run_probes(node, build_probe_script([PVE02]), vantage="pve01", nonce="feedface")["alias02"]
         assert probed.lrm_status is not None
         assert probed.lrm_status.value is not None
@@ -106,7 +106,7 @@ class TestPeer:
 
     def test_one_probe_script_returns_the_results_for_several_nodes(self) -> None:
         other = Suspect("pve03", "pve03", (), (ProbeAddress(Endpoint("10.77.0.3", 22)),))
-        node = Scripted({"ping-1-0": ("0", "", "")})
+        node = ScriptedVantagePoint({"ping-1-0": ("0", "", "")})
         probed = run_probes(node, build_probe_script([PVE02, other]), vantage="pve01", nonce="feedface")
         signs = {
             name: [(probe.place, probe.sign) for probe in probe_round.results] for name, probe_round in probed.items()
@@ -118,7 +118,9 @@ class TestPeer:
 
     def test_truncated_output_of_the_probe_script_raises_outcome_unknown(self) -> None:
         with pytest.raises(OutcomeUnknown):
-            run_probes(Scripted(broken=True), build_probe_script([PVE02]), vantage="pve01", nonce="feedface")
+            run_probes(
+                ScriptedVantagePoint(broken=True), build_probe_script([PVE02]), vantage="pve01", nonce="feedface"
+            )
 
 
 @contextmanager

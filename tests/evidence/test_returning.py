@@ -14,10 +14,10 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.engine.journal import Entry, read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.evidence.power_on_checks import READS, last_lrm_update, power_on_findings
-from tests.released.journals import Left
-from tests.support.fixes import objection
+from tests.released.journals import InterruptedRun
+from tests.support.fixes import fix_problem
 from tests.support.replication_world import HOUR
-from tests.support.scenarios.evidence_returning import Cluster
+from tests.support.scenarios.returning_node import ReplicationHaWorld
 from tests.support.world import NOW
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
@@ -26,14 +26,14 @@ BEFORE, SINCE = "2026-11-18T03:00:00Z", "2026-11-18T12:00:00Z"
 """Times before and after the last LRM status update of pve02. The time in the cluster model is 11:30."""
 
 
-def safe_cluster() -> Cluster:
+def safe_cluster() -> ReplicationHaWorld:
     """Return a cluster in which pve02 was shut down an hour ago.
 
     Its guest 100 was moved to pve03 before that, and has a replication job back to pve02.
     """
-    world = Cluster(3)
+    world = ReplicationHaWorld(3)
     world.kill("pve02")
-    world.ha.agent_ages["pve02"] = HOUR
+    world.ha.lrm_ages["pve02"] = HOUR
     world.job("100-0", "pve02", on="pve03", synced=HOUR)
     return world
 
@@ -42,7 +42,7 @@ def recorded_run(
     procedure: str, state: RunState | None = RunState.DONE, *, at: str = SINCE, number: int = 1, **replacements: str
 ) -> KnownRun:
     """Return a recorded run that ended in *state*, with *replacements* applied to its options, premise and journal."""
-    left = Left.read(RELEASED / f"{procedure}.json")
+    left = InterruptedRun.read(RELEASED / f"{procedure}.json")
     journal = next(text for files in left.nodes.values() for name, text in files.items() if name.endswith("/journal"))
     header = read_header(left.header)
     options, premise = header.options, header.premise
@@ -54,10 +54,10 @@ def recorded_run(
     return KnownRun(header, (*read_entries(journal), *end))
 
 
-def finding_keys(world: Cluster, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
+def finding_keys(world: ReplicationHaWorld, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
     known = KnownRuns(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
     findings = list(power_on_findings(world.facts(*READS), ENTRY, known))
-    assert [objection(finding) for finding in findings] == [""] * len(findings)
+    assert [fix_problem(finding) for finding in findings] == [""] * len(findings)
     return [f"{finding.code}:{finding.subject}" for finding in findings]
 
 
@@ -65,7 +65,7 @@ FORCED = {'"forced": false': '"forced": true'}
 REMOVED = {"pve04": "pve02"}
 
 
-def remove_from_node_list(world: Cluster) -> None:
+def remove_from_node_list(world: ReplicationHaWorld) -> None:
     world.standalone_nodes.add("pve02")
 
 
@@ -74,40 +74,40 @@ class Danger:
     """One problem, and the finding that it causes."""
 
     finding: str
-    apply: Callable[[Cluster], object] = lambda _world: None
+    apply: Callable[[ReplicationHaWorld], object] = lambda _world: None
     runs: tuple[KnownRun, ...] = ()
     unread: tuple[str, ...] = ("pve02",)
 
 
-def two_left_without_quorum(world: Cluster) -> None:
+def two_left_without_quorum(world: ReplicationHaWorld) -> None:
     world.kill("pve03")
 
 
-def all_off(world: Cluster) -> None:
+def all_off(world: ReplicationHaWorld) -> None:
     for name in world.nodes:
         world.kill(name)
 
 
-def frozen(world: Cluster) -> None:
+def frozen(world: ReplicationHaWorld) -> None:
     for name in ("pve01", "pve03"):
         world[name].corosync = "frozen"
 
 
-def local_mode(world: Cluster) -> None:
+def local_mode(world: ReplicationHaWorld) -> None:
     world["pve01"].overrides["members"] = (0, '{\n"nodename": "pve01",\n"version": 3\n}\n', "")
 
 
-def recovered(world: Cluster) -> None:
+def recovered(world: ReplicationHaWorld) -> None:
     """Add a guest that HA has recovered on pve03, where the scheduler has reversed its replication job."""
     world.job("104-0", "pve02", on="pve03", synced=None, tried=60, fails=1, error="no route to host")
 
 
-def moved_by_hand(world: Cluster) -> None:
+def moved_by_hand(world: ReplicationHaWorld) -> None:
     """Add a manually moved guest whose replication job still targets the node on which the guest now runs."""
     world.job("104-0", "pve03", on="pve03", source="pve02", synced=None)
 
 
-def owner_unread(world: Cluster) -> None:
+def owner_unread(world: ReplicationHaWorld) -> None:
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
@@ -190,7 +190,7 @@ def test_a_removed_node_may_be_powered_on_after_its_cluster_state_was_reset() ->
 
 def test_lowered_expected_votes_do_not_block_the_power_cycle_of_a_current_member() -> None:
     """This is the situation before a power cycle, when the node is still online."""
-    world = Cluster(3)
+    world = ReplicationHaWorld(3)
     world.kill("pve03")
     world.expected = 2
     assert finding_keys(world, recorded_run("cluster.expected")) == []

@@ -25,7 +25,7 @@ from pvefleet.core.evidence import (
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.evidence.power import PowerOutcome, PowerReport, power_off_findings
-from tests.support.presented import present
+from tests.support.report_output import present
 
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs/schemas"
 PATH = ((ProbeMethod.PING, "10.77.0.2"),)

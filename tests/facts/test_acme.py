@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.acme import SOURCES, STAGING, AcmeFacts, AcmePlugin, parse_acme
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
 
@@ -40,7 +40,7 @@ def read_acme_facts(node: Path) -> AcmeFacts:
         replace(source, shell=source.shell.replace("/etc/", f"{node}/etc/").replace("/var/", f"{node}/var/"))
         for source in SOURCES
     ]
-    answers = run(*sources)
+    answers = run_sources(*sources)
     assert b"secret" not in answers.by_name["acme"].stdout
     assert b"Q0Zf" not in answers.by_name["acme"].stdout
     facts = parse_acme(answers).value

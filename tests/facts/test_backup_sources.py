@@ -14,7 +14,7 @@ from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
 from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST, BackupList
 from pvefleet.facts.section import PollAnswers, Section
 from pvefleet.facts.sources import ParseCache, scaled_timeout
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
 
@@ -108,7 +108,7 @@ def answers(node: Path, section: Section, list_seconds: int = 20) -> PollAnswers
     shell = (
         shell.replace("/run/", f"{node}/").replace(" iflag=direct", "").replace(scaled_timeout(20), str(list_seconds))
     )
-    result = run(replace(source, shell=f"PATH={node}/bin:$PATH\n{shell}"))
+    result = run_sources(replace(source, shell=f"PATH={node}/bin:$PATH\n{shell}"))
     return PollAnswers.from_answers(result, frozenset(), ParseCache())
 
 

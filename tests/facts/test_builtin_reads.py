@@ -11,8 +11,8 @@ import pytest
 from pvefleet.facts import corosync, ha, machine, pmxcfs
 from pvefleet.facts.pmxcfs import Pmxcfs
 from pvefleet.facts.sources import Answer, Answers, Source
-from tests.support.sources import run
-from tests.support.waiting import HANGS
+from tests.support.local_sources import run_sources
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 def run_with(sources: Sequence[Source], name: str, replacements: dict[str, object]) -> Answers:
@@ -20,7 +20,7 @@ def run_with(sources: Sequence[Source], name: str, replacements: dict[str, objec
     shell = source.shell
     for old, new in replacements.items():
         shell = shell.replace(old, str(new))
-    return run(replace(source, shell=shell, seconds=HANGS))
+    return run_sources(replace(source, shell=shell, seconds=HANG_TIMEOUT_SECONDS))
 
 
 @pytest.mark.parametrize("other_mounts", [0, 39, 40, 500])

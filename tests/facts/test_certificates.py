@@ -15,7 +15,7 @@ import pytest
 
 from pvefleet.facts.certificates import NODE_CERTIFICATE, SOURCES, CertificateFacts, parse_certificates
 from pvefleet.facts.observation import ProblemKind
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 from tests.support.tls import write_self_signed
 
 pytestmark = pytest.mark.clocked
@@ -36,7 +36,7 @@ def read_certificates(node: Path, port: int = 1) -> CertificateFacts:
         replace(source, shell=source.shell.replace("/etc/", f"{node}/etc/").replace(":8006", f":{port}"))
         for source in SOURCES
     ]
-    return parse_certificates(run(*sources))
+    return parse_certificates(run_sources(*sources))
 
 
 @contextmanager

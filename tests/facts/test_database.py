@@ -13,20 +13,22 @@ import pytest
 from pvefleet.facts.database import SOURCES, Database, LastWrite, parse_database
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.sources import Answer, Answers, ParseCache
-from tests.support.disk import SECRET, fill
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
+from tests.support.node_files import SECRET, populate_node_root
 
 pytestmark = pytest.mark.clocked
 
 
 def read_database(root: Path) -> tuple[Seen[Database], bytes]:
     (source,) = SOURCES
-    answers = run(replace(source, shell=source.shell.replace("/var/lib/pve-cluster", f"{root}/var/lib/pve-cluster")))
+    answers = run_sources(
+        replace(source, shell=source.shell.replace("/var/lib/pve-cluster", f"{root}/var/lib/pve-cluster"))
+    )
     return parse_database(answers, ParseCache()), answers.by_name["database"].stdout
 
 
 def test_pmxcfs_database_facts_have_the_overall_and_per_file_versions_but_no_contents(tmp_path: Path) -> None:
-    store = fill(tmp_path)
+    store = populate_node_root(tmp_path)
 
     (database, stdout) = read_database(tmp_path)
     store.close()

@@ -14,9 +14,9 @@ from pvefleet.facts.probes import exec_unless_stuck, split_probes, with_probes
 from pvefleet.facts.raid_arrays import RaidArray, parse_arrays
 from pvefleet.facts.sources import Answer, Answers, Source
 from pvefleet.facts.zfs_pools import POOL_ERRORS, POOL_STATES, parse_pool_states
-from tests.support.disk_faults import ata, mirror
+from tests.support.disk_faults import ata_smart_output, mirror_status
 from tests.support.fake_host import FakeHost
-from tests.support.waiting import HANGS, wait_until
+from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def host(tmp_path: Path) -> FakeHost:
 def add_pools(host: FakeHost, states: dict[str, str]) -> None:
     for pool, state in states.items():
         host.write(f"/proc/spl/kstat/zfs/{pool}/state", f"{state}\n")
-    host.program("zpool", f"cat {host.write('status', mirror('REMOVED      0     0     0'))}")
+    host.program("zpool", f"cat {host.write('status', mirror_status('REMOVED      0     0     0'))}")
     host.program("dmesg", "echo '[9.1] zio pool=usb vdev=/dev/sdx1 error=5 type=2 offset=4096 size=4096 flags=1'")
 
 
@@ -72,7 +72,7 @@ def test_smartctl_runs_only_for_physical_disks_and_cannot_wake_them(host: FakeHo
     add_disk(host, "sdf", "usb2/2-1/host5", "ATA")
     add_disk(host, "sdg", "host6/session1/target6:0:0", "ATA")
     add_disk(host, "zd0", "virtual", "ATA")
-    host.program("smartctl", f"echo '{ata()}'")
+    host.program("smartctl", f"echo '{ata_smart_output()}'")
 
     disks = parse_disks(host.run(*DISKS.sources)).value or ()
 
@@ -113,7 +113,12 @@ def test_smartctl_does_not_query_an_idle_hard_disk_again_until_it_has_io(host: F
     add_disk(host, "sda", "ata1/host0", "ATA")
     host.write("/sys/block/sda/queue/rotational", "1\n")
     polls = []
-    for reads, output in ((1, "{}"), (1, ata(pending=8)), (1, ata()), (2, ata())):
+    for reads, output in (
+        (1, "{}"),
+        (1, ata_smart_output(pending=8)),
+        (1, ata_smart_output()),
+        (2, ata_smart_output()),
+    ):
         host.write("/sys/block/sda/stat", f"     {reads}     0    8\n")
         host.program("smartctl", f"echo '{output}'")
         (disk,) = parse_disks(host.run(*DISKS.sources)).value or ()
@@ -124,7 +129,11 @@ def test_smartctl_does_not_query_an_idle_hard_disk_again_until_it_has_io(host: F
 
 @pytest.mark.clocked
 def test_stuck_probe_in_a_source_does_not_hide_the_output_of_other_probes(host: FakeHost) -> None:
-    source = Source("test", with_probes("test", 2, f"probe stuck sleep {HANGS}\nprobe well echo answer"), HANGS)
+    source = Source(
+        "test",
+        with_probes("test", 2, f"probe stuck sleep {HANG_TIMEOUT_SECONDS}\nprobe well echo answer"),
+        HANG_TIMEOUT_SECONDS,
+    )
 
     probes = split_probes(host.run(source).by_name["test"].stdout.decode())
 
@@ -136,12 +145,12 @@ def test_stuck_probe_in_a_source_does_not_hide_the_output_of_other_probes(host: 
 def test_a_command_is_not_started_while_the_last_one_has_outlived_its_timeout(
     host: FakeHost, timeout: int, status: int, calls: int
 ) -> None:
-    host.program("zfs", f'[ "$1" != hang ] || exec sleep {HANGS}')
+    host.program("zfs", f'[ "$1" != hang ] || exec sleep {HANG_TIMEOUT_SECONDS}')
     first, later = (Source("zfs", exec_unless_stuck("zfs", timeout, f"zfs {verb}"), 1) for verb in ("hang", "list"))
 
     with subprocess.Popen(["/bin/sh", "-c", host.shell(first)]) as process:
         try:
-            assert wait_until(lambda: bool(host.calls), HANGS)
+            assert wait_until(lambda: bool(host.calls), HANG_TIMEOUT_SECONDS)
             assert (host.run(later).by_name["zfs"].exit, len(host.calls)) == (status, calls)
         finally:
             process.kill()

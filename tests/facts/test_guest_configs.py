@@ -18,7 +18,7 @@ from pvefleet.facts.guest_configs import ConfigFiles, GuestFacts
 from pvefleet.facts.guest_marks import GuestMarks
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers, Source, compose_script, decode_answers
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 NONCE = "0123456789abcdef"
 PASSING_PROBE = Source("probe", "true", 2)
@@ -67,7 +67,7 @@ class FakeNode:
             ["/bin/sh", "-s", "--", NONCE],
             input=compose_script(placed, PASSING_PROBE).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
             capture_output=True,
-            timeout=HANGS,
+            timeout=HANG_TIMEOUT_SECONDS,
             check=True,
         )
         return decode_answers(result.stdout, NONCE)

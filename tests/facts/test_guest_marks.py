@@ -18,7 +18,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import STATE
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.guest_world import GuestWorld
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LOCKED = """\
 #before the update
@@ -52,7 +52,9 @@ def read_marks(node: Path) -> GuestMarks:
     answers = {}
     for source in guest_marks.SOURCES:
         shell = source.shell.replace("/etc/pve/local", str(node / "local")).replace(STATE, str(node / "state"))
-        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+        result = subprocess.run(
+            ["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANG_TIMEOUT_SECONDS
+        )
         answers[source.name] = Answer(result.returncode, result.stdout, result.stderr)
     return guest_marks.parse_guest_marks(Answers(answers, 0.0, 0.0))
 

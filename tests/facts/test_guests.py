@@ -13,7 +13,7 @@ from pvefleet.facts import guests
 from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 SOCKETS = """\
 Num       RefCount Protocol Flags    Type St Inode Path
@@ -41,7 +41,9 @@ class Node:
                 "/proc/net/unix", str(self.sockets)
             )
             shell = shell.replace("/etc/pve/local", str(self.local))
-            result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+            result = subprocess.run(
+                ["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANG_TIMEOUT_SECONDS
+            )
             text = result.stdout.replace(str(self.pids).encode(), b"/run/qemu-server")
             text = text.replace(str(self.sockets).encode(), b"/proc/net/unix")
             answers[source.name] = Answer(result.returncode, text, result.stderr)
@@ -75,7 +77,7 @@ def process() -> Iterator[Callable[..., int]]:
 
     yield start
     for child in started:
-        child.communicate(b"\n", timeout=HANGS)
+        child.communicate(b"\n", timeout=HANG_TIMEOUT_SECONDS)
 
 
 def test_vm_counts_as_running_if_the_process_in_its_pid_file_has_its_vmid(

@@ -14,7 +14,7 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.ha_world import HaWorld
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LRM = json.dumps({"mode": "active", "results": {}, "state": "active", "timestamp": 1795232764})
 
@@ -32,7 +32,7 @@ def pve(tmp_path: Path) -> Path:
 def run(pve: Path) -> Answers:
     """Run the real ha-files source on *pve* in place of /etc/pve."""
     shell = next(source.shell for source in ha.SOURCES if source.name == "ha-files").replace("/etc/pve", str(pve))
-    result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=False)
+    result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
     return Answers({"ha-files": Answer(result.returncode, result.stdout, result.stderr)}, 0.0, 0.0)
 
 

@@ -14,7 +14,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from tests.support.replication_world import ReplicationWorld
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World, WorldNode
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -89,7 +89,7 @@ def test_status_of_32_nodes_and_1280_guests_stays_below_the_memory_limit(tmp_pat
         [sys.executable, "-c", MEASURE, fab, "cluster.status", "--json", "--replay", tmp_path / "rec"],
         cwd=ROOT,
         capture_output=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
         check=True,
     )
 

@@ -10,8 +10,8 @@ import pytest
 from pvefleet.facts import load
 from pvefleet.facts.load import Load
 from pvefleet.facts.sources import Answers, Source, compose_script, decode_answers, extend_timeouts, scaled_timeout
-from tests.support.sources import NONCE, WELL
-from tests.support.waiting import HANGS
+from tests.support.local_sources import NONCE, PASSING_PROBE
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked
 
@@ -38,7 +38,11 @@ def redirect_kernel_paths(root: Path, script: str) -> str:
 def run(root: Path, script: str) -> Answers:
     argv = ["/bin/sh", "-s", "--", NONCE]
     result = subprocess.run(
-        argv, input=redirect_kernel_paths(root, script).encode(), capture_output=True, timeout=HANGS, check=True
+        argv,
+        input=redirect_kernel_paths(root, script).encode(),
+        capture_output=True,
+        timeout=HANG_TIMEOUT_SECONDS,
+        check=True,
     )
     assert result.stderr == b""
     return decode_answers(result.stdout, NONCE)
@@ -88,13 +92,15 @@ def test_the_load_is_sampled_again_after_the_sources(tmp_path: Path) -> None:
     write_kernel_files(tmp_path)
     rising = Source("rising", f"echo '30.00 9 3 31/900 7' >{tmp_path}/loadavg", 60)
 
-    assert load.highest(run(tmp_path, compose_script([rising], WELL)).load_samples) == Load(2, 30.0, 30)
+    assert load.highest(run(tmp_path, compose_script([rising], PASSING_PROBE)).load_samples) == Load(2, 30.0, 30)
 
 
 def test_fact_sources_still_run_if_the_load_cannot_be_read(tmp_path: Path) -> None:
     answers = run(
         tmp_path,
-        compose_script([Source("inner", f"echo {scaled_timeout(3)}", 60)], WELL, defer_if_busy=True, slowdown=4),
+        compose_script(
+            [Source("inner", f"echo {scaled_timeout(3)}", 60)], PASSING_PROBE, defer_if_busy=True, slowdown=4
+        ),
     )
 
     assert load.highest(answers.load_samples) is None

@@ -11,7 +11,7 @@ from pvefleet.facts import mentions
 from pvefleet.facts.mentions import Mention, Mentions
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 KEY = "AAAAB3NzaC1yc2E"
 
@@ -33,7 +33,7 @@ def pve(tmp_path: Path) -> Path:
 
 def read_mentions(pve: Path) -> Mentions:
     shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(pve))
-    result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=False)
+    result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
     assert KEY.encode() not in result.stdout
     parsed = mentions.parse_mentions(answers("mentions", result.returncode, result.stdout))
     assert parsed.value is not None, parsed.problem

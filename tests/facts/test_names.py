@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.health import NAMES
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 # Like the real getent, this script prints three lines per address, and the canonical name on the first line.
 _GETENT = """\
@@ -53,7 +53,7 @@ def test_name_resolution_source_prints_each_node_name_with_its_addresses_if_any(
 
     path = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
     result = subprocess.run(
-        ["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=HANGS
+        ["/bin/sh", "-c", shell], env=path, capture_output=True, text=True, check=True, timeout=HANG_TIMEOUT_SECONDS
     )
 
     assert result.stdout == expected

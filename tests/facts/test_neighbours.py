@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.core.errors import TimedOut
 from pvefleet.facts.neighbours import SOURCES, parse_neighbours
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.clocked
 def run_source(name: str, directory: Path) -> str:
     source = next(source for source in SOURCES if source.name == name)
     shell = source.shell.replace("/etc/", f"{directory}/etc/").replace("ipmitool", f"{directory}/ipmitool")
-    return run(replace(source, shell=shell, seconds=20, needs_pmxcfs=False)).by_name[name].stdout.decode()
+    return run_sources(replace(source, shell=shell, seconds=20, needs_pmxcfs=False)).by_name[name].stdout.decode()
 
 
 def test_host_keys_source_prints_the_ssh_host_keys_of_every_node_directory(tmp_path: Path) -> None:

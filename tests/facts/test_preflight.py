@@ -11,7 +11,7 @@ from pvefleet.facts import preflight
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.preflight import ClusterFiles, PreflightFacts, SshKeys
 from pvefleet.facts.sources import Answer, Answers, Source
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 FILE_SOURCES = ("ssh-keys", "cluster-files", "api-fingerprint", "free")
 """The sources that only read files. The other sources run native commands."""
@@ -37,7 +37,9 @@ class FakeNode:
         shell = source.shell
         for top in ("/etc/", "/root/", "/var/"):
             shell = shell.replace(top, f"{self.root}{top}")
-        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
+        result = subprocess.run(
+            ["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANG_TIMEOUT_SECONDS
+        )
         return Answer(result.returncode, result.stdout, result.stderr)
 
     def source_output(self, name: str) -> str:
@@ -109,9 +111,11 @@ def test_preflight_fingerprint_is_that_of_the_certificate_that_pveproxy_serves(n
         path.parent.mkdir(exist_ok=True)
         argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
         argv += ["-subj", f"/CN={name}", "-keyout", "/dev/null", "-out", str(path)]
-        subprocess.run(argv, check=True, capture_output=True, timeout=HANGS)
+        subprocess.run(argv, check=True, capture_output=True, timeout=HANG_TIMEOUT_SECONDS)
         argv = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", str(path)]
-        return subprocess.run(argv, check=True, capture_output=True, text=True, timeout=HANGS).stdout.strip()
+        return subprocess.run(
+            argv, check=True, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS
+        ).stdout.strip()
 
     own = certificate("pve-ssl.pem")
     assert own == f"sha256 Fingerprint={node.facts().fingerprint.value}"

@@ -17,7 +17,7 @@ from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.replication import Process, ReplicationFacts
 from pvefleet.facts.sources import Source, compose_script, decode_answers
 from tests.support.fake_host import FakeHost
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 NONCE = "0123456789abcdef"
 PASSING_PROBE = Source("probe", "true", 2)
@@ -55,7 +55,7 @@ class FakeNode:
             ["/bin/sh", "-s", "--", NONCE],
             input=compose_script(placed, PASSING_PROBE).encode(),
             capture_output=True,
-            timeout=HANGS,
+            timeout=HANG_TIMEOUT_SECONDS,
             check=True,
         )
         assert result.stderr == b""

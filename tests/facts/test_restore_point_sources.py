@@ -27,7 +27,7 @@ from pvefleet.facts.restore_points import (
 )
 from pvefleet.facts.section import PollAnswers, Section
 from pvefleet.facts.sources import ParseCache, Source, scaled_timeout
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
 
@@ -78,7 +78,7 @@ def answers(node: Path, source: Source, timeouts: dict[int, int]) -> PollAnswers
     shell = source.shell.replace("/etc/pve", f"{node}/pve").replace(" iflag=direct", "")
     for seconds, shorter in timeouts.items():
         shell = shell.replace(scaled_timeout(seconds), str(shorter))
-    result = run(replace(source, shell=f"export PATH={node}/bin:$PATH PERL5LIB={node}/lib\n{shell}"))
+    result = run_sources(replace(source, shell=f"export PATH={node}/bin:$PATH PERL5LIB={node}/lib\n{shell}"))
     return PollAnswers.from_answers(result, frozenset(), ParseCache())
 
 

@@ -14,7 +14,7 @@ from pvefleet.facts.room import ROOM, STORAGES, parse_storage_states
 from pvefleet.facts.separate_storages import SEPARATE_STORAGES
 from pvefleet.facts.sources import scaled_timeout
 from pvefleet.runbooks.conditions import _storage_status
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
 
@@ -44,7 +44,7 @@ def states(directory: Path, library: str) -> dict[str, tuple[str, int]]:
     (directory / "pvesm").chmod(0o755)
     (source,) = SEPARATE_STORAGES.sources
     shell = f"export PATH={directory}:$PATH PERL5LIB={directory}\n{source.shell.replace(scaled_timeout(20), '3')}"
-    rows = parse_storage_states(run(replace(source, shell=shell))).value
+    rows = parse_storage_states(run_sources(replace(source, shell=shell))).value
     return {row.name: (row.status, row.available) for row in rows}
 
 

@@ -24,14 +24,14 @@ from pvefleet.facts.sources import (
     decode_answers,
     read_generated,
 )
-from tests.support.sources import NONCE, WELL, run
-from tests.support.waiting import HANGS
+from tests.support.local_sources import NONCE, PASSING_PROBE, run_sources
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked
 
 
 def test_each_source_keeps_its_bytes_streams_and_exit_status() -> None:
-    answers = run(
+    answers = run_sources(
         Source("plain", "printf 'no newline'; echo said >&2; exit 3", 2),
         Source("odd", r"printf '\n@%s end 1 2\n\377' other", 2),
         Source("quiet", "true", 2),
@@ -45,7 +45,9 @@ def test_each_source_keeps_its_bytes_streams_and_exit_status() -> None:
 
 def test_slow_sources_time_out_in_parallel_without_affecting_other_sources() -> None:
     started = time.monotonic()
-    answers = run(Source("slow", "sleep 20", 1), Source("slower", "sleep 20", 1), Source("quick", "echo yes", 2))
+    answers = run_sources(
+        Source("slow", "sleep 20", 1), Source("slower", "sleep 20", 1), Source("quick", "echo yes", 2)
+    )
 
     assert time.monotonic() - started < 15
     assert answers.by_name["slow"].timed_out
@@ -54,7 +56,7 @@ def test_slow_sources_time_out_in_parallel_without_affecting_other_sources() -> 
 
 
 def test_source_with_endless_output_is_stopped_without_affecting_other_sources() -> None:
-    answers = run(Source("flood", "yes", 20), Source("piped", "yes | cat", 20), Source("other", "echo yes", 2))
+    answers = run_sources(Source("flood", "yes", 20), Source("piped", "yes | cat", 20), Source("other", "echo yes", 2))
 
     for name in ("flood", "piped"):
         parsed = answers.read(name, "journalctl", str)
@@ -64,14 +66,14 @@ def test_source_with_endless_output_is_stopped_without_affecting_other_sources()
 
 
 def test_a_source_that_ignores_sigterm_is_killed() -> None:
-    assert run(Source("stubborn", "trap '' TERM; sleep 20 & wait; sleep 20", 1)).by_name["stubborn"].timed_out
+    assert run_sources(Source("stubborn", "trap '' TERM; sleep 20 & wait; sleep 20", 1)).by_name["stubborn"].timed_out
 
 
 def test_facts_script_does_not_wait_for_a_source_that_survives_sigkill(tmp_path: Path) -> None:
     """A process in its own session is out of reach of every signal, like one in uninterruptible sleep."""
     stuck = Source("stuck", f"exec setsid sh -c 'echo $$ >{tmp_path}/pid; exec sleep 60'", 1)
 
-    answers = run(stuck, Source("other", "echo yes", 1))
+    answers = run_sources(stuck, Source("other", "echo yes", 1))
     # Raises if the script waited for the process to end.
     os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
 
@@ -80,7 +82,7 @@ def test_facts_script_does_not_wait_for_a_source_that_survives_sigkill(tmp_path:
 
 
 def test_sources_that_share_a_timeout_with_a_stuck_source_keep_their_exit_status() -> None:
-    answers = run(Source("before", "exit 3", 1), Source("stuck", "sleep 20", 1), Source("after", "exit 4", 1))
+    answers = run_sources(Source("before", "exit 3", 1), Source("stuck", "sleep 20", 1), Source("after", "exit 4", 1))
 
     assert [answers.by_name[name].exit for name in ("before", "stuck", "after")] == [3, 124, 4]
 
@@ -88,11 +90,11 @@ def test_sources_that_share_a_timeout_with_a_stuck_source_keep_their_exit_status
 def test_a_source_that_exits_with_0_on_sigterm_has_timed_out() -> None:
     polite = Source("polite", "trap 'exit 0' TERM; echo partial; sleep 20 & wait", 1)
 
-    assert run(Source("stuck", "sleep 20", 1), polite).by_name["polite"].timed_out
+    assert run_sources(Source("stuck", "sleep 20", 1), polite).by_name["polite"].timed_out
 
 
 def test_a_timeout_ends_the_children_of_a_source_but_no_source_with_a_longer_timeout(tmp_path: Path) -> None:
-    answers = run(
+    answers = run_sources(
         Source("stuck", f"flock {tmp_path}/lock sleep 60; true", 1),
         Source("patient", f"sleep 2; flock -w 10 {tmp_path}/lock echo released", 20),
     )
@@ -102,7 +104,7 @@ def test_a_timeout_ends_the_children_of_a_source_but_no_source_with_a_longer_tim
 
 
 def test_quick_sources_share_one_shell_without_sharing_variables_or_arguments() -> None:
-    answers = run(
+    answers = run_sources(
         Source("first", "cd /; set -- a b; name=first; echo $#; exit 3", 2, quick=True),
         Source("second", 'echo "${name-unset} $#"; echo said >&2', 2, quick=True),
         Source("absent", "cat /no/such/file", 2, quick=True),
@@ -118,7 +120,7 @@ def test_quick_sources_share_one_shell_without_sharing_variables_or_arguments() 
 
 def test_hung_quick_source_times_out_with_the_later_quick_sources_but_not_the_earlier_ones() -> None:
     started = time.monotonic()
-    answers = run(
+    answers = run_sources(
         Source("before", "echo yes", 1, quick=True),
         Source("hangs", "echo begun; sleep 20", 1, quick=True),
         Source("after", "echo yes", 1, quick=True),
@@ -130,7 +132,7 @@ def test_hung_quick_source_times_out_with_the_later_quick_sources_but_not_the_ea
 
 
 def test_an_inline_source_has_its_own_arguments_streams_and_exit_status() -> None:
-    answers = run(
+    answers = run_sources(
         Source("first", "set -- a b; echo $#; echo error >&2; return 3; echo unreachable", 2, quick=True, inline=True),
         Source("second", "echo $#", 2, quick=True, inline=True),
     )
@@ -142,7 +144,7 @@ def test_an_inline_source_has_its_own_arguments_streams_and_exit_status() -> Non
 def test_an_inline_source_that_hangs_in_a_builtin_times_out(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
 
-    answers = run(
+    answers = run_sources(
         Source("before", "true", 1, quick=True, inline=True),
         Source("hangs", f"read -r line <{tmp_path}/fifo", 1, quick=True, inline=True),
         Source("parallel", "true", 1),
@@ -152,7 +154,7 @@ def test_an_inline_source_that_hangs_in_a_builtin_times_out(tmp_path: Path) -> N
 
 
 def test_the_clock_that_is_derived_from_the_uptime_agrees_with_date() -> None:
-    answers = run(Source("clock", f"sleep 0.2; {PRINT_CLOCK}date +%s.%N", HANGS))
+    answers = run_sources(Source("clock", f"sleep 0.2; {PRINT_CLOCK}date +%s.%N", HANG_TIMEOUT_SECONDS))
 
     derived, after = map(float, answers.by_name["clock"].stdout.split())
     # The uptime is read after the script's start time, so the derived clock may lag on a busy host.
@@ -163,16 +165,16 @@ def test_the_clock_that_is_derived_from_the_uptime_agrees_with_date() -> None:
 def test_source_that_needs_pmxcfs_is_skipped_if_the_pmxcfs_probe_fails_or_times_out() -> None:
     needy = Source("needy", "echo yes", 2, needs_pmxcfs=True)
 
-    assert run(needy).by_name["needy"].stdout == b"yes\n"
+    assert run_sources(needy).by_name["needy"].stdout == b"yes\n"
     for probe in (Source("probe", "exit 3", 2), Source("probe", "sleep 9", 1)):
         for source in (needy, replace(needy, quick=True)):
-            skipped = run(source, probe=probe).by_name["needy"]
+            skipped = run_sources(source, probe=probe).by_name["needy"]
             assert skipped.skipped
             assert not skipped.timed_out
 
 
 def test_facts_script_leaves_no_temporary_files_on_the_node(tmp_path: Path) -> None:
-    script = compose_script([Source("a", "echo a", 1), Source("slow", "sleep 9", 1)], WELL)
+    script = compose_script([Source("a", "echo a", 1), Source("slow", "sleep 9", 1)], PASSING_PROBE)
     script = script.replace("/run/pvefleet.", f"{tmp_path}/pvefleet.")
 
     result = subprocess.run(
@@ -184,7 +186,7 @@ def test_facts_script_leaves_no_temporary_files_on_the_node(tmp_path: Path) -> N
 
 
 def test_facts_script_output_truncated_at_any_length_is_rejected() -> None:
-    script = compose_script([Source("a", "echo a", 1)], WELL)
+    script = compose_script([Source("a", "echo a", 1)], PASSING_PROBE)
     complete = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, check=True
     ).stdout
@@ -197,9 +199,9 @@ def test_facts_script_output_truncated_at_any_length_is_rejected() -> None:
 def test_invalid_or_duplicate_source_names_are_refused() -> None:
     for bad in ("", "A", "a b", "a;b", "-a", "a\n"):
         with pytest.raises(ValueError, match="names"):
-            compose_script([Source(bad, "true", 1)], WELL)
+            compose_script([Source(bad, "true", 1)], PASSING_PROBE)
     with pytest.raises(ValueError, match="names"):
-        compose_script([Source("a", "true", 1), Source("a", "true", 1)], WELL)
+        compose_script([Source("a", "true", 1), Source("a", "true", 1)], PASSING_PROBE)
 
 
 def parse(text: str) -> str:
@@ -209,7 +211,7 @@ def parse(text: str) -> str:
 
 
 def test_source_output_is_read_as_a_value_or_as_the_matching_problem_kind() -> None:
-    answers = run(
+    answers = run_sources(
         Source("good", "echo good", 1),
         Source("bad", "echo bad", 1),
         Source("fails", "echo why >&2; exit 5", 1),
@@ -258,7 +260,7 @@ def test_parse_cache_keeps_separate_results_for_different_parsers() -> None:
 
 
 def test_facts_script_removes_its_temporary_files_if_the_client_disconnects(tmp_path: Path) -> None:
-    text = compose_script([Source("slow", "sleep 0.3; seq 99999", 5)], WELL).replace(
+    text = compose_script([Source("slow", "sleep 0.3; seq 99999", 5)], PASSING_PROBE).replace(
         "/run/pvefleet.", f"{tmp_path}/pvefleet."
     )
     with subprocess.Popen(["/bin/sh", "-s", "--", NONCE], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -295,7 +297,7 @@ def count_processes(sources: list[Source]) -> int:
     """Return how many processes the script starts: a new PID namespace numbers them consecutively."""
     unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork"]
     next_pid = f"/bin/sh -s -- {NONCE}; /bin/sh -c 'echo $$' >&2; true"
-    script = compose_script(sources, replace(WELL, seconds=HANGS)).encode()
+    script = compose_script(sources, replace(PASSING_PROBE, seconds=HANG_TIMEOUT_SECONDS)).encode()
     result = subprocess.run([*unshare, "/bin/sh", "-c", next_pid], input=script, capture_output=True, check=True)
     assert all(answer.exit == 0 for answer in decode_answers(result.stdout, NONCE).by_name.values())
     return int(result.stderr) - len(["outer shell", "script", "echo"])

@@ -14,14 +14,14 @@ from pvefleet.engine.planning import Planned
 from pvefleet.failover.decide import StartPolicy
 from pvefleet.findings.failover import REPLICA_DATED_AFTER_FAILURE
 from pvefleet.fleet.environment import Environment
-from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
-from tests.support.scenarios.failover import FAILOVER, planned, staged
+from tests.support.scenarios.failover import FAILOVER, make_failover_stage, plan_failover
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
-    return staged(tmp_path / "stage")
+    return make_failover_stage(tmp_path / "stage")
 
 
 def is_confirmed_by(plan: Planned, text: str) -> bool:
@@ -44,13 +44,13 @@ def test_the_confirmation_does_not_depend_on_the_age_of_the_replica(tmp_path: Pa
     world = FailoverWorld()
     world.guest(100, {"pve03": age})
 
-    report = planned(FailoverStage(tmp_path / "stage", world, does).process("one")).report
+    report = plan_failover(FailoverStage(tmp_path / "stage", world, apply_failover_command).process("one")).report
 
     assert report.confirmation == "pve02 is off, accept data loss"
 
 
 def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: FailoverStage) -> None:
-    report = planned(stage.process("one")).report
+    report = plan_failover(stage.process("one")).report
 
     assert max(row.lost_at_most or 0 for row in report.guests) == 720
     assert report.impact == (
@@ -63,7 +63,7 @@ def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: Failo
 def test_the_failover_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
     failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=StartPolicy.NONE))
 
-    assert planned(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
+    assert plan_failover(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
 
 
 @pytest.mark.parametrize(
@@ -81,11 +81,11 @@ def test_the_failover_impact_names_guests_that_stay_stopped(stage: FailoverStage
 def test_the_confirmation_text_of_release_0_2_is_accepted_only_for_the_planned_data_loss(
     stage: FailoverStage, text: str, accepted: bool
 ) -> None:
-    assert is_confirmed_by(planned(stage.process("one")), text) is accepted
+    assert is_confirmed_by(plan_failover(stage.process("one")), text) is accepted
 
 
 def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_is_known(stage: FailoverStage) -> None:
-    plan = planned(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
+    plan = plan_failover(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
 
     assert is_confirmed_by(plan, "pve02 is off, lose 120 s")
 
@@ -94,7 +94,7 @@ def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.lrm_statuses.pop("pve02")
 
-    plan = planned(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
+    plan = plan_failover(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
 
     assert plan.report.impact[-1] == "worst-case data loss is unknown: VM 103"
     assert is_confirmed_by(plan, "pve02 is off, lose nobody knows how much")

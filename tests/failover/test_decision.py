@@ -17,8 +17,8 @@ from pvefleet.findings.failover import (
     DISK_TIMES_DIFFER,
     HA_NOT_RECOVERING,
 )
-from tests.support.failover_stage import proof
-from tests.support.failover_world import DEAD_FOR, FailoverWorld
+from tests.support.failover_stage import make_proof
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
 from tests.support.world import NOW
 
 
@@ -120,7 +120,7 @@ def test_failover_reports_differing_replica_ages_and_settings_tied_to_the_dead_n
     mentioned = f"folder pve02\nline jobs.cfg\tvzdump: nightly\tnode pve02\n{own}"
     for name in ("pve01", "pve03"):
         world[name].overrides["mentions"] = (0, mentioned, "")
-    facts = replace(world.failover_facts(), proofs=(proof("pve02"),))
+    facts = replace(world.failover_facts(), proofs=(make_proof("pve02"),))
 
     findings = {finding.code: finding for finding in failover_findings(facts, FailoverOptions("pve02"))}
 
@@ -258,7 +258,7 @@ def test_an_ha_guest_that_ha_does_not_recover_fails_over_once_that_is_accepted(
 def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 900})
     world.add("vm:100", "pve02", state="error", exists=False)
-    facts = replace(world.failover_facts(), proofs=(proof("pve02"),))
+    facts = replace(world.failover_facts(), proofs=(make_proof("pve02"),))
 
     codes = {
         finding.code
@@ -331,9 +331,9 @@ def set_membership_history(world: FailoverWorld, node: str, *formed: tuple[int, 
 def test_an_earlier_isolation_of_a_survivor_does_not_reduce_the_estimated_data_loss(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 120})
     set_membership_history(world, "pve01", (9000, "1 2 3"), (5000, "1"), (500, "1 3"))
-    set_membership_history(world, "pve03", (9000, "1 2 3"), (5000, "2 3"), (DEAD_FOR, "3"), (500, "1 3"))
+    set_membership_history(world, "pve03", (9000, "1 2 3"), (5000, "2 3"), (SECONDS_SINCE_FAILURE, "3"), (500, "1 3"))
 
-    assert left_membership_at(world.failover_facts(), "pve02") == int(NOW) - DEAD_FOR
+    assert left_membership_at(world.failover_facts(), "pve02") == int(NOW) - SECONDS_SINCE_FAILURE
     assert [guest.lost for guest in decide(world).going] == [120]
 
 
@@ -356,7 +356,7 @@ def test_a_known_power_off_time_makes_the_data_loss_of_a_failover_exact(world: F
 def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(world: FailoverWorld) -> None:
     """The LRM used the same clock, so its last status update is dated an hour after the failure."""
     world.guest(100, {"pve03": 120 - 3600})
-    world.ha.agent_ages["pve02"] = DEAD_FOR - 3600 + 4
+    world.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE - 3600 + 4
 
     (guest,) = decide(world).going
 
@@ -366,17 +366,17 @@ def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(worl
 def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_of_life(world: FailoverWorld) -> None:
     """Replication names its snapshot when it starts, and the peers need some seconds to notice a dead node."""
     world.vm(100, "pve02", "scsi0: local-zfs:vm-100-disk-0,size=4G\nonboot: 1\n", status="running")
-    name = f"__replicate_100-0_{int(NOW) - DEAD_FOR - 33}__"
-    world.pools.snapshot("vm-100-disk-0", name, DEAD_FOR + 28, "pve02", "pve03")
-    world.ha.agent_ages["pve02"] = DEAD_FOR + 14
+    name = f"__replicate_100-0_{int(NOW) - SECONDS_SINCE_FAILURE - 33}__"
+    world.pools.snapshot("vm-100-disk-0", name, SECONDS_SINCE_FAILURE + 28, "pve02", "pve03")
+    world.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE + 14
 
     (guest,) = decide(world).going
-    assert (guest.lost, guest.lost_at_most) == (14, 33 + DEAD_FOR)
+    assert (guest.lost, guest.lost_at_most) == (14, 33 + SECONDS_SINCE_FAILURE)
 
     del world.ha.lrm_statuses["pve02"]
     (guest,) = decide(world).going
     assert guest.lost == 28 - 22, "token, consensus and 3 s more, twice"
-    (with_known_time,) = decide(world, died=NOW - DEAD_FOR).going
+    (with_known_time,) = decide(world, died=NOW - SECONDS_SINCE_FAILURE).going
     assert with_known_time.lost == 33, "the estimate is never below the real loss"
 
 

@@ -16,28 +16,28 @@ from pvefleet.engine.run_report import build_run_report
 from pvefleet.failover.decide import FailoverOptions, StartPolicy
 from pvefleet.failover.procedure import Failover
 from pvefleet.findings.failover import HA_NOT_RECOVERING, REPLICA_DATED_AFTER_FAILURE
-from tests.support import branches
-from tests.support.failover_stage import FailoverStage, does, proof
+from tests.support import kill_sweep
+from tests.support.failover_stage import FailoverStage, apply_failover_command, make_proof
 from tests.support.failover_world import FailoverWorld
 from tests.support.machine_states import machine_states_answer
 from tests.support.scenarios.failover import (
     FAILOVER,
-    HOME,
+    ORIGINAL_PLACEMENT,
     RUN,
-    jobs_off,
-    planned,
-    resumed,
-    said,
-    staged,
-    start,
-    take_up,
+    assert_resume_completes_failover,
+    disabled_jobs,
+    make_failover_stage,
+    plan_failover,
+    resume_failover,
+    run_failover,
+    step_reasons,
 )
 from tests.support.stage import Killed
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
-    return staged(tmp_path / "stage")
+    return make_failover_stage(tmp_path / "stage")
 
 
 @pytest.mark.parametrize("accepted", [False, True])
@@ -46,9 +46,11 @@ def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(
     world = FailoverWorld(4)
     world.guest(100, {"pve03": 120, "pve04": 10})
     world["pve04"].unreachable = UnreachableReason.TIMEOUT
-    process = FailoverStage(tmp_path / "stage", world, does).process("one")
+    process = FailoverStage(tmp_path / "stage", world, apply_failover_command).process("one")
 
-    plan = planned(process, FAILOVER, *([Accept("FOV-W-0024", "pve04", "seen by its console")] if accepted else []))
+    plan = plan_failover(
+        process, FAILOVER, *([Accept("FOV-W-0024", "pve04", "seen by its console")] if accepted else [])
+    )
 
     assert plan.report.refusals == (() if accepted else ("FOV-W-0024:pve04",))
     if accepted:
@@ -57,7 +59,7 @@ def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(
 
 def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_dead_node(stage: FailoverStage) -> None:
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_failover(process)
     assert plan.report.confirmation == "pve02 is off, accept data loss"
     assert {row.guest: (row.target, row.lost, row.lost_at_most) for row in plan.report.guests} == {
         100: ("pve03", 120, 720),
@@ -70,7 +72,7 @@ def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_de
     assert report.state is RunState.DONE
     assert stage.running_on == {100: "pve03", 101: "pve03"}
     assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
-    assert jobs_off(stage) == {"100-0", "101-0"}, "the job to pve01 stays enabled"
+    assert disabled_jobs(stage) == {"100-0", "101-0"}, "the job to pve01 stays enabled"
     starts = [line for _, line in stage.commands_run if " start " in line]
     assert starts == ["qm start 101", "qm start 100"]
     assert any("102" in line for line in report.next)
@@ -78,7 +80,7 @@ def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_de
 
 def test_the_time_of_the_power_off_limits_the_worst_case_loss(stage: FailoverStage) -> None:
     with_known_time = replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600))
-    report = planned(stage.process("one"), with_known_time).report
+    report = plan_failover(stage.process("one"), with_known_time).report
 
     assert report.impact[-1] == "worst-case data loss: 120 s of writes (VM 100)"
     assert "FOV-I-0023" not in [finding.code for finding in report.findings]
@@ -88,7 +90,7 @@ def test_the_failover_confirmation_says_so_when_the_data_loss_is_unknown(stage: 
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.lrm_statuses.pop("pve02")
 
-    report = planned(
+    report = plan_failover(
         stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "it is a test machine")
     ).report
 
@@ -98,11 +100,11 @@ def test_the_failover_confirmation_says_so_when_the_data_loss_is_unknown(stage: 
 def test_a_failover_with_forced_quorum_advises_cluster_compare_afterwards(stage: FailoverStage) -> None:
     stage.world.expected = 2
 
-    assert any("fab cluster.compare" in line for line in start(stage.process("one")).next)
+    assert any("fab cluster.compare" in line for line in run_failover(stage.process("one")).next)
 
 
 def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: FailoverStage) -> None:
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
     procedure = runs.procedure_of(known.header, Failover)
@@ -117,7 +119,7 @@ def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: 
 def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stage: FailoverStage) -> None:
     stage.fails(101)
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert report.state is RunState.STUCK
     assert stage.running_on == {100: "pve03"}
@@ -125,7 +127,7 @@ def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stag
 
     stage.fails()
     stage.run_guest("pve03", 101)
-    resumed = take_up(stage.process("two"))
+    resumed = resume_failover(stage.process("two"))
     assert resumed is not None
     assert resumed.state is RunState.DONE
 
@@ -133,7 +135,7 @@ def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stag
 def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: FailoverStage) -> None:
     stage.world["pve03"].overrides["machine-states"] = machine_states_answer({100: "running", 101: "io-error"})
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, 21)
     assert any(step.phase == "stuck" and "the QEMU status of VM 101 is io-error" in step.why for step in report.steps)
@@ -143,11 +145,11 @@ def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: Failove
 def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     accept = Accept(HA_NOT_RECOVERING, "100", "the manager is gone")
-    refused = planned(stage.process("one")).report
+    refused = plan_failover(stage.process("one")).report
     assert refused.refusals == ()
     assert [row.guest for row in refused.guests if row.target] == [101]
 
-    report = start(stage.process("two"), FAILOVER, accept)
+    report = run_failover(stage.process("two"), FAILOVER, accept)
 
     assert report.state is RunState.DONE
     assert stage.running_on == {100: "pve03", 101: "pve03"}
@@ -158,10 +160,10 @@ def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: Failo
 def test_undoing_a_failover_returns_an_ignored_guest_to_ha_management(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     stage.fails(100, 101)
-    start(stage.process("one"), FAILOVER, Accept(HA_NOT_RECOVERING, "100", "the manager is gone"))
+    run_failover(stage.process("one"), FAILOVER, Accept(HA_NOT_RECOVERING, "100", "the manager is gone"))
     assert "state ignored" in stage.cluster.ha.resources
 
-    report = take_up(stage.process("two"), runs.undo, sweep="undone")
+    report = resume_failover(stage.process("two"), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE
@@ -172,14 +174,14 @@ def test_undoing_a_failover_returns_an_ignored_guest_to_ha_management(stage: Fai
 def test_undo_does_not_move_back_a_guest_whose_writes_a_later_snapshot_hides(stage: FailoverStage) -> None:
     """The ZFS property ``written`` counts from the newest snapshot, so any later snapshot resets it to zero."""
     stage.fails(101)
-    start(stage.process("one"))
+    run_failover(stage.process("one"))
     stage.world["pve03"].vms[100] = "stopped"
     stage.cluster.pools.snapshot("vm-100-disk-0", "nightly", 0.0, "pve03")
 
-    report = take_up(stage.process("two"), runs.undo, sweep="undone")
+    report = resume_failover(stage.process("two"), runs.undo, sweep="undone")
 
     assert report is not None
-    assert "guest 100 may have run on pve03, because rpool/data/vm-100-disk-0 has changed" in said(report)
+    assert "guest 100 may have run on pve03, because rpool/data/vm-100-disk-0 has changed" in step_reasons(report)
     assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
@@ -190,10 +192,10 @@ def test_failover_waits_for_a_stale_replication_lock_but_not_indefinitely(
 ) -> None:
     stage.leave_stale_lock("file-replication_cfg", program="pvesr", expires_after=seconds)
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert report.state is state
-    assert ("got lock request timeout" in said(report)) == (state is RunState.STUCK)
+    assert ("got lock request timeout" in step_reasons(report)) == (state is RunState.STUCK)
     assert bool(stage.running_on) == (state is RunState.DONE)
 
 
@@ -216,20 +218,20 @@ def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
     if "unlock" in command:
         stage.fails(100)
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert report.state is RunState.STUCK
-    assert said(report).endswith(FAILURE_BY_COMMAND[command])
+    assert step_reasons(report).endswith(FAILURE_BY_COMMAND[command])
     assert stage.running_on == {101: "pve03"}
     assert stage.owners[100] == ("pve03" if "unlock" in command else "pve02")
 
     stage.refuses("nothing")
     stage.fails()
-    cleaned = take_up(stage.process("two"), runs.clean, sweep="cleaned")
+    cleaned = resume_failover(stage.process("two"), runs.clean, sweep="cleaned")
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED
     if "unlock" not in command:
-        again = planned(stage.process("three"), replace(FAILOVER, begun="2"))
+        again = plan_failover(stage.process("three"), replace(FAILOVER, begun="2"))
         assert runs.start(again, stage.process("three").run_context(), f"{RUN}2").state is RunState.DONE
         assert stage.running_on == {100: "pve03", 101: "pve03"}
 
@@ -237,7 +239,7 @@ def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
 def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] += "lock: backup\n"
 
-    assert start(stage.process("one")).state is RunState.DONE
+    assert run_failover(stage.process("one")).state is RunState.DONE
 
     lines = [line for _, line in stage.commands_run if line.endswith(" 101")]
     assert lines == ["qm unlock 101", "qm start 101"]
@@ -246,14 +248,16 @@ def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: F
 def test_the_failover_plan_shows_that_a_missing_iso_is_ejected_before_the_start(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] += "ide2: local:iso/debian.iso,media=cdrom\n"
 
-    plan = planned(stage.process("one")).report
+    plan = plan_failover(stage.process("one")).report
 
     (command,) = next(step.commands for step in plan.steps if step.id == "start/1")
     assert command == ("pve03: if local:iso/debian.iso is missing: qm set 101 --ide2 none,media=cdrom; qm start 101")
 
 
 def test_failover_with_start_policy_none_moves_guests_without_starting_them(stage: FailoverStage) -> None:
-    report = start(stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off))
+    report = run_failover(
+        stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off)
+    )
 
     assert (report.state, stage.running_on) == (RunState.DONE, {})
     assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
@@ -269,15 +273,18 @@ def test_failover_honors_the_startup_delay_of_the_previously_started_guest(
     monkeypatch.setattr(stage, "run_guest", lambda node, vmid: (run(node, vmid), start_times.update({vmid: stage.now})))
     run = FailoverStage.run_guest.__get__(stage)
 
-    assert start(stage.process("one")).state is RunState.DONE
+    assert run_failover(stage.process("one")).state is RunState.DONE
 
     assert 60 <= start_times[100] - start_times[101] < 90
 
 
 REFUSALS: dict[str, tuple[Callable[[FailoverStage], object], str]] = {
-    "a sign of life": (lambda stage: setattr(stage, "proofs", (proof("pve02", suffices=False),)), "EVD-E-0001:pve02"),
+    "a sign of life": (
+        lambda stage: setattr(stage, "proofs", (make_proof("pve02", suffices=False),)),
+        "EVD-E-0001:pve02",
+    ),
     "a member": (lambda stage: stage.power_on_node(), "FOV-E-0001:pve02"),
-    "nobody looked": (lambda stage: setattr(stage, "proofs", (proof("pve07"),)), "FOV-E-0002:pve02"),
+    "nobody looked": (lambda stage: setattr(stage, "proofs", (make_proof("pve07"),)), "FOV-E-0002:pve02"),
     "no quorum": (lambda stage: stage.world.kill("pve03"), "FOV-E-0003:lab"),
     "views differ": (
         lambda stage: stage.cluster.own.update({"pve03": type(stage.cluster.shared)()}),
@@ -293,7 +300,7 @@ def test_failover_refuses_with_an_unacceptable_finding_when_a_precondition_fails
     cause_problem, code = REFUSALS[case]
     cause_problem(stage)
 
-    report = planned(stage.process("one")).report
+    report = plan_failover(stage.process("one")).report
 
     assert report.refusals[0] == code
     assert not any(finding.acceptable for finding in report.findings if finding.code == code.partition(":")[0])
@@ -302,40 +309,46 @@ def test_failover_refuses_with_an_unacceptable_finding_when_a_precondition_fails
 def test_failover_is_refused_when_no_guest_can_be_moved(tmp_path: Path) -> None:
     world = FailoverWorld()
     world.guest(102, {})
-    process = FailoverStage(tmp_path / "stage", world, does).process("one")
+    process = FailoverStage(tmp_path / "stage", world, apply_failover_command).process("one")
 
-    assert planned(process).report.refusals == ("no guest of pve02 can be failed over",)
+    assert plan_failover(process).report.refusals == ("no guest of pve02 can be failed over",)
 
 
 def count_kill_points(directory: Path) -> int:
-    undisturbed = staged(directory / "calm").process("one")
-    start(undisturbed)
+    undisturbed = make_failover_stage(directory / "calm").process("one")
+    run_failover(undisturbed)
     return undisturbed.kill_points_passed
 
 
 def check_undo(stage: FailoverStage, kill_point: int) -> None:
     started = bool(stage.running_on)
-    report = take_up(stage.process("two"), runs.undo, sweep="undone")
+    report = resume_failover(stage.process("two"), runs.undo, sweep="undone")
     if started:
         assert report is None or report.state is not RunState.UNDONE, kill_point
-        assert stage.owners == {**HOME, 100: "pve03", 101: "pve03"}, "a guest that has run is not moved back"
+        assert stage.owners == {**ORIGINAL_PLACEMENT, 100: "pve03", 101: "pve03"}, (
+            "a guest that has run is not moved back"
+        )
         return
-    assert stage.owners == HOME, kill_point
-    assert jobs_off(stage) == set(), kill_point
+    assert stage.owners == ORIGINAL_PLACEMENT, kill_point
+    assert disabled_jobs(stage) == set(), kill_point
 
 
 def check_resume_after_node_returns(stage: FailoverStage, kill_point: int) -> None:
     """Resume after the dead node has returned. It keeps the guests that were not moved, and no guest runs twice."""
     stage.power_on_node()
-    stage.pass_time(10)
-    take_up(stage.process("two"), sweep="resumed with the dead node back")
-    stage.pass_time(10)
+    stage.advance_time(10)
+    resume_failover(stage.process("two"), sweep="resumed with the dead node back")
+    stage.advance_time(10)
     assert stage.running_on.keys() <= stage.owners.keys(), kill_point
     assert all(stage.owners[vmid] == node for vmid, node in stage.running_on.items()), kill_point
     assert 102 in stage.running_on, kill_point
 
 
-CHECKS = {"resumed": resumed, "undone": check_undo, "returned": check_resume_after_node_returns}
+CHECKS = {
+    "resumed": assert_resume_completes_failover,
+    "undone": check_undo,
+    "returned": check_resume_after_node_returns,
+}
 
 
 @pytest.mark.sweep
@@ -348,20 +361,20 @@ def test_a_failover_killed_at_any_point_is_resumed_or_undone_without_a_guest_run
         CHECKS[check](stage, kill_point)
         assert stage.double_starts == [], kill_point
 
-    branches.sweep(tmp_path, staged, start, check_after_kill)
+    kill_sweep.sweep(tmp_path, make_failover_stage, run_failover, check_after_kill)
 
 
 @pytest.mark.slow
 def test_a_failover_killed_after_moving_some_guests_moves_the_rest_on_resume(tmp_path: Path) -> None:
     """The node that rolled back a guest's disks moves that guest, and another node moves the other guests."""
     for moment in range(20, count_kill_points(tmp_path)):
-        stage = staged(tmp_path / f"killed-{moment}")
+        stage = make_failover_stage(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=moment))
+            run_failover(stage.process("one", kill_at=moment))
         if len({stage.owners[100], stage.owners[101]}) == 2:
             break
 
-    resumed(stage, moment)
+    assert_resume_completes_failover(stage, moment)
 
     assert stage.double_starts == []
 
@@ -373,9 +386,9 @@ def test_a_failover_of_fifty_guests_takes_as_many_round_trips_as_one_of_two(tmp_
         world = FailoverWorld()
         for vmid in range(100, 100 + count):
             world.guest(vmid, {"pve03": 60})
-        stage = FailoverStage(tmp_path / str(count), world, does)
+        stage = FailoverStage(tmp_path / str(count), world, apply_failover_command)
         process = stage.process("one")
-        assert start(process).state is RunState.DONE
+        assert run_failover(process).state is RunState.DONE
         assert len(stage.running_on) == count
         kill_point_counts.add(process.kill_points_passed)
 

@@ -22,10 +22,10 @@ from pvefleet.migration.migrate import Failback, Switchover
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob
-from tests.support.failover_stage import FailoverStage, proof, returned
+from tests.support.failover_stage import FailoverStage, make_failback_stage, make_proof
 from tests.support.failover_world import FailoverWorld
 from tests.support.pools import DATA, GIB
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import STORAGES
 from tests.support.world import NOW
 
@@ -35,7 +35,7 @@ DISK = "vm-100-disk-0"
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
     """VMs 100 and 101 were failed over to pve03. pve02 is back, with unreplicated data of VM 100."""
-    return returned(tmp_path)
+    return make_failback_stage(tmp_path)
 
 
 @pytest.fixture
@@ -132,7 +132,7 @@ def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(s
 def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world: FailoverWorld) -> None:
     world.guest(101, {"pve01": 60, "pve03": 300})
     world.pools.unavailable["pve01", "rpool"] = "SUSPENDED"
-    facts = replace(world.facts(*Failover.reads), proofs=(proof("pve02"),))
+    facts = replace(world.facts(*Failover.reads), proofs=(make_proof("pve02"),))
 
     report = planning.plan(Failover(FailoverOptions("pve02")), facts, ()).report
 
@@ -263,7 +263,7 @@ def test_failback_needs_the_zfs_encryption_key_loaded_on_its_target(stage: Failo
 
 def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(stage: FailoverStage) -> None:
     add_disk(stage, 100)
-    copied(stage.cluster, 100, "pve02", "pve03", disk=1)
+    add_replicas(stage.cluster, 100, "pve02", "pve03", disk=1)
     stage.refuses("zfs rename.*disk-1")
 
     report = run(stage, Salvage("pve02"))

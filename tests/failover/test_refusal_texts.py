@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.scenarios.failover import planned, staged
+from tests.support.scenarios.failover import make_failover_stage, plan_failover
 
 
 def test_failover_in_a_split_cluster_advises_checking_links_instead_of_forcing_quorum(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_failover_stage(tmp_path / "stage")
     stage.world["pve03"].partition = 1
 
-    (finding,) = planned(stage.process("one")).report.blocking_findings
+    (finding,) = plan_failover(stage.process("one")).report.blocking_findings
 
     assert (finding.code, finding.message) == (
         "FOV-E-0004",
@@ -21,9 +21,9 @@ def test_failover_in_a_split_cluster_advises_checking_links_instead_of_forcing_q
 
 
 def test_failover_of_a_running_node_is_refused_and_advises_a_drain(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_failover_stage(tmp_path / "stage")
     stage.power_on_node()
 
-    (finding,) = planned(stage.process("one")).report.blocking_findings
+    (finding,) = plan_failover(stage.process("one")).report.blocking_findings
 
     assert (finding.code, "fab node.drain pve02 --plan" in finding.fix) == ("FOV-E-0001", True)

@@ -16,13 +16,13 @@ from pvefleet.engine import planning, runs
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.replication.delete import DeleteJob
-from tests.support import takeover
-from tests.support.failover_stage import FailoverStage, does
+from tests.support import interrupted_runs
+from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
 from tests.support.pools import DATA
-from tests.support.replication_stage import copied, options
+from tests.support.replication_stage import add_replicas, job_options
 from tests.support.replication_world import HOUR
 from tests.support.stage import Killed
 
@@ -37,9 +37,9 @@ def make_stage(directory: Path) -> FailoverStage:
     world.vm(100, "pve02", "scsi0: local-zfs:vm-100-disk-0,size=4G\n")
     world.job("100-0", "pve03", on="pve02", exists=False, synced=None)
     world.job("100-1", "pve01", on="pve02", exists=False, synced=None)
-    copied(world, 100, "pve01", "pve03", age=HOUR)
-    copied(world, 100, "pve03")
-    return FailoverStage(directory, world, does, dead=set())
+    add_replicas(world, 100, "pve01", "pve03", age=HOUR)
+    add_replicas(world, 100, "pve03")
+    return FailoverStage(directory, world, apply_failover_command, dead=set())
 
 
 @pytest.fixture
@@ -63,8 +63,8 @@ def test_switchover_starts_a_guest_with_lost_disks_from_its_newest_replica(stage
 
     assert report.state is RunState.DONE
     assert stage.owners == stage.running_on == {100: "pve03"}
-    assert options(stage, "100-0").get("disable") == "1", "the job would replicate to the former owner"
-    assert "disable" not in options(stage, "100-1")
+    assert job_options(stage, "100-0").get("disable") == "1", "the job would replicate to the former owner"
+    assert "disable" not in job_options(stage, "100-1")
     assert any("fab replication.enable 100-0" in line for line in report.next)
 
 
@@ -117,7 +117,7 @@ def test_recovery_from_a_replica_requires_removing_the_guest_from_ha_first(stage
 
 def test_recovery_from_a_replica_rolls_disks_back_to_their_last_common_snapshot(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 100)] += "scsi1: local-zfs:vm-100-disk-1,size=4G\n"
-    copied(stage.cluster, 100, "pve01", "pve03", age=HOUR, disk=1)
+    add_replicas(stage.cluster, 100, "pve01", "pve03", age=HOUR, disk=1)
 
     start(stage, SWITCHOVER)
 
@@ -131,7 +131,7 @@ def test_recovery_from_a_replica_does_not_start_if_the_original_disks_reappear(s
     """The owner's pool is imported while the operator reads the plan."""
     process = stage.process("one")
     plan = planning.plan(SWITCHOVER, process.run_context().observe(SWITCHOVER.reads), ())
-    copied(stage.cluster, 100, "pve02", age=60)
+    add_replicas(stage.cluster, 100, "pve02", age=60)
 
     with pytest.raises(NotNow):
         runs.start(plan, process.run_context(), RUN)
@@ -160,7 +160,7 @@ def test_a_killed_and_resumed_recovery_from_a_replica_leaves_the_guest_on_one_no
         stage = make_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             start(stage, SWITCHOVER, kill_at=kill_point)
-        report = takeover.take_up(stage.process("two"), Switchover)
+        report = interrupted_runs.resume_open_run(stage.process("two"), Switchover)
         assert report is None or (report.state, stage.owners) == (RunState.DONE, undisturbed.owners), kill_point
         assert stage.owners.keys() == {100}, kill_point
         assert stage.double_starts == [], kill_point

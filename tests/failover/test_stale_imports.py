@@ -12,10 +12,10 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.failover.procedure import Failover, Premise
-from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
 from tests.support.pending_imports import add_import
-from tests.support.scenarios.failover import FAILOVER, RUN, planned, said, start, take_up
+from tests.support.scenarios.failover import FAILOVER, RUN, plan_failover, resume_failover, run_failover, step_reasons
 from tests.support.stage import Killed, Stage
 
 DISKS = ("rpool/data/vm-100-disk-0", "rpool/data/vm-100-disk-1")
@@ -28,14 +28,14 @@ def stage(tmp_path: Path) -> FailoverStage:
     world.guest(100, {"pve03": 60, "pve01": 400}, disks=2)
     world.guest(101, {"pve03": 60})
     world.guest(102, {})
-    return FailoverStage(tmp_path / "stage", world, does)
+    return FailoverStage(tmp_path / "stage", world, apply_failover_command)
 
 
 def on_kill(stage: FailoverStage, pid: int, event: Callable[[], object]) -> None:
     def effects(stage: Stage, node: str, argv: list[str]) -> None:
         if argv == ["kill", "-9", str(pid)]:
             event()
-        does(stage, node, argv)
+        apply_failover_command(stage, node, argv)
 
     stage.effects = effects
 
@@ -56,7 +56,7 @@ def complete_snapshot(stage: FailoverStage) -> None:
 def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverStage) -> None:
     pvesm, zfs = add_import(stage.world["pve03"], 100)
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
     assert stage.commands_run[:3] == [
@@ -66,14 +66,14 @@ def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverSta
 
 def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: FailoverStage) -> None:
     def effects(stage: FailoverStage, node: str, argv: list[str]) -> None:
-        does(stage, node, argv)
+        apply_failover_command(stage, node, argv)
         if argv[:2] == ["zfs", "rollback"]:
             stage.cluster.pools.volumes[node][DISKS[0]].written = 8192
 
     stage.effects = effects
     stage.cluster.replicated(100, 0, 5, "pve03")
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
     assert stage.cluster.pools.volumes["pve03"][DISKS[0]].written == 8192
@@ -82,7 +82,7 @@ def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: Fai
 def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage) -> None:
     add_import(stage.world["pve01"], 100)
 
-    steps = [step.id for step in planned(stage.process("one")).report.steps]
+    steps = [step.id for step in plan_failover(stage.process("one")).report.steps]
 
     assert [step for step in steps if step.startswith(("imports", "replicas"))] == ["imports/pve01"]
 
@@ -90,7 +90,7 @@ def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage)
 def test_a_recovery_by_ha_during_the_prompt_keeps_the_plan_and_its_import_is_ended(stage: FailoverStage) -> None:
     add_import(stage.world["pve03"], 102)
     process, configs = stage.process("one"), stage.cluster.shared.confs
-    plan = planned(process, FAILOVER)
+    plan = plan_failover(process, FAILOVER)
     configs["pve03", "qemu", 102] = configs.pop(("pve02", "qemu", 102))
 
     report = runs.start(plan, process.run_context(), RUN)
@@ -107,7 +107,7 @@ def test_all_imports_of_the_failed_node_end_and_other_transfers_continue(stage: 
     add_import(node, 100)
     add_import(node, 102)
 
-    assert start(stage.process("one")).state is RunState.DONE
+    assert run_failover(stage.process("one")).state is RunState.DONE
     assert node.processes == unrelated
 
 
@@ -115,24 +115,24 @@ def test_snapshot_that_completes_after_the_plan_is_rolled_back(stage: FailoverSt
     as_planned = newest_snapshots(stage)
     on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: complete_snapshot(stage))
 
-    assert start(stage.process("one")).state is RunState.DONE
+    assert run_failover(stage.process("one")).state is RunState.DONE
     assert newest_snapshots(stage) == as_planned
 
 
 def test_guest_whose_planned_snapshot_is_gone_stays_and_blocks_no_other(stage: FailoverStage) -> None:
     on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: remove_newest_snapshot(stage))
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert stage.running_on == {101: "pve03"}
-    assert "guest 100 was not moved" in said(report)
+    assert "guest 100 was not moved" in step_reasons(report)
 
 
 @pytest.mark.slow
 def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: FailoverStage) -> None:
     stage.world["pve03"].processes[5_000_000] = (1, f"zfs rollback -r -- {DISKS[0]}@base")
 
-    assert start(stage.process("one")).state is RunState.STUCK
+    assert run_failover(stage.process("one")).state is RunState.STUCK
     assert stage.commands_run == []
 
 
@@ -140,8 +140,8 @@ def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: Failov
 def test_unread_imports_block_only_on_a_target(stage: FailoverStage, node: str, running: dict[int, str]) -> None:
     stage.world[node].overrides["pending-imports"] = (124, "", "")
 
-    if not planned(stage.process("plan")).report.refusals:
-        assert start(stage.process("one")).state is RunState.DONE
+    if not plan_failover(stage.process("plan")).report.refusals:
+        assert run_failover(stage.process("one")).state is RunState.DONE
 
     assert stage.running_on == running
 
@@ -162,9 +162,9 @@ def interrupt_older_run(stage: FailoverStage, *, after: str) -> None:
         if any((event.step, event.phase) == (after, "done") for event in process.events):
             process.die()
 
-    process.at_moment = die_after_step
+    process.on_kill_point = die_after_step
     with pytest.raises(Killed):
-        start(process, OlderFailover(FAILOVER.wish, FAILOVER.off))
+        run_failover(process, OlderFailover(FAILOVER.wish, FAILOVER.off))
 
 
 @pytest.mark.slow
@@ -174,7 +174,7 @@ def test_resumed_older_run_ends_the_imports(stage: FailoverStage, after: str) ->
     add_import(stage.world["pve01"], 100)
     add_import(stage.world["pve03"], 100)
 
-    report = take_up(stage.process("two"))
+    report = resume_failover(stage.process("two"))
 
     assert report is not None
     assert (report.state, stage.running_on) == (RunState.DONE, RECOVERED)
@@ -190,11 +190,11 @@ def test_resumed_older_run_refuses_a_changed_replica(
     interrupt_older_run(stage, after=after)
     change(stage)
 
-    report = take_up(stage.process("two"))
+    report = resume_failover(stage.process("two"))
 
     assert report is not None
     assert stage.running_on == {}
-    assert "has changed since the plan was made" in said(report)
+    assert "has changed since the plan was made" in step_reasons(report)
 
 
 def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: FailoverStage) -> None:
@@ -202,7 +202,7 @@ def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: Failov
     stage.cluster.replicated(100, 0, -599, "pve03", job=1)
     pids = add_import(stage.world["pve01"], 100, age=1)
 
-    take_up(stage.process("two"))
+    resume_failover(stage.process("two"))
 
     assert stage.running_on == RECOVERED
     assert stage.world["pve01"].processes.keys() == set(pids)
@@ -213,6 +213,6 @@ def test_pending_import_does_not_roll_back_unverified_writes_without_consent(sta
     volume.size, volume.written = None, 57344
     add_import(stage.world["pve03"], 100)
 
-    report = start(stage.process("one"))
+    report = run_failover(stage.process("one"))
 
     assert (report.state, stage.running_on, volume.written) == (RunState.DONE, RECOVERED, 57344)

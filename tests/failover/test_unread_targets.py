@@ -10,7 +10,7 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
-from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
 
 TIMED_OUT = (124, "", "")
@@ -23,7 +23,12 @@ def test_failover_goes_ahead_once_the_unread_source_is_accepted(tmp_path: Path, 
     world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
     for node in ("pve01", "pve03"):
         world[node].overrides[source] = TIMED_OUT
-    facts = FailoverStage(tmp_path / "stage", world, does).process("plan").run_context().observe(FAILOVER.reads)
+    facts = (
+        FailoverStage(tmp_path / "stage", world, apply_failover_command)
+        .process("plan")
+        .run_context()
+        .observe(FAILOVER.reads)
+    )
 
     refused = planning.plan(FAILOVER, facts, ()).report
     accepted = planning.plan(FAILOVER, facts, [Accept("FOV-W-0026", "", "the nodes are busy")]).report
@@ -38,7 +43,12 @@ def test_failover_does_not_silently_take_an_older_replica(tmp_path: Path, source
     world = FailoverWorld()
     world.guest(100, {"pve01": 600, "pve03": 60})
     world["pve03"].overrides[source] = TIMED_OUT
-    facts = FailoverStage(tmp_path / "stage", world, does).process("plan").run_context().observe(FAILOVER.reads)
+    facts = (
+        FailoverStage(tmp_path / "stage", world, apply_failover_command)
+        .process("plan")
+        .run_context()
+        .observe(FAILOVER.reads)
+    )
 
     report = planning.plan(FAILOVER, facts, ()).report
 

@@ -16,7 +16,7 @@ from tests.findings.cases.case import Case
 from tests.findings.cases.table import CASES
 from tests.findings.change_cases.table import CHANGE_CASES
 from tests.findings.prerequisites import PREREQUISITES
-from tests.support.pasting import Depth, depth_of, refusals
+from tests.support.pasting import Depth, depth_of, refusals_for_command
 from tests.support.world import World
 
 ALL_CASES = (*CASES, *CHANGE_CASES)
@@ -55,7 +55,7 @@ def refused_steps(case: Case) -> Iterator[tuple[NextStep, Sequence[NextStep], tu
     assert fixes
     for fix in fixes:
         for number, step in enumerate(fix):
-            if step.kind is NextStepKind.PVEFLEET and (reasons := refusals(world, step.command)):
+            if step.kind is NextStepKind.PVEFLEET and (reasons := refusals_for_command(world, step.command)):
                 yield step, fix[:number], reasons
 
 
@@ -76,7 +76,9 @@ def test_commands_advised_by_a_finding_are_accepted_once_their_prerequisite_is_m
         world = faulty_world(case)
         PREREQUISITES[key].fulfil(world)
 
-        assert refusals(world, step.command) == (), f"{step.command} is refused although {PREREQUISITES[key].reason}"
+        assert refusals_for_command(world, step.command) == (), (
+            f"{step.command} is refused although {PREREQUISITES[key].reason}"
+        )
 
 
 @pytest.mark.slow

@@ -11,8 +11,8 @@ import pytest
 from pvefleet.findings.catalogue import CATALOGUE
 from tests.findings.cases.case import Case
 from tests.findings.cases.table import CASES
-from tests.support.fixes import objection
-from tests.support.scenarios.findings_every_finding import OF_CHANGES
+from tests.support.fixes import fix_problem
+from tests.support.scenarios.change_finding_codes import CODES_RAISED_BY_CHANGES
 
 AREAS = frozenset(
     """
@@ -36,13 +36,13 @@ def test_finding_is_reported_after_its_fault_is_injected_and_not_before(case: Ca
     for finding in after:
         assert finding.subject
         assert finding.message
-        assert objection(finding) == ""
+        assert fix_problem(finding) == ""
 
 
 def test_every_finding_code_that_reports_can_contain_has_exactly_one_test_case() -> None:
     reported = {kind for kind in CATALOGUE if kind.partition("-")[0] in AREAS}
     cases = [case.code for case in CASES]
 
-    assert sorted(reported - set(cases) - OF_CHANGES) == []
+    assert sorted(reported - set(cases) - CODES_RAISED_BY_CHANGES) == []
     assert sorted(set(cases) - reported) == []
     assert len(cases) == len(set(cases))

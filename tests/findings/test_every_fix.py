@@ -20,7 +20,7 @@ from pvefleet.findings.guests import STALE_GUEST_LOCK
 from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.kind import Kind
 from pvefleet.views.translation import translator
-from tests.support.fixes import last_command, objection
+from tests.support.fixes import fix_problem, last_command
 
 EXAMPLE_VALUES = {
     "account": "staging",
@@ -114,7 +114,7 @@ def is_translated(kind: Kind) -> bool:
     ],
 )
 def test_fix_validation_accepts_only_fixes_that_end_in_a_valid_command(fix: list[NextStep], reason: str) -> None:
-    problem = objection(SERVICE_DOWN.finding("pve02", "a message", fix=tuple(fix)))
+    problem = fix_problem(SERVICE_DOWN.finding("pve02", "a message", fix=tuple(fix)))
 
     assert (reason in problem) if reason else problem == ""
 
@@ -122,7 +122,7 @@ def test_fix_validation_accepts_only_fixes_that_end_in_a_valid_command(fix: list
 @pytest.mark.parametrize("kind", CATALOGUE, ids=str)
 def test_fix_of_every_finding_kind_ends_in_a_command_that_can_be_pasted(kind: Kind) -> None:
     assert placeholders_of(kind) <= {"subject", *EXAMPLE_VALUES}
-    assert objection(kind.finding("pve02", "it is so", **EXAMPLE_VALUES)) == ""
+    assert fix_problem(kind.finding("pve02", "it is so", **EXAMPLE_VALUES)) == ""
 
 
 @pytest.mark.parametrize("kind", list(filter(is_translated, CATALOGUE)), ids=str)

@@ -17,11 +17,11 @@ from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.status_and_list import replication_report
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.status.reports import STATUS_SECTIONS, links_report, status_report
-from tests.support.device import Device
-from tests.support.drain_stage import DrainWorld, inhabited
-from tests.support.fixes import objection
-from tests.support.pasting import refusals
+from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.fixes import fix_problem
+from tests.support.pasting import refusals_for_command
 from tests.support.power_stage import PowerWorld
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.replication_world import DAY
 
 Change = Callable[[DrainWorld], object]
@@ -81,12 +81,14 @@ def test_first_command_of_every_fix_is_accepted_in_the_state_that_caused_the_fin
 
     first_commands = {finding.commands[0]: finding.code for finding in findings}
     refused = {
-        (code, command): reasons for command, code in first_commands.items() if (reasons := refusals(world, command))
+        (code, command): reasons
+        for command, code in first_commands.items()
+        if (reasons := refusals_for_command(world, command))
     }
 
     assert {"REP-W-0004", "REP-W-0005", "REP-E-0007", "REP-W-0008"} <= {finding.code for finding in findings}
     assert refused == {}
-    assert set(map(objection, findings)) == {""}
+    assert set(map(fix_problem, findings)) == {""}
 
 
 @pytest.mark.parametrize(
@@ -102,7 +104,7 @@ def test_refusals_helper_detects_a_command_that_the_cluster_state_blocks(state: 
     world = cluster_with_minor_faults()
     state(world)
 
-    assert refusals(world, command)
+    assert refusals_for_command(world, command)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +143,7 @@ def test_fix_of_a_finding_depends_on_the_cause_and_the_cluster_state(
 def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_node_is_down(
     lock: str, first_command: str
 ) -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.vm(105, "pve02", f"lock: {lock}\n", status="running")
     world.kill("pve03")
 
@@ -149,7 +151,7 @@ def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_n
 
     (locked,) = (finding for finding in plan.findings if finding.code == "SIT-E-0003")
     assert locked.commands[0] == first_command
-    assert refusals(world, first_command) == ()
+    assert refusals_for_command(world, first_command) == ()
 
 
 def test_fix_for_a_missed_rto_does_not_advise_replication_if_the_guest_has_a_replica() -> None:
@@ -176,7 +178,7 @@ def test_fix_for_a_dead_node_advises_manual_failover_only_if_it_has_non_ha_guest
 def test_migration_fix_advises_disabling_failback_only_for_a_non_strict_affinity_rule(
     strict: bool, command: str
 ) -> None:
-    world, move = inhabited(), MigrateGuest("103", "pve01")
+    world, move = make_drain_world(), MigrateGuest("103", "pve01")
     world.node_affinity("home", "vm:103", "pve02", strict=strict)
 
     assert fix_of(tuple(move.findings(world.facts(*move.reads))), "DRN-W-0008").endswith(command)
@@ -191,10 +193,13 @@ def test_fix_for_a_refused_ssh_connection_advises_starting_sshd_at_the_console()
 
 @pytest.mark.parametrize(
     ("device", "command"),
-    [(None, "fab cluster.qdevice-setup IP --install"), (Device(states={"pve01": "stopped"}), "cluster.qdevice-status")],
+    [
+        (None, "fab cluster.qdevice-setup IP --install"),
+        (QDeviceModel(states={"pve01": "stopped"}), "cluster.qdevice-status"),
+    ],
 )
 def test_corosync_restart_advises_qdevice_setup_if_none_exists_and_a_status_check_if_it_is_broken(
-    device: Device | None, command: str
+    device: QDeviceModel | None, command: str
 ) -> None:
     world = DrainWorld(2)
     world.device = device

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pvefleet.core.node import CommandResult
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import Command, Session, SshServer
-from tests.support.world import World, WorldNode, _Scripted
+from tests.support.world import World, WorldConnection, WorldNode
 
 _WRAPPER_ARGUMENTS = 7
 """The number of arguments that the SSH transport puts before the actual command."""
@@ -77,7 +77,7 @@ class Cluster(World):
             with suppress(OSError, EOFError):
                 script = b"".join(iter(lambda: channel.recv(1 << 20), b""))
                 argv = tuple(shlex.split(session.line)[_WRAPPER_ARGUMENTS:])
-                result: CommandResult = _Scripted(self, name).run(argv, timeout=1.0, stdin=script)
+                result: CommandResult = WorldConnection(self, name).run(argv, timeout=1.0, stdin=script)
                 channel.sendall(result.stdout)
                 channel.sendall_stderr(result.stderr)
                 channel.send_exit_status(result.exit)

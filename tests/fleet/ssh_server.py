@@ -65,7 +65,7 @@ class SshServer:
         self.other_host_keys: list[paramiko.PKey] = []
         self.behaviour = behaviour or Behaviour()
         self.logins = 0
-        self.busiest = 0
+        self.peak_concurrent_logins = 0
         self.closing = threading.Event()
         self.thaw = threading.Event()
         self._logins_in_progress = 0
@@ -121,7 +121,7 @@ class SshServer:
     def count(self, step: int) -> None:
         with self._lock:
             self._logins_in_progress += step
-            self.busiest = max(self.busiest, self._logins_in_progress)
+            self.peak_concurrent_logins = max(self.peak_concurrent_logins, self._logins_in_progress)
             self.logins += step < 0
 
 

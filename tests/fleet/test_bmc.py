@@ -22,7 +22,7 @@ from pvefleet.core.bmc import BmcError, BmcMachine, Power
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry, Endpoint
 from pvefleet.fleet.bmc_redfish import RedfishBmc
-from tests.support.scenarios.fleet_bmc import Machine, fingerprint
+from tests.support.scenarios.fleet_bmc import NodeWithBmc, fingerprint
 from tests.support.tls import write_self_signed
 
 pytestmark = pytest.mark.clocked
@@ -37,14 +37,14 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def shared_machine(certificate: Path) -> Iterator[Machine]:
-    machine = Machine(certificate)
+def shared_machine(certificate: Path) -> Iterator[NodeWithBmc]:
+    machine = NodeWithBmc(certificate)
     yield machine
     machine.service.stop()
 
 
 @pytest.fixture
-def machine(shared_machine: Machine) -> Machine:
+def machine(shared_machine: NodeWithBmc) -> NodeWithBmc:
     """Return a simulated server that is powered on and has a healthy BMC."""
     shared_machine.power = "on"
     shared_machine.service.set_fault("pve02", "ok")
@@ -52,32 +52,32 @@ def machine(shared_machine: Machine) -> Machine:
 
 
 class TestRedfish:
-    def test_redfish_status_reports_the_power_state_and_the_identity_of_the_server(self, machine: Machine) -> None:
+    def test_redfish_status_reports_the_power_state_and_the_identity_of_the_server(self, machine: NodeWithBmc) -> None:
         reading = machine.bmc().status()
         assert reading.power is Power.ON
         assert reading.machine == BmcMachine("pve02", "pvelab Bubble", "LAB-pve02", "")
 
-    def test_redfish_power_off_switches_the_server_off(self, machine: Machine) -> None:
+    def test_redfish_power_off_switches_the_server_off(self, machine: NodeWithBmc) -> None:
         bmc = machine.bmc()
         bmc.off()
         assert (machine.power, bmc.status().power) == ("off", Power.OFF)
 
-    def test_redfish_system_id_is_optional_if_the_bmc_manages_one_system(self, machine: Machine) -> None:
+    def test_redfish_system_id_is_optional_if_the_bmc_manages_one_system(self, machine: NodeWithBmc) -> None:
         assert machine.bmc(system="").status().power is Power.ON
         assert machine.bmc(system="1").status().power is Power.ON
 
-    def test_unknown_redfish_system_id_is_an_error_that_lists_the_available_ids(self, machine: Machine) -> None:
+    def test_unknown_redfish_system_id_is_an_error_that_lists_the_available_ids(self, machine: NodeWithBmc) -> None:
         with pytest.raises(BmcError, match=r"has no system 9 \(available: 1\)"):
             machine.bmc(system="9").status()
 
     def test_redfish_trusts_a_self_signed_certificate_given_as_cafile(
-        self, machine: Machine, certificate: Path
+        self, machine: NodeWithBmc, certificate: Path
     ) -> None:
         assert machine.bmc(fingerprint="", cafile=certificate).status().power is Power.ON
 
     @pytest.mark.parametrize("changes", [{"fingerprint": "00" * 32}, {"fingerprint": ""}])
     def test_no_redfish_request_is_sent_to_a_bmc_with_an_untrusted_certificate(
-        self, machine: Machine, changes: dict[str, object]
+        self, machine: NodeWithBmc, changes: dict[str, object]
     ) -> None:
         # The BMC hangs on every request, so a request that was sent would cause a different error.
         machine.service.set_fault("pve02", "hang")
@@ -85,12 +85,12 @@ class TestRedfish:
             machine.bmc(**changes).status()  # type: ignore[arg-type]
         assert "fingerprint or cafile" in caught.value.hint
 
-    def test_rejected_redfish_login_is_reported_without_the_password(self, machine: Machine) -> None:
+    def test_rejected_redfish_login_is_reported_without_the_password(self, machine: NodeWithBmc) -> None:
         with pytest.raises(BmcError, match="rejected the login") as caught:
             machine.bmc(lambda: "hunter2").status()
         assert "hunter2" not in caught.value.message + caught.value.hint
 
-    def test_bmc_password_is_fetched_on_first_use_and_only_once(self, machine: Machine) -> None:
+    def test_bmc_password_is_fetched_on_first_use_and_only_once(self, machine: NodeWithBmc) -> None:
         calls: list[int] = []
 
         def password() -> str:
@@ -103,19 +103,21 @@ class TestRedfish:
         bmc.off()
         assert calls == [1]
 
-    def test_faulty_simulated_bmc_reports_off_while_the_server_keeps_running(self, machine: Machine) -> None:
+    def test_faulty_simulated_bmc_reports_off_while_the_server_keeps_running(self, machine: NodeWithBmc) -> None:
         machine.service.set_fault("pve02", "lie")
         bmc = machine.bmc()
         bmc.off()
         assert (machine.power, bmc.status().power) == ("on", Power.OFF)
 
-    def test_refused_connection_to_a_redfish_bmc_is_a_bmc_error(self, machine: Machine) -> None:
+    def test_refused_connection_to_a_redfish_bmc_is_a_bmc_error(self, machine: NodeWithBmc) -> None:
         with socket.create_server(("127.0.0.1", 0)) as closed:
             endpoint = Endpoint(*closed.getsockname())
         with pytest.raises(BmcError, match="did not respond: Connection refused"):
             machine.bmc(endpoint=endpoint).status()
 
-    def test_missing_redfish_ca_file_is_an_error_that_names_the_path(self, machine: Machine, tmp_path: Path) -> None:
+    def test_missing_redfish_ca_file_is_an_error_that_names_the_path(
+        self, machine: NodeWithBmc, tmp_path: Path
+    ) -> None:
         with pytest.raises(BmcError, match=r"cannot load CA file .*nowhere"):
             machine.bmc(fingerprint="", cafile=tmp_path / "nowhere").status()
 
@@ -344,36 +346,38 @@ class TestIpmitool:
         program.chmod(0o755)
         return tmp_path
 
-    def test_ipmitool_bmc_reads_the_power_state_and_switches_the_server_off(self, machine: Machine, path: Path) -> None:
+    def test_ipmitool_bmc_reads_the_power_state_and_switches_the_server_off(
+        self, machine: NodeWithBmc, path: Path
+    ) -> None:
         bmc = machine.bmc(type="ipmitool", path=str(path))
         assert bmc.status().power is Power.ON
         bmc.off()
         assert (machine.power, bmc.status().power) == ("off", Power.OFF)
 
-    def test_bmc_password_is_not_on_the_ipmitool_command_line(self, machine: Machine, path: Path) -> None:
+    def test_bmc_password_is_not_on_the_ipmitool_command_line(self, machine: NodeWithBmc, path: Path) -> None:
         machine.bmc(type="ipmitool", path=str(path)).status()
         logged_argv = (path / "argv.log").read_text()
         assert machine.service.password not in logged_argv
         assert json.loads(logged_argv)[:3] == ["-I", "lanplus", "-H"]
 
     def test_rejected_ipmitool_login_is_a_bmc_error_with_the_message_of_ipmitool(
-        self, machine: Machine, path: Path
+        self, machine: NodeWithBmc, path: Path
     ) -> None:
         with pytest.raises(BmcError, match="Unable to establish IPMI v2"):
             machine.bmc(lambda: "hunter2", type="ipmitool", path=str(path)).status()
 
-    def test_password_in_the_error_output_of_ipmitool_is_masked(self, machine: Machine, path: Path) -> None:
+    def test_password_in_the_error_output_of_ipmitool_is_masked(self, machine: NodeWithBmc, path: Path) -> None:
         (path / "ipmitool").write_text('#!/bin/sh\necho "bad password $IPMI_PASSWORD" >&2\nexit 1\n')
         with pytest.raises(BmcError, match=r"bad password \*\*\*") as caught:
             machine.bmc(lambda: "hunter2", type="ipmitool", path=f"{path}:/bin").status()
         assert "hunter2" not in caught.value.message
 
-    def test_unrecognized_ipmitool_output_gives_an_unknown_power_state(self, machine: Machine, path: Path) -> None:
+    def test_unrecognized_ipmitool_output_gives_an_unknown_power_state(self, machine: NodeWithBmc, path: Path) -> None:
         (path / "ipmitool").write_text("#!/bin/sh\necho Chassis Power is unclear\n")
         reading = machine.bmc(type="ipmitool", path=f"{path}:/bin").status()
         assert (reading.power, "unclear" in reading.why) == (Power.UNKNOWN, True)
 
-    def test_missing_ipmitool_is_an_error_with_an_installation_hint(self, machine: Machine, tmp_path: Path) -> None:
+    def test_missing_ipmitool_is_an_error_with_an_installation_hint(self, machine: NodeWithBmc, tmp_path: Path) -> None:
         with pytest.raises(BmcError, match="ipmitool is not installed") as caught:
             machine.bmc(type="ipmitool", path=str(tmp_path)).status()
         assert "apt install ipmitool" in caught.value.hint

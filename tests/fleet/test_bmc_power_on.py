@@ -12,25 +12,25 @@ import pytest
 from pvefleet.core.bmc import Bmc, BmcError, Power
 from pvefleet.fleet.bmc import open_bmc
 from pvefleet.fleet.bmc_redfish import RedfishBmc
-from tests.support.scenarios.fleet_bmc import Machine
+from tests.support.scenarios.fleet_bmc import NodeWithBmc
 from tests.support.tls import write_self_signed
 
 pytestmark = pytest.mark.clocked
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Iterator[Machine]:
-    server = Machine(write_self_signed(tmp_path / "bmc.pem"))
+def machine(tmp_path: Path) -> Iterator[NodeWithBmc]:
+    server = NodeWithBmc(write_self_signed(tmp_path / "bmc.pem"))
     server.power = "off"
     yield server
     server.service.stop()
 
 
-def open_machine_bmc(machine: Machine) -> Bmc:
+def open_machine_bmc(machine: NodeWithBmc) -> Bmc:
     return open_bmc("pve02", machine.entry, password=lambda: machine.service.password, clock=time.time, path="")
 
 
-def test_redfish_power_on_switches_the_server_on(machine: Machine) -> None:
+def test_redfish_power_on_switches_the_server_on(machine: NodeWithBmc) -> None:
     bmc = open_machine_bmc(machine)
     assert bmc.status().power is Power.OFF
 
@@ -58,7 +58,7 @@ class RecordingBmc(RedfishBmc):
     [(None, "On"), (["ForceOff", "On", "ForceOn"], "On"), (["ForceOn", "ForceOff"], "ForceOn")],
 )
 def test_redfish_power_on_uses_a_reset_type_that_the_bmc_supports(
-    machine: Machine, supported: list[str] | None, reset_type: str
+    machine: NodeWithBmc, supported: list[str] | None, reset_type: str
 ) -> None:
     bmc = RecordingBmc("pve02", machine.entry, str, time.time)
     bmc.reset = {"target": "/reset", "ResetType@Redfish.AllowableValues": supported}
@@ -78,7 +78,7 @@ def test_redfish_power_on_uses_a_reset_type_that_the_bmc_supports(
     ],
 )
 def test_redfish_power_on_fails_without_a_post_if_the_bmc_does_not_support_it(
-    machine: Machine, reset: Any, message: str
+    machine: NodeWithBmc, reset: Any, message: str
 ) -> None:
     bmc = RecordingBmc("pve02", machine.entry, str, time.time)
     bmc.reset = reset

@@ -16,7 +16,7 @@ from pvefleet.core.bmc import Bmc, BmcError, Power
 from pvefleet.core.errors import InventoryError
 from pvefleet.fleet.bmc import open_bmc
 from tests.support.scenarios.fleet_bmc import fingerprint
-from tests.support.scenarios.fleet_inventory import NODE, loaded
+from tests.support.scenarios.fleet_inventory import ONE_NODE_TOML, load_hosts_toml
 from tests.support.tls import write_self_signed
 
 IPMI, REDFISH = 'type = "ipmitool"\n', 'type = "redfish"\n'
@@ -27,7 +27,7 @@ NOT_A_DEFAULT = "AES128-CCM"
 
 def open_configured_bmc(directory: Path, settings: str, port: int = 1) -> Bmc:
     table = f'[clusters.prod.nodes.pve01.bmc]\naddress = "127.0.0.1:{port}"\nuser = "fleet"\n{settings}\n'
-    (node,) = loaded(directory, NODE + table).nodes
+    (node,) = load_hosts_toml(directory, ONE_NODE_TOML + table).nodes
     assert node.bmc is not None
     return open_bmc("pve01", node.bmc, password=lambda: "hunter2", clock=lambda: 0.0, path=f"{directory}:/bin")
 

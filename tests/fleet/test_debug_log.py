@@ -25,9 +25,9 @@ from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.fleet.local import LocalNode
 from tests.fleet.conftest import Site
-from tests.support.scenarios.fleet_bmc import Machine
+from tests.support.scenarios.fleet_bmc import NodeWithBmc
 from tests.support.tls import write_self_signed
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked
 
@@ -74,8 +74,8 @@ def refusing() -> Iterator[Endpoint]:
 
 
 @pytest.fixture
-def server(tmp_path: Path) -> Iterator[Machine]:
-    machine = Machine(write_self_signed(tmp_path / "bmc.pem"))
+def server(tmp_path: Path) -> Iterator[NodeWithBmc]:
+    machine = NodeWithBmc(write_self_signed(tmp_path / "bmc.pem"))
     yield machine
     machine.service.stop()
 
@@ -154,7 +154,7 @@ def test_a_password_command_is_logged_by_program_name_only(log: pytest.LogCaptur
     assert SECRET not in log.text
 
 
-def test_redfish_requests_are_logged_without_credentials(server: Machine, log: pytest.LogCaptureFixture) -> None:
+def test_redfish_requests_are_logged_without_credentials(server: NodeWithBmc, log: pytest.LogCaptureFixture) -> None:
     server.bmc().status()
     assert lines(log)[0] == f"pve02: redfish {server.entry.endpoint} GET /redfish/v1/ -> HTTP 200"
     with pytest.raises(BmcError):
@@ -165,7 +165,7 @@ def test_redfish_requests_are_logged_without_credentials(server: Machine, log: p
 
 
 def test_ipmitool_is_logged_without_the_password(
-    server: Machine, tmp_path: Path, log: pytest.LogCaptureFixture
+    server: NodeWithBmc, tmp_path: Path, log: pytest.LogCaptureFixture
 ) -> None:
     program = tmp_path / "ipmitool"
     program.write_text(f"#!{sys.executable}\n{(ROOT / 'tests/support/fake_ipmitool.py').read_text()}")
@@ -201,7 +201,13 @@ def stderr_of(site: Site, program: str, *arguments: str) -> list[str]:
     environment = os.environ | {"PVEFLEET_HOSTS": str(hosts), "PVEFLEET_STATE": str(site.directory / "state")}
     start = (sys.executable, "-m", program) if program == "pvefleet" else (Path(sys.executable).with_name(program),)
     result = subprocess.run(
-        (*start, *arguments), cwd=ROOT, env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+        (*start, *arguments),
+        cwd=ROOT,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=HANG_TIMEOUT_SECONDS,
+        check=False,
     )
     assert (result.returncode, result.stdout) == (0, "pve01  hello\n"), result.stderr
     return result.stderr.splitlines()

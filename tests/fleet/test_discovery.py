@@ -20,7 +20,7 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.hostkeys import HostKey
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.discovered_cluster import Cluster
-from tests.support.scenarios.fleet_ssh_reach import closed_port
+from tests.support.scenarios.closed_ports import closed_port
 from tests.support.ssh_client import isolated_defaults, path_with_own_ssh
 from tests.support.world import World
 

@@ -11,12 +11,12 @@ from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.evidence import Level
 from pvefleet.core.inventory import BmcEntry, Endpoint, Inventory, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.inventory import load_inventory, select_nodes
-from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
+from tests.support.scenarios.fleet_inventory import ONE_NODE_TOML, TWO_NODES_TOML, load_hosts_toml, write_hosts_toml
 
 
 class TestSettings:
     def test_hosts_toml_with_only_a_node_address_gets_the_default_settings(self, tmp_path: Path) -> None:
-        inventory = loaded(tmp_path, NODE)
+        inventory = load_hosts_toml(tmp_path, ONE_NODE_TOML)
         (node,) = inventory.nodes
         assert (node.name, node.pve_name, node.cluster) == ("pve01", "pve01", "prod")
         assert node.endpoint == Endpoint("10.0.1.11", 22)
@@ -36,12 +36,12 @@ class TestSettings:
         self, tmp_path: Path, key: str, stated: str, name: str
     ) -> None:
         text = f'[clusters.c.nodes."{key}"]\naddress = "10.0.1.11"\n' + (f'pve_name = "{stated}"\n' if stated else "")
-        (node,) = loaded(tmp_path, text).nodes
+        (node,) = load_hosts_toml(tmp_path, text).nodes
         assert (node.name, node.pve_name) == (key, name)
 
     def test_node_names_are_not_shortened_if_they_differ_only_after_the_first_dot(self, tmp_path: Path) -> None:
         text = '[clusters.c.nodes."10.0.1.11"]\naddress = "a"\n[clusters.c.nodes."10.0.1.12"]\naddress = "b"\n'
-        assert [node.pve_name for node in loaded(tmp_path, text).nodes] == ["10.0.1.11", "10.0.1.12"]
+        assert [node.pve_name for node in load_hosts_toml(tmp_path, text).nodes] == ["10.0.1.11", "10.0.1.12"]
 
     def test_node_settings_in_hosts_toml_override_those_of_the_cluster(self, tmp_path: Path) -> None:
         text = """
@@ -62,7 +62,7 @@ class TestSettings:
             [clusters.c.nodes.m]
             address = "m"
         """
-        own_node, node = loaded(tmp_path, text).nodes
+        own_node, node = load_hosts_toml(tmp_path, text).nodes
         assert (own_node.user, own_node.endpoint.port, own_node.gateway) == ("root", 22, "")
         assert (own_node.identity, own_node.pve_name) == (tmp_path / "b", "pve")
         assert (node.user, node.endpoint.port, node.gateway) == ("fleet", 2022, "bastion")
@@ -82,7 +82,7 @@ class TestSettings:
     def test_node_address_may_be_a_host_name_ipv4_or_ipv6_with_an_optional_port(
         self, tmp_path: Path, written_as: str, expected: Endpoint
     ) -> None:
-        (node,) = loaded(tmp_path, f'[clusters.c.nodes.n]\naddress = "{written_as}"\n').nodes
+        (node,) = load_hosts_toml(tmp_path, f'[clusters.c.nodes.n]\naddress = "{written_as}"\n').nodes
         assert node.endpoint == expected
 
     @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ class TestSettings:
     def test_corosync_links_in_hosts_toml_may_be_a_list_or_a_table_by_link_number(
         self, tmp_path: Path, written_as: str, expected: tuple[object, ...]
     ) -> None:
-        (node,) = loaded(tmp_path, f"{NODE}links = {written_as}\n").nodes
+        (node,) = load_hosts_toml(tmp_path, f"{ONE_NODE_TOML}links = {written_as}\n").nodes
         assert node.links == expected
 
     def test_paths_in_hosts_toml_are_relative_to_the_file_and_expand_a_tilde(
@@ -105,33 +105,44 @@ class TestSettings:
         monkeypatch.chdir("/")
         monkeypatch.setenv("HOME", "/srv/fleet")
         text = 'known_hosts = "keys/known"\n[clusters.c]\nidentity = "~/.ssh/id"\n[clusters.c.nodes.n]\naddress = "n"\n'
-        path = written(tmp_path, text)
+        path = write_hosts_toml(tmp_path, text)
         inventory = load_inventory(Path(os.path.relpath(path)))
         assert inventory.known_hosts == tmp_path / "keys/known"
         assert inventory.nodes[0].identity == Path("/srv/fleet/.ssh/id")
 
     def test_cluster_policy_accepts_an_integer_for_a_duration_in_seconds(self, tmp_path: Path) -> None:
-        inventory = loaded(tmp_path, NODE + "[clusters.prod.policy]\nconnect_seconds = 3\nparallel = 4\n")
+        inventory = load_hosts_toml(
+            tmp_path, ONE_NODE_TOML + "[clusters.prod.policy]\nconnect_seconds = 3\nparallel = 4\n"
+        )
         assert inventory.clusters[0].policy == Policy(connect_seconds=3.0, parallel=4)
 
     def test_snapshot_policy_is_named_after_its_table_and_rejects_a_negative_count(self, tmp_path: Path) -> None:
-        text = NODE + '[clusters.prod.snapshots.daily]\nguests = "@tag-prod"\nkeep_daily = 7\nolder_than = "2d"\n'
+        text = (
+            ONE_NODE_TOML + '[clusters.prod.snapshots.daily]\nguests = "@tag-prod"\nkeep_daily = 7\nolder_than = "2d"\n'
+        )
         daily = SnapshotPolicy("daily", "@tag-prod", keep_daily=7, older_than="2d")
-        assert loaded(tmp_path, text).clusters[0].policy.snapshots == (daily,)
+        assert load_hosts_toml(tmp_path, text).clusters[0].policy.snapshots == (daily,)
         with pytest.raises(InventoryError, match=r"snapshots\.daily\.keep_daily: must not be negative"):
-            loaded(tmp_path, text.replace("7", "-7"))
+            load_hosts_toml(tmp_path, text.replace("7", "-7"))
 
     def test_minimal_redfish_bmc_entry_defaults_to_port_443_and_a_password_prompt(self, tmp_path: Path) -> None:
-        (node,) = loaded(tmp_path, NODE + 'bmc = { type = "redfish", address = "10.0.9.1", user = "u" }').nodes
+        (node,) = load_hosts_toml(
+            tmp_path, ONE_NODE_TOML + 'bmc = { type = "redfish", address = "10.0.9.1", user = "u" }'
+        ).nodes
         assert node.bmc == BmcEntry("redfish", Endpoint("10.0.9.1", 443), "u", PasswordSource("prompt"))
 
     def test_bmc_entry_accepts_port_system_id_fingerprint_and_cafile(self, tmp_path: Path) -> None:
-        text = NODE + "bmc = { type='redfish', address='[fd00::9]:8443', user='u', system='Self', fingerprint='%s' }"
-        (node,) = loaded(tmp_path, text % ("SHA256:" + ":".join(["0A"] * 32))).nodes
+        text = (
+            ONE_NODE_TOML
+            + "bmc = { type='redfish', address='[fd00::9]:8443', user='u', system='Self', fingerprint='%s' }"
+        )
+        (node,) = load_hosts_toml(tmp_path, text % ("SHA256:" + ":".join(["0A"] * 32))).nodes
         assert node.bmc is not None
         assert (node.bmc.endpoint, node.bmc.system) == (Endpoint("fd00::9", 8443), "Self")
         assert node.bmc.fingerprint == "0a" * 32
-        (node,) = loaded(tmp_path, NODE + "bmc = {type='redfish', address='b', user='u', cafile='ca.pem'}").nodes
+        (node,) = load_hosts_toml(
+            tmp_path, ONE_NODE_TOML + "bmc = {type='redfish', address='b', user='u', cafile='ca.pem'}"
+        ).nodes
         assert node.bmc is not None
         assert node.bmc.cafile == tmp_path / "ca.pem"
 
@@ -147,23 +158,23 @@ class TestSettings:
     def test_bmc_password_source_may_be_a_prompt_variable_file_or_command(
         self, tmp_path: Path, written_as: str, expected: PasswordSource
     ) -> None:
-        text = f'{NODE}bmc = {{ type = "ipmitool", address = "b", user = "u", password = {written_as} }}'
-        (node,) = loaded(tmp_path, text).nodes
+        text = f'{ONE_NODE_TOML}bmc = {{ type = "ipmitool", address = "b", user = "u", password = {written_as} }}'
+        (node,) = load_hosts_toml(tmp_path, text).nodes
         assert node.bmc == BmcEntry("ipmitool", Endpoint("b", 623), "u", expected)
 
     def test_cluster_policy_sets_the_required_evidence_level(self, tmp_path: Path) -> None:
-        inventory = loaded(tmp_path, NODE + '[clusters.prod.policy]\nevidence = "E3"\n')
+        inventory = load_hosts_toml(tmp_path, ONE_NODE_TOML + '[clusters.prod.policy]\nevidence = "E3"\n')
         assert inventory.clusters[0].policy.evidence is Level.E3
 
     def test_every_cluster_in_hosts_toml_is_also_a_node_group(self, tmp_path: Path) -> None:
-        inventory = loaded(tmp_path, TWO + '[groups]\nrack = ["pve02", "pve02"]\n')
+        inventory = load_hosts_toml(tmp_path, TWO_NODES_TOML + '[groups]\nrack = ["pve02", "pve02"]\n')
         assert inventory.groups == (("prod", ("pve01", "pve02")), ("rack", ("pve02",)))
 
 
 class TestSelect:
     @pytest.fixture
     def inventory(self, tmp_path: Path) -> Inventory:
-        return loaded(tmp_path, TWO + '[groups]\nrack = ["pve02"]\n')
+        return load_hosts_toml(tmp_path, TWO_NODES_TOML + '[groups]\nrack = ["pve02"]\n')
 
     @pytest.mark.parametrize(
         ("typed", "picked"),
@@ -195,11 +206,13 @@ class TestSelect:
     ) -> None:
         more = '[clusters.prod.nodes.box]\naddress = "10.0.1.17"\npve_name = "pve07"\n'
         more += '[clusters.prod.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n'
-        assert [node.name for node in select_nodes(loaded(tmp_path, TWO + more), [typed])] == [picked]
+        assert [node.name for node in select_nodes(load_hosts_toml(tmp_path, TWO_NODES_TOML + more), [typed])] == [
+            picked
+        ]
 
     def test_name_that_matches_several_nodes_is_refused_unless_it_is_an_exact_key(self, tmp_path: Path) -> None:
         more = '[clusters.test.nodes.t1]\naddress = "10.0.2.11"\npve_name = "pve01"\n'
-        inventory = loaded(tmp_path, TWO + more)
+        inventory = load_hosts_toml(tmp_path, TWO_NODES_TOML + more)
 
         with pytest.raises(UsageError, match="matches 2 nodes") as caught:
             select_nodes(inventory, ["pve01.example.net"])
@@ -208,7 +221,7 @@ class TestSelect:
         assert [node.name for node in select_nodes(inventory, ["pve01"])] == ["pve01"]
 
     def test_same_short_name_in_another_domain_does_not_select_the_node(self, tmp_path: Path) -> None:
-        inventory = loaded(tmp_path, '[clusters.c.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n')
+        inventory = load_hosts_toml(tmp_path, '[clusters.c.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n')
         with pytest.raises(UsageError, match=r"node 'web\.paris\.test' is not defined"):
             select_nodes(inventory, ["web.paris.test"])
 

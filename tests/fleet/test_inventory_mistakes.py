@@ -9,13 +9,21 @@ import pytest
 
 from pvefleet.core.errors import InventoryError
 from pvefleet.fleet.inventory import load_inventory
-from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
+from tests.support.scenarios.fleet_inventory import ONE_NODE_TOML, TWO_NODES_TOML, load_hosts_toml, write_hosts_toml
 
 MISTAKES = {
-    "misspelt key": (NODE + 'adress = "x"', "clusters.prod.nodes.pve01.adress: unknown key", "did you mean address?"),
-    "unknown table": ("[hosts]\n" + NODE, "hosts: unknown key", "did you mean known_hosts?"),
-    "a key without a name": (NODE + '"" = 1', 'pve01."": unknown key', "known keys"),
-    "unknown key far from all": (NODE + "x = 1", "pve01.x: unknown key", "known keys: address, alternatives, links"),
+    "misspelt key": (
+        ONE_NODE_TOML + 'adress = "x"',
+        "clusters.prod.nodes.pve01.adress: unknown key",
+        "did you mean address?",
+    ),
+    "unknown table": ("[hosts]\n" + ONE_NODE_TOML, "hosts: unknown key", "did you mean known_hosts?"),
+    "a key without a name": (ONE_NODE_TOML + '"" = 1', 'pve01."": unknown key', "known keys"),
+    "unknown key far from all": (
+        ONE_NODE_TOML + "x = 1",
+        "pve01.x: unknown key",
+        "known keys: address, alternatives, links",
+    ),
     "missing address": (
         "[clusters.c.nodes.n]\n",
         "clusters.c.nodes.n.address: required key is missing",
@@ -26,52 +34,65 @@ MISTAKES = {
         "clusters.c.nodes.n.address: must be a quoted string, not an integer",
         "",
     ),
-    "text for a number": (NODE + 'port = "ssh"', "pve01.port: must be an integer, not a string", ""),
-    "true for a number": (NODE + "port = true", "pve01.port: must be an integer, not a boolean", ""),
-    "fraction for a port": (NODE + "port = 22.5", "pve01.port: must be an integer", ""),
+    "text for a number": (ONE_NODE_TOML + 'port = "ssh"', "pve01.port: must be an integer, not a string", ""),
+    "true for a number": (ONE_NODE_TOML + "port = true", "pve01.port: must be an integer, not a boolean", ""),
+    "fraction for a port": (ONE_NODE_TOML + "port = 22.5", "pve01.port: must be an integer", ""),
     "a date": (
-        NODE + "[clusters.prod.policy]\nconnect_seconds = 2024-01-01",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nconnect_seconds = 2024-01-01",
         "clusters.prod.policy.connect_seconds: must be a number, not a date or time",
         "",
     ),
     "value for a table": ("clusters = 3", "clusters: must be a table, not an integer", ""),
     "list for a table": ("[clusters.c]\nnodes = []", "clusters.c.nodes: must be a table, not a list", ""),
-    "alternatives as text": (NODE + 'alternatives = "x"', "pve01.alternatives: must be a list, not a string", ""),
+    "alternatives as text": (
+        ONE_NODE_TOML + 'alternatives = "x"',
+        "pve01.alternatives: must be a list, not a string",
+        "",
+    ),
     "no cluster": ("[clusters]", "clusters: no cluster is defined", "[clusters.NAME]"),
     "empty cluster": ("[clusters.c.nodes]", "clusters.c.nodes: the cluster has no node", "[clusters.c.nodes.NODE]"),
     "two defaults": (
-        TWO + "[clusters.prod]\ndefault = true\n[clusters.b]\ndefault = true\n[clusters.b.nodes.x]\naddress = 'x'",
+        TWO_NODES_TOML
+        + "[clusters.prod]\ndefault = true\n[clusters.b]\ndefault = true\n[clusters.b.nodes.x]\naddress = 'x'",
         "clusters.b.default: prod is already the default cluster",
         "for only one cluster",
     ),
     "the same alias in two clusters": (
-        NODE + "[clusters.b.nodes.pve01]\naddress = 'x'",
+        ONE_NODE_TOML + "[clusters.b.nodes.pve01]\naddress = 'x'",
         "clusters.b.nodes.pve01: cluster prod already has a node with this name",
         "pve_name",
     ),
     "the same pve_name twice in a cluster": (
-        TWO + "pve_name = 'pve01'",
+        TWO_NODES_TOML + "pve_name = 'pve01'",
         "clusters.prod.nodes.pve02.pve_name: pve01 has the same Proxmox VE node name",
         "uname -n",
     ),
     "one address for two nodes": (
-        NODE + "[clusters.prod.nodes.pve02]\naddress = '10.0.1.11:22'",
+        ONE_NODE_TOML + "[clusters.prod.nodes.pve02]\naddress = '10.0.1.11:22'",
         "clusters.prod.nodes.pve02: 10.0.1.11:22 is already the address of pve01",
         "",
     ),
-    "unknown member": (TWO + "[groups]\nr = ['pve03']", "groups.r: node 'pve03' is not defined", "did you mean pve0"),
-    "empty group": (TWO + "[groups]\nr = []", "groups.r: the group is empty", ""),
+    "unknown member": (
+        TWO_NODES_TOML + "[groups]\nr = ['pve03']",
+        "groups.r: node 'pve03' is not defined",
+        "did you mean pve0",
+    ),
+    "empty group": (TWO_NODES_TOML + "[groups]\nr = []", "groups.r: the group is empty", ""),
     "group named as a cluster": (
-        TWO + "[groups]\nprod = ['pve01']",
+        TWO_NODES_TOML + "[groups]\nprod = ['pve01']",
         "groups.prod: a cluster already has this name",
         "rename",
     ),
     "unknown gateway": (
-        NODE + "gateway = 'basion'\n[gateways.bastion]\naddress = 'b'",
+        ONE_NODE_TOML + "gateway = 'basion'\n[gateways.bastion]\naddress = 'b'",
         "clusters.prod.nodes.pve01.gateway: gateway 'basion' is not defined",
         "did you mean bastion?",
     ),
-    "gateway named as a node": (NODE + "[gateways.pve01]\naddress = 'b'", "a gateway already has this name", "by name"),
+    "gateway named as a node": (
+        ONE_NODE_TOML + "[gateways.pve01]\naddress = 'b'",
+        "a gateway already has this name",
+        "by name",
+    ),
     "user in an address": (
         "[clusters.c.nodes.n]\naddress = 'root@n'",
         "nodes.n.address: an address must not contain a user name",
@@ -79,102 +100,110 @@ MISTAKES = {
     ),
     "no such port": ("[clusters.c.nodes.n]\naddress = 'n:70000'", "nodes.n.address: 70000 is not a TCP port", "HOST"),
     "empty port": ("[clusters.c.nodes.n]\naddress = 'n:'", "nodes.n.address: '' is not a TCP port", "HOST:PORT"),
-    "port 0": (NODE + "port = 0", "pve01.port: 0 is not a TCP port", ""),
+    "port 0": (ONE_NODE_TOML + "port = 0", "pve01.port: 0 is not a TCP port", ""),
     "brackets around a name": ("[clusters.c.nodes.n]\naddress = '[n]:22'", "[n] is not an IPv6 address", "[IPv6]:PORT"),
     "half an IPv4 address": ("[clusters.c.nodes.n]\naddress = '10.0.1'", "neither an IP address nor a host name", ""),
     "empty address": ("[clusters.c.nodes.n]\naddress = ''", "neither an IP address nor a host name", ""),
-    "port on a link": (NODE + "links = ['10.0.2.1:22']", "pve01.links.0: '10.0.2.1:22' is neither", ""),
+    "port on a link": (ONE_NODE_TOML + "links = ['10.0.2.1:22']", "pve01.links.0: '10.0.2.1:22' is neither", ""),
     "link 8": (
-        NODE + "links = { 8 = '10.0.2.1' }",
+        ONE_NODE_TOML + "links = { 8 = '10.0.2.1' }",
         "pve01.links.8: a corosync link number must be between 0 and 7",
         "",
     ),
     "link named": (
-        NODE + "links = { ring0 = '10.0.2.1' }",
+        ONE_NODE_TOML + "links = { ring0 = '10.0.2.1' }",
         "ring0: a corosync link number must be between 0 and 7",
         "",
     ),
     "one address on two links": (
-        NODE + "links = ['10.0.2.1', '10.0.2.1']",
+        ONE_NODE_TOML + "links = ['10.0.2.1', '10.0.2.1']",
         "links.1: 10.0.2.1 is already used by another link",
         "",
     ),
     "no time at all": (
-        NODE + "[clusters.prod.policy]\nconnect_seconds = 0",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nconnect_seconds = 0",
         "connect_seconds: must be greater than 0",
         "",
     ),
     "longer than anybody waits": (
-        NODE + "[clusters.prod.policy]\nconnect_seconds = 1e300",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nconnect_seconds = 1e300",
         "clusters.prod.policy.connect_seconds: must be at most 86400",
         "",
     ),
     "ages": (
-        NODE + "[clusters.prod.policy]\nrpo_seconds = 1e300",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nrpo_seconds = 1e300",
         "policy.rpo_seconds: must be at most 1000000000",
         "",
     ),
-    "infinite": (NODE + "[clusters.prod.policy]\ncommand_seconds = inf", "command_seconds: must be at most", ""),
+    "infinite": (
+        ONE_NODE_TOML + "[clusters.prod.policy]\ncommand_seconds = inf",
+        "command_seconds: must be at most",
+        "",
+    ),
     "blank in a name": (
         "[clusters.c.nodes.'a b']\naddress = 'x'",
         'clusters.c.nodes."a b": ',
         "use only letters, digits",
     ),
-    "empty user": (NODE + "user = ''", "pve01.user: '' is not a valid user name", ""),
-    "empty identity": (NODE + "identity = ''", "pve01.identity: must not be empty", "remove the key"),
-    "no such home directory": (NODE + "identity = '~nobody-of-that-name/id'", "~nobody-of-that-name: no such home", ""),
+    "empty user": (ONE_NODE_TOML + "user = ''", "pve01.user: '' is not a valid user name", ""),
+    "empty identity": (ONE_NODE_TOML + "identity = ''", "pve01.identity: must not be empty", "remove the key"),
+    "no such home directory": (
+        ONE_NODE_TOML + "identity = '~nobody-of-that-name/id'",
+        "~nobody-of-that-name: no such home",
+        "",
+    ),
     "unknown bmc": (
-        NODE + "[clusters.prod.nodes.pve01.bmc]\ntype = 'ilo'\naddress = 'x'\nuser = 'u'",
+        ONE_NODE_TOML + "[clusters.prod.nodes.pve01.bmc]\ntype = 'ilo'\naddress = 'x'\nuser = 'u'",
         "pve01.bmc.type: unknown BMC type 'ilo'",
         '"ipmitool" or "redfish"',
     ),
     "a password": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
         'pve01.bmc.password: must be "prompt" or a table with one of env, file or command',
         "",
     ),
     "two passwords": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', password={env='P', command=['p']}}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password={env='P', command=['p']}}",
         'pve01.bmc.password: must be "prompt" or a table with one of env, file or command',
         "",
     ),
     "a password as a variable": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', password={env='hunter 2'}}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password={env='hunter 2'}}",
         "pve01.bmc.password.env: not a valid environment variable name",
         "",
     ),
     "no command": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', password={command=[]}}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password={command=[]}}",
         "pve01.bmc.password.command: must not be empty",
         "pass",
     ),
     "an option as a user": (
-        NODE + "bmc = {type='ipmitool', address='x', user='-P'}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='-P'}",
         "pve01.bmc.user: '-P' is not a valid user name",
         "",
     ),
     "fingerprint of something else": (
-        NODE + "bmc = {type='redfish', address='x', user='u', fingerprint='SHA1:00'}",
+        ONE_NODE_TOML + "bmc = {type='redfish', address='x', user='u', fingerprint='SHA1:00'}",
         "pve01.bmc.fingerprint: not a valid SHA-256 certificate fingerprint",
         "64 hex digits",
     ),
     "two ways to trust": (
-        NODE + f"bmc = {{type='redfish', address='x', user='u', cafile='c', fingerprint='{'00' * 32}'}}",
+        ONE_NODE_TOML + f"bmc = {{type='redfish', address='x', user='u', cafile='c', fingerprint='{'00' * 32}'}}",
         "pve01.bmc: both cafile and fingerprint are set",
         "remove one",
     ),
     "certificate for ipmi": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', cafile='c'}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', cafile='c'}",
         "pve01.bmc.cafile: only valid for a Redfish BMC",
         "remove the key",
     ),
     "a path as a system": (
-        NODE + "bmc = {type='redfish', address='x', user='u', system='1/../2'}",
+        ONE_NODE_TOML + "bmc = {type='redfish', address='x', user='u', system='1/../2'}",
         "pve01.bmc.system: '1/../2' is not a valid Redfish system ID",
         "",
     ),
     "silence as evidence": (
-        NODE + "[clusters.prod.policy]\nevidence = 'E1'",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nevidence = 'E1'",
         (
             "prod.policy.evidence: evidence level E1 cannot confirm that a node is down: an isolated node is "
             "unresponsive too"
@@ -182,7 +211,7 @@ MISTAKES = {
         "E2, E3 or E4",
     ),
     "no evidence": (
-        NODE + "[clusters.prod.policy]\nevidence = 'none'",
+        ONE_NODE_TOML + "[clusters.prod.policy]\nevidence = 'none'",
         "evidence: 'none' is not an evidence level",
         "E2, E3 or E4",
     ),
@@ -221,42 +250,45 @@ CORRECTIONS = {
         "[clusters.c]\nnodes = ['a', 'b']",
         'change line 2 to: nodes = { a = { address = "a" }, b = { address = "b" } }',
     ),
-    "a fraction for a port": (NODE + "port = 22.0", "change line 3 to: port = 22"),
-    "a thousands separator": (NODE + "[clusters.prod.policy]\nbackup_rpo_seconds = '93,600'", "= 93600"),
-    "a list for a selector": (NODE + "[clusters.prod.policy]\nbackup_exempt = [100, 101]", '= "100,101"'),
-    "text for a list": (NODE + "links = 'a, b'", 'change line 3 to: links = ["a", "b"]'),
-    "text for yes": (NODE + "[clusters.prod]\ndefault = 'yes'", "change line 4 to: default = true"),
+    "a fraction for a port": (ONE_NODE_TOML + "port = 22.0", "change line 3 to: port = 22"),
+    "a thousands separator": (ONE_NODE_TOML + "[clusters.prod.policy]\nbackup_rpo_seconds = '93,600'", "= 93600"),
+    "a list for a selector": (ONE_NODE_TOML + "[clusters.prod.policy]\nbackup_exempt = [100, 101]", '= "100,101"'),
+    "text for a list": (ONE_NODE_TOML + "links = 'a, b'", 'change line 3 to: links = ["a", "b"]'),
+    "text for yes": (ONE_NODE_TOML + "[clusters.prod]\ndefault = 'yes'", "change line 4 to: default = true"),
     "copied from ip addr": (
-        NODE + "alternatives = [\n  '10.0.1.12/24',\n]",
+        ONE_NODE_TOML + "alternatives = [\n  '10.0.1.12/24',\n]",
         'change line 3 to: alternatives = ["10.0.1.12"]',
     ),
     "copied from a browser": (
         "[clusters.c.nodes.n]\naddress = 'https://10.0.1.11:8006/#v1'",
         'change line 2 to: address = "10.0.1.11"',
     ),
-    "links by corosync's names": (NODE + "links = { ring1 = 'a' }", 'change line 3 to: links = { 1 = "a" }'),
+    "links by corosync's names": (ONE_NODE_TOML + "links = { ring1 = 'a' }", 'change line 3 to: links = { 1 = "a" }'),
     "misspelt member": (
-        TWO + "[clusters.b.nodes.alpha]\naddress = 'x'\n[groups]\nr = ['alhpa', 'pve01']",
+        TWO_NODES_TOML + "[clusters.b.nodes.alpha]\naddress = 'x'\n[groups]\nr = ['alhpa', 'pve01']",
         'did you mean alpha? change line 8 to: r = ["alpha", "pve01"]',
     ),
     "one password in an inline table": (
-        NODE + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
+        ONE_NODE_TOML + "bmc = {type='ipmitool', address='x', user='u', password='hunter2'}",
         'change line 3 to: bmc = { type = "ipmitool", address = "x", user = "u", password = "prompt" }',
     ),
 }
 """Invalid files, each with the end of its hint: the corrected line, which keeps the operator's own values."""
 DUPLICATES = {
-    "a node": (TWO + NODE, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
-    "a key": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
+    "a node": (TWO_NODES_TOML + ONE_NODE_TOML, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
+    "a key": (ONE_NODE_TOML + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
     "a node of two clusters": (
-        NODE + "\n[clusters.b.nodes.pve01]\naddress = 'x'",
+        ONE_NODE_TOML + "\n[clusters.b.nodes.pve01]\naddress = 'x'",
         "lines 1 and 4: clusters.b.nodes.pve01: cluster prod",
     ),
     "an address": (
-        TWO.replace("12", "11"),
+        TWO_NODES_TOML.replace("12", "11"),
         "lines 1 and 3: clusters.prod.nodes.pve02: 10.0.1.11:22 is already the address of",
     ),
-    "a group": (TWO + "[groups]\nprod = ['pve01']", "lines 1 and 6: groups.prod: a cluster already has this name"),
+    "a group": (
+        TWO_NODES_TOML + "[groups]\nprod = ['pve01']",
+        "lines 1 and 6: groups.prod: a cluster already has this name",
+    ),
 }
 
 
@@ -264,21 +296,21 @@ class TestMistakes:
     @pytest.mark.parametrize(("text", "shown"), CORRECTIONS.values(), ids=CORRECTIONS.keys())
     def test_hosts_toml_error_hint_shows_the_corrected_line(self, tmp_path: Path, text: str, shown: str) -> None:
         with pytest.raises(InventoryError) as caught:
-            loaded(tmp_path, text)
+            load_hosts_toml(tmp_path, text)
         assert caught.value.hint.endswith(shown)
 
     @pytest.mark.parametrize(("text", "message"), DUPLICATES.values(), ids=DUPLICATES.keys())
     def test_duplicate_definition_in_hosts_toml_is_reported_with_both_line_numbers(
         self, tmp_path: Path, text: str, message: str
     ) -> None:
-        path = written(tmp_path, text)
+        path = write_hosts_toml(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
         assert caught.value.message.startswith(f"{path}: {message}")
 
     def test_no_corrected_line_is_shown_if_two_node_names_are_equally_similar(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError) as caught:
-            loaded(tmp_path, TWO + "[groups]\nr = ['pve03']")
+            load_hosts_toml(tmp_path, TWO_NODES_TOML + "[groups]\nr = ['pve03']")
         assert not re.search(r"change line|add the node's|add a line", caught.value.hint)
 
     @pytest.mark.parametrize(
@@ -288,14 +320,14 @@ class TestMistakes:
         inline = ", ".join(["address = 'x'", "user = 'u'", *bmc.split("\n")])
         for text in (f"[clusters.prod.nodes.pve01.bmc]\n{bmc}", f"bmc = {{ {inline} }}"):
             with pytest.raises(InventoryError) as caught:
-                loaded(tmp_path, NODE + text)
+                load_hosts_toml(tmp_path, ONE_NODE_TOML + text)
             assert "hunter2" not in caught.value.message + caught.value.hint
 
     @pytest.mark.parametrize(("text", "message", "hint"), MISTAKES.values(), ids=MISTAKES.keys())
     def test_hosts_toml_error_names_the_file_the_key_the_reason_and_the_fix(
         self, tmp_path: Path, text: str, message: str, hint: str
     ) -> None:
-        path = written(tmp_path, text)
+        path = write_hosts_toml(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
         assert caught.value.message.startswith(f"{path}: ")
@@ -305,11 +337,11 @@ class TestMistakes:
     @pytest.mark.parametrize("text", ["known_hosts = 'x'\nclusters = = 1\n", "known_hosts = 'x'\n[clusters"])
     def test_syntax_error_in_hosts_toml_is_reported_with_its_line_number(self, tmp_path: Path, text: str) -> None:
         with pytest.raises(InventoryError, match=r"hosts\.toml: line 2: invalid TOML: "):
-            loaded(tmp_path, text)
+            load_hosts_toml(tmp_path, text)
 
     def test_plaintext_bmc_password_in_hosts_toml_is_not_repeated_in_the_error(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError) as caught:
-            loaded(tmp_path, MISTAKES["a password"][0])
+            load_hosts_toml(tmp_path, MISTAKES["a password"][0])
         assert "hunter2" not in caught.value.message + caught.value.hint
 
     def test_invalid_utf8_in_hosts_toml_is_reported_with_its_line_number(self, tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh import hostkeys
 from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.node import SshNode
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 
 pytestmark = pytest.mark.lab
 
@@ -37,7 +37,7 @@ def module_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), guests=0, block=free_block(107), tied=True)
 
-    return shared("nodes", start)
+    return shared_lab("nodes", start)
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.fleet.conftest import Site
-from tests.support.scenarios.fleet_ssh_reach import closed_port
+from tests.support.scenarios.closed_ports import closed_port
 
 pytestmark = pytest.mark.clocked
 

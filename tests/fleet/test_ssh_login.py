@@ -39,7 +39,7 @@ class TestHostKeys:
     def test_ssh_node_does_not_connect_before_its_first_command(self, site: Site) -> None:
         server = site.server()
         node = site.node(server)
-        assert (node.via, server.busiest) == ("", 0)
+        assert (node.via, server.peak_concurrent_logins) == ("", 0)
         node.run(("true",), timeout=5)
         assert node.via == str(server.endpoint)
 
@@ -50,7 +50,7 @@ class TestHostKeys:
         assert error.reason is Reason.HOST_KEY_UNKNOWN
         assert error.message == f"pve01 is unreachable: its SSH host key is not in {site.known_hosts}"
         assert "review and trust the host key: fab -H pve01 cluster.trust" in error.hint
-        assert server.busiest == 0
+        assert server.peak_concurrent_logins == 0
 
     def test_host_key_that_is_pinned_for_another_node_is_refused(self, site: Site) -> None:
         server = site.server("pve02")
@@ -217,7 +217,7 @@ class TestRefusals:
         error, _ = login_error(site.node(server))
         assert error.reason is Reason.KEY_FILE
         assert error.message == f"pve01 is unreachable: the private key {site.identity} does not exist"
-        assert server.busiest == 0
+        assert server.peak_concurrent_logins == 0
 
     def test_passphrase_of_an_encrypted_key_is_requested_once_for_all_nodes(self, site: Site) -> None:
         key = paramiko.ECDSAKey.generate()

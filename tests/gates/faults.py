@@ -16,12 +16,12 @@ from pvefleet.facts.key_pairs import CA_KEY
 from tests.gates.capture import State
 from tests.support import certificates
 from tests.support.boot_answers import MISSING_DISK
-from tests.support.failover_stage import proof
+from tests.support.failover_stage import make_proof
 from tests.support.guest_world import Copy, GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.pending_imports import add_import
 from tests.support.pools import DATA, Pools
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.task_logs import add_task
 from tests.support.world import NOW
 
@@ -77,7 +77,7 @@ def returns_isolated(state: State, node: str) -> None:
 
 
 def shows_sign_of_life(state: State, node: str) -> None:
-    state.proofs = (*(other for other in state.proofs if other.node != node), proof(node, suffices=False))
+    state.proofs = (*(other for other in state.proofs if other.node != node), make_proof(node, suffices=False))
 
 
 def other_site_runs_guest(state: State, vmid: int) -> None:
@@ -402,7 +402,7 @@ def disk_is_written(state: State, node: str, vmid: int) -> None:
 
 
 def replica_is_created(state: State, node: str, vmid: int) -> None:
-    copied(state.world, vmid, node)
+    add_replicas(state.world, vmid, node)
 
 
 def disk_is_destroyed(state: State, node: str, vmid: int) -> None:
@@ -534,10 +534,10 @@ def acme_accounts_are_deleted(state: State) -> None:
 
 
 def ca_key_is_missing(state: State) -> None:
-    _answer(state, "key-pairs", f"ca missing {certificates.AUTHORITY} {CA_KEY}\n")
+    _answer(state, "key-pairs", f"ca missing {certificates.CA_CERTIFICATE} {CA_KEY}\n")
 
 
 def has_old_ca(state: State, node: str) -> None:
     """The first CA of a simulated cluster has the fingerprint 01:01:..."""
-    pattern = rf"(?s)(file={certificates.AUTHORITY}\n.*?Fingerprint=)\S+"
+    pattern = rf"(?s)(file={certificates.CA_CERTIFICATE}\n.*?Fingerprint=)\S+"
     _edit(state, "certificates", pattern, r"\g<1>" + ":".join(["01"] * 32), node)

@@ -27,8 +27,8 @@ from tests.support import (
     stopped_ha_stage,
     trial_stage,
 )
-from tests.support.failover_stage import proof
-from tests.support.replication_stage import copied, pvesr
+from tests.support.failover_stage import make_proof
+from tests.support.replication_stage import add_replicas, apply_pvesr
 from tests.support.scenarios import disarmed_ha, failover, joining_remove_node, joining_remove_with_guests
 from tests.support.stage import Stage
 
@@ -57,7 +57,7 @@ def _with_pinned_guests(stage: Any) -> None:
         (106, "hostpci0: 0000:02:00.0"),
         (107, "ide2: local:iso/a.iso,media=cdrom"),
     ):
-        stage.world.vm(vmid, "pve02", f"{drain_stage.CONF.format(vmid)}{line}\n", status="running")
+        stage.world.vm(vmid, "pve02", f"{drain_stage.SHARED_DISK_CONF.format(vmid)}{line}\n", status="running")
     stage.world.add("vm:106", "pve02")
 
 
@@ -71,12 +71,12 @@ def _after_drain(stage: Any) -> None:
         "home", "vm:103", "pve02", strict=True, more="\tdisable 1\n\tcomment [suspended by pvefleet for pve02]\n"
     )
     stage.world.vm(111, "pve01", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
-    stage.maintain("pve02", begins=True)
-    stage.pass_time(drain_stage.ROUND)
+    stage.apply_maintenance("pve02", begins=True)
+    stage.advance_time(drain_stage.CRM_ROUND_SECONDS)
 
 
 def _with_ceph(stage: Any) -> None:
-    stage.world.ceph = drain_stage.with_ceph().ceph
+    stage.world.ceph = drain_stage.make_ceph_world().ceph
 
 
 def _with_leftover_noout(stage: Any) -> None:
@@ -97,7 +97,7 @@ def _with_ha_guest_on_dead_node(stage: Any) -> None:
 
 
 def _with_enabled_job(stage: Any) -> None:
-    pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
+    apply_pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
 
 
 def _with_guest_without_disks(stage: Any) -> None:
@@ -106,7 +106,7 @@ def _with_guest_without_disks(stage: Any) -> None:
     world.vm(105, "pve03", "onboot: 1\n" + "".join(f"scsi{n}: local-zfs:vm-105-disk-{n},size=4G\n" for n in (0, 1)))
     world.job("105-0", "pve02", on="pve03", exists=False)
     for disk, age in ((0, 300), (1, 300), (0, 100)):
-        copied(world, 105, "pve02", disk=disk, age=age)
+        add_replicas(world, 105, "pve02", disk=disk, age=age)
 
 
 def _with_resource_without_recovery_node(stage: Any) -> None:
@@ -119,7 +119,7 @@ def _with_dead_nodes(*nodes: str) -> Setup:
     def setup(stage: Any) -> None:
         for node in nodes:
             stage.world.kill(node)
-        stage.proofs = tuple(map(proof, nodes))
+        stage.proofs = tuple(map(make_proof, nodes))
 
     return setup
 
@@ -168,19 +168,25 @@ def _node_restore(*setups: Setup, **options: Any) -> Scenario:
     world = node_restore_stage.RebuildWorld()
     world.vm(103, "pve02")
     storages = "dir: files\n\tpath /srv\n\nzfspool: tank\n\tpool tank\n"
-    procedure = node_restore_stage.restoring(node_restore_stage.backup_of(world, {"storage.cfg": storages}), **options)
-    return replace(variant("node.restore", *setups, on=node_restore_stage.reinstalled), procedure=procedure)
+    procedure = node_restore_stage.make_node_restore(
+        node_restore_stage.make_backup(world, {"storage.cfg": storages}), **options
+    )
+    return replace(
+        variant("node.restore", *setups, on=node_restore_stage.stage_with_reinstalled_node), procedure=procedure
+    )
 
 
 def _with_surviving_replica(stage: Any) -> None:
     stage.world.job("102-0", "pve02", on="pve01")
-    copied(stage.world, 102, "pve01", "pve02")
+    add_replicas(stage.world, 102, "pve01", "pve02")
     effects = stage.effects
-    stage.effects = lambda *command: (effects(*command), pvesr(*command))
+    stage.effects = lambda *command: (effects(*command), apply_pvesr(*command))
 
 
 def _at_two_sites(make_world: Callable[[], standby.SiteWorld], arguments: str) -> Scenario:
-    return Scenario(standby.procedure_of(make_world(), arguments), lambda path: standby.staged(path, make_world()))
+    return Scenario(
+        standby.procedure_of(make_world(), arguments), lambda path: standby.make_standby_stage(path, make_world())
+    )
 
 
 def _with_held_original() -> standby.SiteWorld:
@@ -197,16 +203,21 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "guest.unlock, after a migration": variant("guest.unlock", on=partial(clusters.snapshots, lock="migrate")),
     "cluster.qdevice-remove --purge-host": variant("cluster.qdevice-remove", purge_host=True),
     "cluster.qdevice-setup --install": variant(
-        "cluster.qdevice-setup", on=lambda path: qdevice_stage.staged(path, lacking={"pve02"}), install=True
+        "cluster.qdevice-setup", on=lambda path: qdevice_stage.make_qdevice_stage(path, lacking={"pve02"}), install=True
     ),
     "cluster.remove --dead, without quorum": Scenario(
-        joining_remove_node.RESCUE, partial(joining_remove_node.staged, count=3, dead=("pve02", "pve03"))
+        joining_remove_node.REMOVE_TWO_DEAD_NODES,
+        partial(joining_remove_node.make_removal_stage, count=3, dead=("pve02", "pve03")),
     ),
-    "cluster.remove --drain": Scenario(joining_remove_with_guests.EMPTY, joining_remove_with_guests.staged),
+    "cluster.remove --drain": Scenario(
+        joining_remove_with_guests.DRAIN_AND_REMOVE, joining_remove_with_guests.make_drain_and_remove_stage
+    ),
     "cluster.renew-certs --authority": variant("cluster.renew-certs", authority=True),
-    "cluster.restart-corosync --disarm-ha": variant("cluster.restart-corosync", on=disarmed_ha.staged, disarm_ha=True),
+    "cluster.restart-corosync --disarm-ha": variant(
+        "cluster.restart-corosync", on=disarmed_ha.stage_with_armed_ha, disarm_ha=True
+    ),
     "cluster.shutdown --emergency": Scenario(
-        EmergencyShutdown(("pve01", "pve02", "pve03"), 300, run=RUN), site_stage.site
+        EmergencyShutdown(("pve01", "pve02", "pve03"), 300, run=RUN), site_stage.make_site_stage
     ),
     "cluster.shutdown, HA disarmed, Ceph": variant(
         "cluster.shutdown", lambda stage: stage.disarm("ignore"), _with_ceph
@@ -216,7 +227,10 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
         "guest.failback", guests="100", accepted=(f"{UNREPLICATED_DATA}:100",)
     ),
     "guest.failover, HA guest, disks out of step": variant(
-        "guest.failover", _with_ha_guest_on_dead_node, on=failover.staged, accepted=(f"{HA_NOT_RECOVERING}:100",)
+        "guest.failover",
+        _with_ha_guest_on_dead_node,
+        on=failover.make_failover_stage,
+        accepted=(f"{HA_NOT_RECOVERING}:100",),
     ),
     "guest.restore, dead node": _restore_from_dead_node(),
     "guest.restore, no backup": _without_backup("guest.restore", restore_stage.RestoreWorld.restore),
@@ -227,7 +241,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     ),
     "guest.start, held for another cluster": _at_two_sites(_with_held_original, "guest.start 100"),
     "guest.stop --hold-for": _at_two_sites(lambda: standby.two_clusters().other, "guest.stop 100 --hold-for dr"),
-    "guest.restore --test, no backup": _without_backup("guest.restore --test", trial_stage.trial_of),
+    "guest.restore --test, no backup": _without_backup("guest.restore --test", trial_stage.make_restore_test),
     "guest.shutdown, HA guest": variant("guest.shutdown", guests="103"),
     "guest.start, HA guest and locked guest": variant(
         "guest.start", partial(faults.guest_is_locked, vmid=101), guests="@all"
@@ -235,12 +249,12 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "guest.stop, HA guest": variant("guest.stop", guests="103"),
     "guest.switchover, enabled job": variant("guest.switchover", _with_enabled_job),
     "guest.switchover, disks missing": variant("guest.switchover", _with_guest_without_disks, guests="105"),
-    "ha.disarm, before Proxmox VE 9.2": variant("ha.disarm", on=stopped_ha_stage.staged),
+    "ha.disarm, before Proxmox VE 9.2": variant("ha.disarm", on=stopped_ha_stage.make_stopped_ha_stage),
     "ha.disarm, dead node": variant("ha.disarm", lambda stage: stage.world.die("pve03"), _with_dead_nodes("pve03")),
     "ha.recover, restart": variant("ha.recover", way="restart"),
     "ha.recover, stop": variant("ha.recover", way="stop"),
     "ha.recover, widen": variant(
-        "ha.recover", _with_resource_without_recovery_node, on=drain_stage.cluster, guest="103", way="widen"
+        "ha.recover", _with_resource_without_recovery_node, on=drain_stage.make_drain_stage, guest="103", way="widen"
     ),
     "node.drain --stop-rest --eject": variant("node.drain", _with_pinned_guests, stop_rest=True, eject=True),
     "node.drain --suspend-rules": variant("node.drain", _with_strict_rule, suspend_rules=True),

@@ -15,7 +15,7 @@ from tests.gates.redundant import REDUNDANT
 from tests.gates.scenarios import SCENARIOS
 from tests.gates.source import trace_lanes, unevaluated_gates
 from tests.gates.table import TABLE, gates_of, problems, read_rows
-from tests.support.failover_stage import proof
+from tests.support.failover_stage import make_proof
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -74,9 +74,9 @@ def test_a_guest_is_not_restored_if_its_node_shows_a_sign_of_life_during_the_run
 
     def withdraw_evidence(_moment: int) -> None:
         if any((event.step, event.phase) == ("hold/101", "done") for event in process.events):
-            stage.proofs = (proof("pve02", suffices=False),)
+            stage.proofs = (make_proof("pve02", suffices=False),)
 
-    process = stage.process("operator", at_moment=withdraw_evidence)
+    process = stage.process("operator", on_kill_point=withdraw_evidence)
     report = runs.start(scenario.plan(stage), process.run_context(), RUN)
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["aside/101"]

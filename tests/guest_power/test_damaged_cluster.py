@@ -40,16 +40,16 @@ def of(build: Callable[[Path], Stage], procedure: Procedure[Any]) -> Scenario:
 
 
 def restore(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
-    stage = restore_stage.staged(folder)
+    stage = restore_stage.make_restore_stage(folder)
     return stage, lambda: stage.restore_world.restore("101")
 
 
 def migrate_through_ha(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
     def crm_moves(stage: Stage, _node: str, argv: list[str]) -> None:
         assert isinstance(stage, drain_stage.DrainStage)
-        stage.go(argv[3], argv[4])
+        stage.migrate_by_ha(argv[3], argv[4])
 
-    stage = drain_stage.DrainStage(folder, drain_stage.inhabited(), crm_moves)
+    stage = drain_stage.DrainStage(folder, drain_stage.make_drain_world(), crm_moves)
     journalctl = stage.root / "shims" / "journalctl"
     journalctl.write_text("#!/bin/sh\necho \"service 'vm:103': state changed from 'started' to 'migrate'\"\n")
     journalctl.chmod(0o755)
@@ -79,13 +79,13 @@ def hung_pool(world: World) -> None:
 
 
 COMMANDS: dict[str, Scenario] = {
-    "start": of(power_stage.stopped_guests, StartGuests("100")),
-    "start through HA": of(power_stage.stopped_guests, StartGuests("103")),
-    "stop": of(power_stage.guests, StopGuests("100")),
-    "stop through HA": of(power_stage.guests, StopGuests("103")),
+    "start": of(power_stage.stage_with_stopped_guests, StartGuests("100")),
+    "start through HA": of(power_stage.stage_with_stopped_guests, StartGuests("103")),
+    "stop": of(power_stage.make_power_stage, StopGuests("100")),
+    "stop through HA": of(power_stage.make_power_stage, StopGuests("103")),
     "restore": restore,
-    "migrate": of(drain_stage.cluster, Migrate("pve01", "100")),
-    "migrate to any node": of(drain_stage.cluster, Migrate("", "100")),
+    "migrate": of(drain_stage.make_drain_stage, Migrate("pve01", "100")),
+    "migrate to any node": of(drain_stage.make_drain_stage, Migrate("", "100")),
     "migrate through HA": migrate_through_ha,
     "unlock": of(clusters.locked, RemoveLock("100")),
     "rollback": of(clusters.snapshots, RollbackGuest("100", "auto-daily-20261120-030000", int(NOW))),
@@ -193,7 +193,7 @@ def test_a_minority_with_pmxcfs_cannot_confirm_the_owner(command: str, tmp_path:
 
 
 def test_a_node_without_pmxcfs_does_not_count_as_agreeing_on_the_owners(tmp_path: Path) -> None:
-    world = power_stage.guests(tmp_path).world
+    world = power_stage.make_power_stage(tmp_path).world
     stopped_pmxcfs(world)
     facts = world.facts()
 
@@ -218,7 +218,7 @@ def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, 
     world.vm(101, "pve01", restore_stage.vm_config(101))
     world.job("101-0", DAMAGED)
     world.backup(vmid)
-    stage = restore_stage.staged(tmp_path, world)
+    stage = restore_stage.make_restore_stage(tmp_path, world)
     damage(world)
 
     assert reason in outcome(stage, lambda: world.restore(str(vmid)))
@@ -226,7 +226,7 @@ def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, 
 
 @pytest.mark.parametrize("node", ["pve01", DAMAGED])
 def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path: Path) -> None:
-    stage = restore_stage.staged(tmp_path)
+    stage = restore_stage.make_restore_stage(tmp_path)
     stage.world[node].overrides["zfs-datasets"] = TIMED_OUT
 
     assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: stage.restore_world.restore("100", as_id=900))
@@ -234,7 +234,7 @@ def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path
 
 @pytest.mark.slow
 def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path) -> None:
-    stage = restore_stage.staged(tmp_path)
+    stage = restore_stage.make_restore_stage(tmp_path)
     stage.world["pve02"].pmxcfs = "stopped"
     replica = stage.data("pve02")
 

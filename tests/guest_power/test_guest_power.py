@@ -26,12 +26,12 @@ from pvefleet.guest_power.procedures import (
 )
 from pvefleet.guest_power.steps import power_waves
 from pvefleet.guests.startup import Startup
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.drain_stage import DrainStage
-from tests.support.fixes import objection
-from tests.support.power_stage import guests, paused_vm, stopped_guests
+from tests.support.fixes import fix_problem
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.power_stage import make_power_stage, stage_with_paused_vm, stage_with_stopped_guests
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 from tests.support.task_logs import add_task
 from tests.support.world import NOW
 
@@ -89,7 +89,7 @@ def test_startup_delay_affects_only_later_guests_with_the_same_node_and_order() 
 
 
 def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     times, effects = list[float](), stage.effects
 
     def timed(*arguments: Any) -> None:
@@ -105,7 +105,7 @@ def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path)
 
 @pytest.mark.slow
 def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     procedure = ShutDownGuests("@all", timeout=90)
 
     assert "HA stops VM 103 by force" in " ".join(plan(stage, procedure).impact)
@@ -126,7 +126,7 @@ def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp
 
 @pytest.mark.slow
 def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     stage.fails(101)
     add_task(stage.world["pve01"], "qmstart", 101, "no such bridge", "bridge 'vmbr9' does not exist")
 
@@ -138,7 +138,7 @@ def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_pat
 
 
 def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     stage.fails(100)
     add_task(stage.world["pve01"], "qmstart", 100, "volume does not exist")
 
@@ -146,7 +146,7 @@ def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
 
 
 def test_a_shutdown_that_times_out_is_not_forced_and_leads_to_stop(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.shuts_down_in(100, 9000)
 
     report = run(stage.process("one"), ShutDownGuests("100,101"))
@@ -156,7 +156,7 @@ def test_a_shutdown_that_times_out_is_not_forced_and_leads_to_stop(tmp_path: Pat
 
 
 def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.world["pve01"].overrides["detached-tasks"] = (0, "task guest-100\nunit active\nsaid\n", "")
     stage.world["pve02"].version = "8.1.4"
 
@@ -167,7 +167,7 @@ def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_pa
 
 @pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda one: one.name)
 def test_guest_power_command_that_exits_0_without_an_effect_fails(procedure: ChangePower, tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.world.qemu_states[101] = "io-error"  # type: ignore[attr-defined]
     stage.effects = lambda *_: None
 
@@ -175,7 +175,7 @@ def test_guest_power_command_that_exits_0_without_an_effect_fails(procedure: Cha
 
 
 def test_a_stop_request_that_the_crm_drops_fails_without_a_long_wait(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.effects = lambda *_: None
 
     assert "still started" in failures(run(stage.process("one"), StopGuests("103")))["stop/103"]
@@ -184,7 +184,11 @@ def test_a_stop_request_that_the_crm_drops_fails_without_a_long_wait(tmp_path: P
 
 @pytest.mark.parametrize(
     ("build", "procedure"),
-    [(guests, StartGuests("@all")), (guests, ResumeGuests("@all")), (stopped_guests, StopGuests("@all"))],
+    [
+        (make_power_stage, StartGuests("@all")),
+        (make_power_stage, ResumeGuests("@all")),
+        (stage_with_stopped_guests, StopGuests("@all")),
+    ],
 )
 def test_guest_power_commands_have_nothing_to_do_for_guests_in_the_target_state(
     build: Any, procedure: ChangePower, tmp_path: Path
@@ -195,7 +199,7 @@ def test_guest_power_commands_have_nothing_to_do_for_guests_in_the_target_state(
 
 
 def test_a_crashed_ha_guest_is_still_stopped_because_ha_would_restart_it(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.statuses(103)[103] = "stopped"
 
     assert [step.id for step in plan(stage, ShutDownGuests("103")).steps] == ["shutdown/103"]
@@ -239,42 +243,54 @@ def backing_up(stage: DrainStage) -> None:
 
 OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str]] = [
     (
-        stopped_guests,
+        stage_with_stopped_guests,
         lambda stage: stage.world.kill("pve01"),
         StartGuests("100"),
         "GST-E-0040",
         "failover pve01 --plan",
     ),
-    (stopped_guests, lose_quorum, StartGuests("100"), "GST-E-0041", "cluster.expected 1"),
-    (stopped_guests, split, StartGuests("100"), "GST-E-0041", "cluster.status"),
-    (guests, lose_quorum, RebootGuests("100"), "GST-E-0041", "cluster.expected 1"),
-    (guests, lambda stage: lose_quorum(stage, "pve02"), StopGuests("103"), "GST-E-0041", "cluster.expected 1"),
+    (stage_with_stopped_guests, lose_quorum, StartGuests("100"), "GST-E-0041", "cluster.expected 1"),
+    (stage_with_stopped_guests, split, StartGuests("100"), "GST-E-0041", "cluster.status"),
+    (make_power_stage, lose_quorum, RebootGuests("100"), "GST-E-0041", "cluster.expected 1"),
     (
-        stopped_guests,
+        make_power_stage,
+        lambda stage: lose_quorum(stage, "pve02"),
+        StopGuests("103"),
+        "GST-E-0041",
+        "cluster.expected 1",
+    ),
+    (
+        stage_with_stopped_guests,
         lambda stage: stage.world["pve03"].unconfigured_vms.add(100),
         StartGuests("100"),
         "GST-E-0042",
         "list 100",
     ),
     (
-        stopped_guests,
+        stage_with_stopped_guests,
         lambda stage: stage.world["pve03"].unconfigured_vms.add(100),
         StopGuests("100"),
         "GST-E-0042",
         "list 100",
     ),
-    (stopped_guests, ssh_down, StartGuests("100"), "GST-W-0043", "node.evidence pve03"),
-    (guests, stale_lock, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
-    (guests, stale_lock_and_dead_node, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
-    (guests, stale_lock_without_quorum, ShutDownGuests("100"), "GST-E-0044", "qm shutdown 100 --skiplock 1"),
-    (guests, backing_up, ShutDownGuests("100"), "GST-E-0044", "guest.list 100"),
-    (paused_vm, lambda _stage: None, StartGuests("100"), "GST-E-0045", "guest.resume 100"),
-    (paused_vm, lambda _stage: None, ShutDownGuests("100"), "GST-E-0045", "guest.resume 100"),
-    (stopped_guests, ha_error, StartGuests("103"), "GST-E-0046", "ha.recover 103"),
-    (guests, ha_error, ShutDownGuests("103"), "GST-E-0046", "--state disabled"),
-    (guests, disarm("freeze"), ShutDownGuests("103"), "GST-E-0046", "ha.arm"),
-    (stopped_guests, lambda _stage: None, RebootGuests("100"), "GST-I-0047", "guest.start 100"),
-    (stopped_guests, lambda stage: add_to_config(stage, "template: 1\n"), StartGuests("100"), "GST-I-0047", "list"),
+    (stage_with_stopped_guests, ssh_down, StartGuests("100"), "GST-W-0043", "node.evidence pve03"),
+    (make_power_stage, stale_lock, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
+    (make_power_stage, stale_lock_and_dead_node, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
+    (make_power_stage, stale_lock_without_quorum, ShutDownGuests("100"), "GST-E-0044", "qm shutdown 100 --skiplock 1"),
+    (make_power_stage, backing_up, ShutDownGuests("100"), "GST-E-0044", "guest.list 100"),
+    (stage_with_paused_vm, lambda _stage: None, StartGuests("100"), "GST-E-0045", "guest.resume 100"),
+    (stage_with_paused_vm, lambda _stage: None, ShutDownGuests("100"), "GST-E-0045", "guest.resume 100"),
+    (stage_with_stopped_guests, ha_error, StartGuests("103"), "GST-E-0046", "ha.recover 103"),
+    (make_power_stage, ha_error, ShutDownGuests("103"), "GST-E-0046", "--state disabled"),
+    (make_power_stage, disarm("freeze"), ShutDownGuests("103"), "GST-E-0046", "ha.arm"),
+    (stage_with_stopped_guests, lambda _stage: None, RebootGuests("100"), "GST-I-0047", "guest.start 100"),
+    (
+        stage_with_stopped_guests,
+        lambda stage: add_to_config(stage, "template: 1\n"),
+        StartGuests("100"),
+        "GST-I-0047",
+        "list",
+    ),
 ]
 
 
@@ -290,11 +306,11 @@ def test_guest_power_command_refuses_a_blocked_guest_and_names_the_fix(
     (finding,) = (finding for finding in report.findings if finding.code.startswith("GST"))
     assert (finding.code, report.exit_code) == (code, ExitCode.REFUSED)
     assert report.next_command.endswith(next_command)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_the_risk_of_an_unread_member_can_be_accepted(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     ssh_down(stage)
 
     report = plan(stage, StartGuests("100"), Accept("GST-W-0043", "", "only sshd is down"))
@@ -303,7 +319,7 @@ def test_the_risk_of_an_unread_member_can_be_accepted(tmp_path: Path) -> None:
 
 
 def test_guests_start_on_the_healthy_nodes_while_one_node_is_dead(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     stage.world.kill("pve02")
 
     report = run(stage.process("one"), StartGuests("@all"))
@@ -314,7 +330,7 @@ def test_guests_start_on_the_healthy_nodes_while_one_node_is_dead(tmp_path: Path
 
 @pytest.mark.parametrize("has_run_here", [False, True])
 def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_run_here: bool, tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     stage.world.kill("pve03")
     if has_run_here:
         add_task(stage.world["pve01"], "qmstop", 100, "OK")
@@ -329,7 +345,7 @@ def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_ru
 
 @pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda one: one.name)
 def test_a_non_ha_guest_is_powered_off_without_quorum(procedure: ChangePower, tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     lose_quorum(stage)
 
     assert run(stage.process("one"), procedure).state is RunState.DONE
@@ -337,7 +353,7 @@ def test_a_non_ha_guest_is_powered_off_without_quorum(procedure: ChangePower, tm
 
 
 def test_a_guest_that_disarmed_ha_ignores_is_shut_down_directly_with_a_warning(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     disarm("ignore")(stage)
 
     report = plan(stage, ShutDownGuests("103"))
@@ -348,14 +364,14 @@ def test_a_guest_that_disarmed_ha_ignores_is_shut_down_directly_with_a_warning(t
 
 @pytest.mark.parametrize("procedure", [StartGuests("100"), ResumeGuests("100")], ids=lambda one: one.name)
 def test_a_hibernated_vm_is_started_in_spite_of_its_lock(procedure: ChangePower, tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     add_to_config(stage, "lock: suspended\n")
 
     assert plan(stage, procedure).steps[0].commands == ("pve01: qm start 100",)
 
 
 def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     stage.call_later(10.0, lambda: stage.world["pve03"].unconfigured_vms.add(100))
 
     assert failures(run(stage.process("one"), StartGuests("100,101"))) == {"start/100": "VM 100 is running on pve03"}
@@ -363,7 +379,7 @@ def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_
 
 
 def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.call_later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
 
     report = run(stage.process("one"), ShutDownGuests("101,103"))
@@ -375,11 +391,11 @@ def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("build", "procedure", "expected"),
     [
-        (stopped_guests, StartGuests("100,102,103"), [100, 102, 103]),
-        (guests, ShutDownGuests("102,103"), [100, 101]),
-        (guests, StopGuests("100,102"), [101, 103]),
-        (guests, RebootGuests("100,102"), [100, 101, 102, 103]),
-        (paused_vm, ResumeGuests("100"), [100, 101, 102, 103]),
+        (stage_with_stopped_guests, StartGuests("100,102,103"), [100, 102, 103]),
+        (make_power_stage, ShutDownGuests("102,103"), [100, 101]),
+        (make_power_stage, StopGuests("100,102"), [101, 103]),
+        (make_power_stage, RebootGuests("100,102"), [100, 101, 102, 103]),
+        (stage_with_paused_vm, ResumeGuests("100"), [100, 101, 102, 103]),
     ],
     ids=["start", "shutdown", "stop", "reboot", "resume"],
 )
@@ -387,8 +403,8 @@ def test_a_killed_run_is_resumed_and_repeats_no_command(
     build: Any, procedure: ChangePower, expected: list[int], tmp_path: Path
 ) -> None:
     def check(stage: DrainStage, _moment: int) -> None:
-        if report := take_up(stage.process("two"), type(procedure)):
+        if report := resume_open_run(stage.process("two"), type(procedure)):
             assert (report.state, running(stage)) == (RunState.DONE, expected), report.steps
         assert len(commands(stage)) == len(set(commands(stage)))
 
-    branches.sweep(tmp_path, build, lambda process: run(process, procedure), check)
+    kill_sweep.sweep(tmp_path, build, lambda process: run(process, procedure), check)

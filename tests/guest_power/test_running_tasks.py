@@ -13,8 +13,8 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.migration.migrate import Migrate
 from tests.support.drain_stage import DrainStage
-from tests.support.fixes import objection
-from tests.support.power_stage import guests, stopped_guests
+from tests.support.fixes import fix_problem
+from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.task_logs import add_task
 from tests.support.world import NOW
 
@@ -34,12 +34,12 @@ def run_task(stage: DrainStage, kind: str, vmid: int, *, age: int = 300) -> str:
 @pytest.mark.parametrize(
     ("build", "kind", "procedure"),
     [
-        (guests, "qmreboot", StopGuests("100")),
-        (guests, "vzreboot", StopGuests("102")),
-        (guests, "qmreboot", StopGuests("103")),
-        (guests, "qmshutdown", ShutDownGuests("100")),
-        (guests, "qmshutdown", RebootGuests("100")),
-        (stopped_guests, "qmstop", StartGuests("100")),
+        (make_power_stage, "qmreboot", StopGuests("100")),
+        (make_power_stage, "vzreboot", StopGuests("102")),
+        (make_power_stage, "qmreboot", StopGuests("103")),
+        (make_power_stage, "qmshutdown", ShutDownGuests("100")),
+        (make_power_stage, "qmshutdown", RebootGuests("100")),
+        (stage_with_stopped_guests, "qmstop", StartGuests("100")),
     ],
 )
 def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
@@ -52,7 +52,7 @@ def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
 
     (finding,) = report.findings
     assert f"a {kind[2:]} task has been running on {node} for 5m" in finding.message
-    assert (report.next_command, objection(finding)) == (f"on {node}: {end}", "")
+    assert (report.next_command, fix_problem(finding)) == (f"on {node}: {end}", "")
     stage.cluster.tasks.clear()
     assert plan(stage, procedure).refusals == ()
 
@@ -60,10 +60,10 @@ def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
 @pytest.mark.parametrize(
     ("build", "kind", "procedure"),
     [
-        (guests, "qmshutdown", StopGuests("100")),
-        (guests, "qmshutdown", ShutDownGuests("103")),
-        (guests, "vncproxy", StopGuests("100")),
-        (stopped_guests, "qmstart", StartGuests("100")),
+        (make_power_stage, "qmshutdown", StopGuests("100")),
+        (make_power_stage, "qmshutdown", ShutDownGuests("103")),
+        (make_power_stage, "vncproxy", StopGuests("100")),
+        (stage_with_stopped_guests, "qmstart", StartGuests("100")),
     ],
 )
 def test_a_task_that_is_overruled_or_harmless_blocks_nothing(
@@ -76,7 +76,7 @@ def test_a_task_that_is_overruled_or_harmless_blocks_nothing(
 
 
 def test_a_shutdown_task_blocks_a_stop_on_a_release_that_cannot_overrule_it(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     stage.world["pve01"].version = "8.1.4"
     end = run_task(stage, "qmshutdown", 100)
 
@@ -84,7 +84,7 @@ def test_a_shutdown_task_blocks_a_stop_on_a_release_that_cannot_overrule_it(tmp_
 
 
 def test_the_age_of_a_task_does_not_invalidate_the_plan_for_other_guests(tmp_path: Path) -> None:
-    stage, procedure = guests(tmp_path), StopGuests("100,101")
+    stage, procedure = make_power_stage(tmp_path), StopGuests("100,101")
     premises = []
     for age in (5, 9):
         run_task(stage, "qmreboot", 100, age=age)
@@ -95,7 +95,7 @@ def test_the_age_of_a_task_does_not_invalidate_the_plan_for_other_guests(tmp_pat
 
 @pytest.mark.parametrize(("age", "is_refused"), [(5, False), (300, True)])
 def test_a_hung_task_refuses_a_migration(age: int, is_refused: bool, tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     end = run_task(stage, "qmreboot", 100, age=age)
 
     report = plan(stage, Migrate("pve02", "100"))
@@ -105,7 +105,7 @@ def test_a_hung_task_refuses_a_migration(age: int, is_refused: bool, tmp_path: P
 
 
 def test_a_lock_timeout_during_the_run_names_the_task_that_holds_the_lock_file(tmp_path: Path) -> None:
-    stage, procedure = stopped_guests(tmp_path), StartGuests("100")
+    stage, procedure = stage_with_stopped_guests(tmp_path), StartGuests("100")
     end = run_task(stage, "qmstart", 100)
     error = "can't lock file '/var/lock/qemu-server/lock-100.conf' - got timeout"
     add_task(stage.world["pve01"], "qmstart", 100, error)

@@ -23,9 +23,9 @@ from pvefleet.failover.decide import StartPolicy
 from pvefleet.guest_power.command import start_guests
 from pvefleet.guest_power.was_running import SECTIONS, Choice, Skipped, choose_guests
 from tests.support.fleets import fleet_of
-from tests.support.power_stage import PowerWorld, guests, stopped_guests
+from tests.support.power_stage import PowerWorld, make_power_stage, stage_with_stopped_guests
 from tests.support.scenarios import failover
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import NOW, World
 
 BOOT = "00000001-2222-3333-4444-555555555555"
@@ -68,7 +68,9 @@ def black_box(folder: Path, records: Sequence[Record]) -> str:
 
 
 def shell(script: str) -> str:
-    return subprocess.run(["/bin/sh", "-c", script], check=True, capture_output=True, text=True, timeout=HANGS).stdout
+    return subprocess.run(
+        ["/bin/sh", "-c", script], check=True, capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS
+    ).stdout
 
 
 def index(*tasks: TaskRow, status: str = "OK") -> str:
@@ -80,7 +82,7 @@ def index(*tasks: TaskRow, status: str = "OK") -> str:
 
 def rebooted(folder: Path, records: Sequence[Record], history: str = "", extent: str = "complete") -> World:
     """Return a cluster that booted ten minutes ago. VM 101 has onboot, and *history* holds the tasks of pve01."""
-    stage, box = stopped_guests(folder / "stage"), black_box(folder / "box", records)
+    stage, box = stage_with_stopped_guests(folder / "stage"), black_box(folder / "box", records)
     stage.cluster.shared.confs["pve01", "qemu", 101] += "onboot: 1\n"
     for node in stage.world.nodes.values():
         node.uptime = UPTIME
@@ -262,7 +264,7 @@ def test_the_task_history_joins_the_rotated_files_and_survives_a_power_cut(tmp_p
 
 
 def test_a_stopped_vm_that_is_being_backed_up_is_not_recorded_as_running(tmp_path: Path) -> None:
-    world = guests(tmp_path).world
+    world = make_power_stage(tmp_path).world
     assert isinstance(world, PowerWorld)
     world.qemu_states |= {100: "prelaunch", 101: "paused"}
 
@@ -285,7 +287,7 @@ def test_failover_with_was_running_starts_only_the_guests_that_were_running(
 ) -> None:
     wish = replace(failover.FAILOVER.wish, guests="100,101", start=StartPolicy.WAS_RUNNING)
     procedure = replace(failover.FAILOVER, wish=wish)
-    facts = failover.staged(tmp_path / "stage").process("one").run_context().observe(procedure.reads)
+    facts = failover.make_failover_stage(tmp_path / "stage").process("one").run_context().observe(procedure.reads)
     summaries = tuple(map(parse_summary, black_box(tmp_path / "box", records).splitlines()))
     holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", summaries))
 

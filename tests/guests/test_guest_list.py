@@ -14,9 +14,9 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
-from tests.support.guest_listing import codes, listed, row
+from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.guest_world import GuestWorld
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 
 def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
@@ -27,7 +27,7 @@ def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
     world.user_cfg = "pool:prod:all of it:100::\n"
     world.ha_cfg = "vm: 100\n\tstate started\n\n"
 
-    report = listed(world)
+    report = list_guests(world)
 
     assert report.findings == ()
     assert report.exit_code is ExitCode.OK
@@ -68,7 +68,7 @@ def test_guest_list_uses_proxmox_defaults_for_unset_memory_and_cores_and_none_fo
     world = GuestWorld(1)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", text)
 
-    guest = row(listed(world), 100)
+    guest = guest_row(list_guests(world), 100)
 
     assert (guest.memory_mib, guest.cores) == (memory, cores)
 
@@ -78,14 +78,14 @@ def test_guest_list_splits_tags_at_semicolons_commas_and_spaces(tags: str) -> No
     world = GuestWorld(1)
     world.vm(100, "pve01", f"tags: {tags}\n")
 
-    assert row(listed(world), 100).tags == ("b", "a")
+    assert guest_row(list_guests(world), 100).tags == ("b", "a")
 
 
 def test_guest_list_ignores_the_options_in_snapshot_sections() -> None:
     world = GuestWorld(1)
     world.vm(100, "pve01", "\n[s1]\nlock: backup\nmemory: 9\ntags: old\ntemplate: 1\n")
 
-    guest = row(listed(world), 100)
+    guest = guest_row(list_guests(world), 100)
 
     assert (guest.lock, guest.memory_mib, guest.tags, guest.template) == ("", 512, (), False)
 
@@ -95,7 +95,7 @@ def test_guest_list_reports_an_empty_name_for_an_unnamed_guest() -> None:
     world.vm(100, "pve01", "cores: 1\n", name="")
     world["pve01"].overrides["guest-names"] = (0, "./qemu-server/100.conf\n", "")
 
-    assert row(listed(world), 100).name == ""
+    assert guest_row(list_guests(world), 100).name == ""
 
 
 def sample_world() -> GuestWorld:
@@ -119,7 +119,7 @@ def sample_world() -> GuestWorld:
     ],
 )
 def test_guest_list_selects_guests_by_name_state_tag_pool_and_node(selector: str, vmids: list[int]) -> None:
-    report = listed(sample_world(), selector)
+    report = list_guests(sample_world(), selector)
 
     assert [guest.vmid for guest in report.guests] == vmids
     assert (report.selector, report.guests_total) == (selector, 3)
@@ -127,29 +127,29 @@ def test_guest_list_selects_guests_by_name_state_tag_pool_and_node(selector: str
 
 def test_guest_list_rejects_a_selector_that_matches_no_guest() -> None:
     with pytest.raises(SelectorError, match="guest 105 does not exist"):
-        listed(sample_world(), "105")
+        list_guests(sample_world(), "105")
 
 
 def test_a_state_selector_omits_the_guests_of_a_dead_node_and_reports_the_omission() -> None:
     world = sample_world()
     world.kill("pve03")
 
-    report = listed(world, "@all,-@stopped")
+    report = list_guests(world, "@all,-@stopped")
 
     assert [guest.vmid for guest in report.guests] == [100]
-    assert ("GST-I-0011", "lab") in codes(report)
+    assert ("GST-I-0011", "lab") in codes_and_subjects(report)
     evidence = next(finding.evidence for finding in report.findings if finding.code == "GST-I-0011")
     assert evidence == ("-@stopped: unknown for 102",)
 
 
 def test_guest_list_is_limited_to_the_nodes_given_on_the_command_line() -> None:
-    assert [guest.vmid for guest in listed(sample_world(), on=("pve01", "pve03")).guests] == [100, 102]
+    assert [guest.vmid for guest in list_guests(sample_world(), on=("pve01", "pve03")).guests] == [100, 102]
     with pytest.raises(UsageError, match="none of the guests selected by 'vm101' is on pve01"):
-        listed(sample_world(), "vm101", on=("pve01",))
+        list_guests(sample_world(), "vm101", on=("pve01",))
     empty = sample_world()
     del empty.shared.confs[("pve03", "lxc", 102)]
     empty["pve03"].containers.clear()
-    assert listed(empty, on=("pve03",)).guests == ()
+    assert list_guests(empty, on=("pve03",)).guests == ()
 
 
 def test_a_node_selector_accepts_both_the_cluster_name_and_the_inventory_name_of_a_node() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode, UnreachableReason
-from tests.support.guest_listing import codes, listed, row
+from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.guest_world import GuestWorld
 
 
@@ -15,29 +15,29 @@ def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_op
     world.vm(100, "pve01", "this is no option\nmemory: 1024\n", status="running")
     world.vm(101, "pve01")
 
-    report = listed(world)
+    report = list_guests(world)
 
-    guest = row(report, 100)
+    guest = guest_row(report, 100)
     assert (guest.name, guest.state, guest.memory_mib, guest.config_from) == (
         "vm100",
         GuestState.RUNNING,
         1024,
         "pve01",
     )
-    assert codes(report) == [("GST-W-0003", "100")]
+    assert codes_and_subjects(report) == [("GST-W-0003", "100")]
     assert report.findings[0].evidence == ("qemu-server/100.conf on pve01, line 2: 'this is no option'",)
     assert report.exit_code is ExitCode.WARNING
-    assert listed(world, "101").findings == ()
-    assert listed(world, "101").exit_code is ExitCode.OK
+    assert list_guests(world, "101").findings == ()
+    assert list_guests(world, "101").exit_code is ExitCode.OK
 
 
 def test_raw_lxc_options_are_valid_without_a_value_or_a_colon() -> None:
     world = GuestWorld(3)
     world.ct(110, "pve01", "memory: 2048\nlxc.cap.drop:\nlxc.apparmor.profile = unconfined\n")
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert (row(report, 110).memory_mib, report.findings) == (2048, ())
+    assert (guest_row(report, 110).memory_mib, report.findings) == (2048, ())
 
 
 def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_other_guests() -> None:
@@ -45,12 +45,12 @@ def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_othe
     world.vm(100, "pve01", "this is no option\n", status="running", name="")
     world.vm(101, "pve01")
 
-    report = listed(world)
+    report = list_guests(world)
 
-    guest = row(report, 100)
+    guest = guest_row(report, 100)
     assert (guest.state, guest.memory_mib, guest.config_from) == (GuestState.RUNNING, None, "")
-    assert row(report, 101).memory_mib == 512
-    assert codes(report) == [("GST-W-0003", "100")]
+    assert guest_row(report, 101).memory_mib == 512
+    assert codes_and_subjects(report) == [("GST-W-0003", "100")]
     assert report.findings[0].evidence == (
         "qemu-server/100.conf on pve01, line 1: expected an option, a section or a comment: 'this is no option'",
     )
@@ -68,10 +68,10 @@ def test_guest_list_reports_a_guest_that_is_in_the_vmlist_without_a_configuratio
             "",
         )
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert codes(report) == [("GST-W-0006", "105")]
-    guest = row(report, 105)
+    assert codes_and_subjects(report) == [("GST-W-0006", "105")]
+    guest = guest_row(report, 105)
     assert (guest.type, guest.node, guest.name, guest.memory_mib) == ("lxc", "pve02", None, None)
 
 
@@ -98,10 +98,10 @@ def test_a_guest_lock_is_reported_as_stale_unless_a_matching_task_is_running(
     if task:
         world.task("pve02", *task)
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert codes(report) == expected
-    assert row(report, 100).lock == lock
+    assert codes_and_subjects(report) == expected
+    assert guest_row(report, 100).lock == lock
 
 
 def test_the_lock_of_a_guest_on_a_dead_node_is_reported_as_stale() -> None:
@@ -109,9 +109,9 @@ def test_the_lock_of_a_guest_on_a_dead_node_is_reported_as_stale() -> None:
     world.vm(100, "pve02", "lock: migrate\n")
     world.kill("pve02")
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert codes(report) == [("NOD-E-0001", "pve02"), ("GST-W-0004", "100")]
+    assert codes_and_subjects(report) == [("NOD-E-0001", "pve02"), ("GST-W-0004", "100")]
     assert report.findings[1].message == "guest 100 is locked (migrate), but pve02 is down"
 
 
@@ -122,7 +122,7 @@ def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool) -
     if dead:
         world.kill("pve03")
 
-    assert listed(world).findings[-1].fix.endswith("guest.unlock 100")
+    assert list_guests(world).findings[-1].fix.endswith("guest.unlock 100")
 
 
 def test_a_guest_lock_on_a_live_but_unreachable_node_is_not_reported_as_stale() -> None:
@@ -130,16 +130,16 @@ def test_a_guest_lock_on_a_live_but_unreachable_node_is_not_reported_as_stale() 
     world.vm(100, "pve02", "lock: backup\n")
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
 
-    assert codes(listed(world)) == [("NOD-W-0002", "pve02"), ("GST-I-0005", "100")]
+    assert codes_and_subjects(list_guests(world)) == [("NOD-W-0002", "pve02"), ("GST-I-0005", "100")]
 
 
 def test_an_incomplete_snapshot_and_its_lock_produce_a_single_finding() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "lock: snapshot\n\n[live1]\nsnapstate: prepare\nsnaptime: 5\n")
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert codes(report) == [("SNP-W-0001", "100/live1")]
+    assert codes_and_subjects(report) == [("SNP-W-0001", "100/live1")]
     assert report.findings[0].evidence == ("snapstate: prepare", "lock: snapshot")
 
 
@@ -147,8 +147,8 @@ def test_guest_list_includes_and_reports_the_guests_of_a_removed_node() -> None:
     world = GuestWorld(3)
     world.shared.confs[("pve09", "qemu", 100)] = "name: old\n"
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert ("GST-W-0010", "pve09") in codes(report)
-    assert row(report, 100).name == "old"
-    assert listed(world, "@node-pve09").guests[0].vmid == 100
+    assert ("GST-W-0010", "pve09") in codes_and_subjects(report)
+    assert guest_row(report, 100).name == "old"
+    assert list_guests(world, "@node-pve09").guests[0].vmid == 100

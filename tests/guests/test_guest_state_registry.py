@@ -21,7 +21,7 @@ from pvefleet.ha.manage_rules import AddRule, SetRule
 from pvefleet.ha.recover import RecoverGuest
 from pvefleet.ha.rule_request import RuleRequest
 from tests.released.changes import CHANGES, Change
-from tests.released.journals import begin
+from tests.released.journals import plan_and_run
 from tests.support.scenarios import joining_remove_with_guests as remove_with_guests
 from tests.support.stage import Process, Stage
 
@@ -132,7 +132,7 @@ def without_rules(directory: Path) -> Stage:
 
 ON_PVE03 = RuleRequest("101", prefer=(("pve03",),), strict=True)
 SCENARIOS = (
-    Scenario(Change(remove_with_guests.EMPTY, remove_with_guests.staged, ""), 100),
+    Scenario(Change(remove_with_guests.DRAIN_AND_REMOVE, remove_with_guests.make_drain_and_remove_stage, ""), 100),
     released("cluster.shutdown", 100),
     released("cluster.start", 104),
     released("guest.failback", 101),
@@ -210,8 +210,8 @@ def test_a_run_fails_and_names_a_guest_that_ends_in_the_wrong_state(scenario: Sc
     """The guest reaches its planned state and loses it after the run's last guest command. HA does not notice."""
     vmid = scenario.vmid
     healthy = scenario.stage(tmp_path / "healthy")
-    assert begin(healthy.process("one"), scenario.change).state is RunState.DONE
-    healthy.pass_time(60.0)
+    assert plan_and_run(healthy.process("one"), scenario.change).state is RunState.DONE
+    healthy.advance_time(60.0)
     planned = state_of(healthy, vmid)
     stage = scenario.stage(tmp_path / "faulty")
     flipped = False
@@ -223,9 +223,9 @@ def test_a_run_fails_and_names_a_guest_that_ends_in_the_wrong_state(scenario: Sc
             flipped = True
         if flipped:
             # The remaining polls can only time out, so simulate fewer of them.
-            stage.pass_time(600.0)
+            stage.advance_time(600.0)
 
-    report = begin(before_each_poll(stage.process("one"), flip_the_state), scenario.change)
+    report = plan_and_run(before_each_poll(stage.process("one"), flip_the_state), scenario.change)
 
     assert report.exit_code in (ExitCode.STOPPED_MIDWAY, ExitCode.NEEDS_HANDS), report.steps
     assert str(vmid) in " ".join(step.why for step in report.steps if step.phase in ("stuck", "refused"))

@@ -12,7 +12,7 @@ import pytest
 from pvefleet.facts.pending_imports import SOURCE
 from pvefleet.guests.import_commands import end_imports_command, end_imports_lines
 from pvefleet.runbooks.values import ImportsValue
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 NAMESPACE = ("unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
 DATASET = "rpool/data/vm-100-disk-0"
@@ -63,7 +63,7 @@ def test_the_kill_commands_end_only_the_storage_import_of_the_selected_guest(
         cwd=tmp_path,
         env={"PATH": f"{tmp_path}:/usr/bin:/bin"},
         text=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
     )
 
     remaining = output.partition("survived\nsender\n")[2]

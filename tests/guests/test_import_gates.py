@@ -13,14 +13,16 @@ from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.guests.gates import guest_owners
 from pvefleet.ha.manage_resources import AddGuests
 from tests.released.changes import CHANGES
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.pending_imports import add_import
 from tests.support.scenarios import ha_manage_guests
 from tests.support.stage import Stage
 
 CASES = {
     **CHANGES,
-    "ha.add": replace(CHANGES["ha.add"], procedure=AddGuests("101", "started"), stage=ha_manage_guests.staged),
+    "ha.add": replace(
+        CHANGES["ha.add"], procedure=AddGuests("101", "started"), stage=ha_manage_guests.make_ha_guests_stage
+    ),
 }
 GATED = (
     *("guest.start", "guest.reboot", "guest.restore", "guest.salvage", "snapshot.rollback"),
@@ -52,7 +54,7 @@ def test_a_plan_is_refused_with_a_fix_command_while_a_storage_import_is_pending(
     report = planned.report
     assert planned.refusal_is_transient, "a healthy replication may have ended during the poll"
     assert any(IMPORT_PENDING in refusal for refusal in report.refusals)
-    assert {objection(finding) for finding in report.findings if finding.code == IMPORT_PENDING} == {""}
+    assert {fix_problem(finding) for finding in report.findings if finding.code == IMPORT_PENDING} == {""}
 
 
 @pytest.mark.slow
@@ -65,7 +67,7 @@ def test_the_gate_refuses_a_storage_import_that_appears_after_planning(tmp_path:
         if any(event.event == "begun" for event in process.events) and not stage.world["pve01"].processes:
             add_imports_everywhere(stage)
 
-    process.at_moment = import_after_start
+    process.on_kill_point = import_after_start
     report = runs.start(plan(stage, command), process.run_context(), "20261121-032104-0009")
 
     assert any(step.phase == "refused" and "pkill -9" in step.why for step in report.steps), report.steps

@@ -14,8 +14,8 @@ from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.replication.status_and_list import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.pools import DATA
-from tests.support.replication_reading import codes, report_of
-from tests.support.replication_stage import copied
+from tests.support.replication_reports import codes_and_subjects, make_replication_report
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 
 DISK = f"{DATA}/vm-100-disk-0"
@@ -27,7 +27,7 @@ def world() -> ReplicationWorld:
     """Return a cluster model in which guest 100 has its disk on pve01 and a replica on pve02."""
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
-    copied(world, 100, "pve01", "pve02")
+    add_replicas(world, 100, "pve01", "pve02")
     return world
 
 
@@ -44,7 +44,7 @@ def add_second_disk_on(*nodes: str) -> Callable[[ReplicationWorld], None]:
 
     def inject_fault(world: ReplicationWorld) -> None:
         world.shared.confs[SECOND_DISK[0]] += SECOND_DISK[1]
-        copied(world, 100, *nodes, disk=1)
+        add_replicas(world, 100, *nodes, disk=1)
 
     return inject_fault
 
@@ -52,13 +52,13 @@ def add_second_disk_on(*nodes: str) -> Callable[[ReplicationWorld], None]:
 def replace_disk_with_unrelated_volume(world: ReplicationWorld) -> None:
     """Simulate that the VMID belonged to another guest before, or that the disk was recreated manually."""
     remove_disk_from("pve01")(world)
-    copied(world, 100, "pve01", age=HOUR)
+    add_replicas(world, 100, "pve01", age=HOUR)
 
 
 def replace_disk_with_old_version(world: ReplicationWorld) -> None:
     remove_disk_from("pve01", "pve02")(world)
-    copied(world, 100, "pve01", "pve02", age=9 * DAY)
-    copied(world, 100, "pve02", age=HOUR)
+    add_replicas(world, 100, "pve01", "pve02", age=9 * DAY)
+    add_replicas(world, 100, "pve02", age=HOUR)
 
 
 def roll_back_guest(world: ReplicationWorld) -> None:
@@ -66,15 +66,15 @@ def roll_back_guest(world: ReplicationWorld) -> None:
     world.shared.confs[SECOND_DISK[0]] += "parent: before\n\n[before]\nsnaptime: 1\n"
     remove_disk_from("pve01", "pve02")(world)
     world.pools.snapshot("vm-100-disk-0", "before", 9 * DAY, "pve01", "pve02")
-    copied(world, 100, "pve02", age=HOUR)
+    add_replicas(world, 100, "pve02", age=HOUR)
 
 
 def keep_only_two_replicas(age: int) -> Callable[[ReplicationWorld], None]:
     def inject_fault(world: ReplicationWorld) -> None:
         remove_disk_from("pve01", "pve02")(world)
-        copied(world, 100, "pve02", "pve03", age=HOUR)
+        add_replicas(world, 100, "pve02", "pve03", age=HOUR)
         if age < HOUR:
-            copied(world, 100, "pve02", age=age)
+            add_replicas(world, 100, "pve02", age=age)
 
     return inject_fault
 
@@ -134,7 +134,7 @@ def test_overwriting_a_volume_unrelated_to_the_guest_disk_loses_no_last_copy(wor
 def test_the_missing_disks_finding_names_the_only_replica_and_the_switchover_command(world: ReplicationWorld) -> None:
     remove_disk_from("pve01")(world)
 
-    (finding,) = [candidate for candidate in report_of(world).findings if candidate.code == "REP-E-0026"]
+    (finding,) = [candidate for candidate in make_replication_report(world).findings if candidate.code == "REP-E-0026"]
 
     assert finding.message == (
         "the disks of guest 100 are missing on pve01: the only replica is on pve02 and is 5m old"
@@ -145,12 +145,12 @@ def test_the_missing_disks_finding_names_the_only_replica_and_the_switchover_com
 def test_a_job_that_fails_because_of_missing_disks_produces_no_separate_finding(world: ReplicationWorld) -> None:
     remove_disk_from("pve01")(world)
     world.states = {}
-    assert codes(report_of(world)) == [("REP-E-0026", "100")]
+    assert codes_and_subjects(make_replication_report(world)) == [("REP-E-0026", "100")]
 
     world.cfg = None
     world.job("100-0", "pve02", synced=None, tried=60, fails=3, error="zfs error: dataset does not exist")
-    report = report_of(world)
-    assert codes(report) == [("REP-E-0026", "100")]
+    report = make_replication_report(world)
+    assert codes_and_subjects(report) == [("REP-E-0026", "100")]
     assert "replication job 100-0 fails: zfs error: dataset does not exist" in report.findings[0].evidence
 
 
@@ -158,7 +158,7 @@ def test_the_missing_disks_finding_advises_zpool_import_when_the_pool_is_not_imp
     remove_disk_from("pve01")(world)
     world["pve01"].overrides["replication-disks"] = (0, "tank\n", "")
 
-    (finding,) = [candidate for candidate in report_of(world).findings if candidate.code == "REP-E-0026"]
+    (finding,) = [candidate for candidate in make_replication_report(world).findings if candidate.code == "REP-E-0026"]
 
     assert "are unavailable, because ZFS pool rpool on pve01 is not imported" in finding.message
     assert finding.fix.endswith("zpool import rpool")
@@ -194,4 +194,4 @@ def test_a_migrating_guest_is_not_reported_as_having_lost_its_disks(world: Repli
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0,size=4G\n")
     world.pools.volume("pve03", "vm-101-disk-0")
 
-    assert "REP-E-0026" not in {code for code, _ in codes(report_of(world))}
+    assert "REP-E-0026" not in {code for code, _ in codes_and_subjects(make_replication_report(world))}

@@ -22,7 +22,7 @@ from pvefleet.guests.selector import SelectorError, parse
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.orphans import find_orphans
-from tests.support.guest_listing import codes, listed
+from tests.support.guest_listing import codes_and_subjects, list_guests
 from tests.support.guest_world import Copy, GuestWorld
 from tests.support.replication_world import ReplicationWorld
 
@@ -100,7 +100,7 @@ def test_a_guest_on_a_non_member_node_is_listed_apart_from_the_cluster_guest_wit
     name = add_node(world)
     add_own_guest(world, name, 100)
 
-    report = listed(world)
+    report = list_guests(world)
 
     assert [(guest.vmid, guest.node, guest.state) for guest in report.guests if guest.vmid == 100] == [
         (100, "pve01", GuestState.RUNNING)
@@ -108,7 +108,7 @@ def test_a_guest_on_a_non_member_node_is_listed_apart_from_the_cluster_guest_wit
     assert [(guest.vmid, guest.name, guest.node, guest.state, guest.outside) for guest in report.outside] == [
         (100, "mail01", name, GuestState.RUNNING, standing)
     ]
-    assert ("GST-I-0013", name) in codes(report)
+    assert ("GST-I-0013", name) in codes_and_subjects(report)
     assert not [
         finding
         for finding in report.findings
@@ -123,7 +123,7 @@ def test_an_isolated_member_that_still_runs_its_reassigned_guest_is_critical() -
     world.shared.confs[("pve01", "qemu", 105)] = world.shared.confs.pop(("pve03", "qemu", 105))
     world["pve01"].vms[105] = "running"
 
-    found = codes(listed(world))
+    found = codes_and_subjects(list_guests(world))
 
     assert ("GST-E-0002", "105") in found
     assert ("GST-E-0001", "105") in found
@@ -143,9 +143,9 @@ def test_a_cluster_guest_running_on_a_non_member_node_is_identified_by_uuid_and_
     world["pve01"].vms[100] = state_in_cluster
     add_own_guest(world, name, 100, _UUID.format(1))
 
-    report = listed(world)
+    report = list_guests(world)
 
-    assert (code, "100") in codes(report)
+    assert (code, "100") in codes_and_subjects(report)
     assert report.outside == (), "the guest belongs to the cluster"
     assert name in next(finding.message for finding in report.findings if finding.code == code)
 
@@ -156,7 +156,7 @@ def test_a_reassigned_guest_that_still_runs_on_a_removed_node_is_critical() -> N
     world.own["pve04"] = Copy()
     world["pve04"].unconfigured_vms.add(100)
 
-    assert ("GST-E-0002", "100") in codes(listed(world))
+    assert ("GST-E-0002", "100") in codes_and_subjects(list_guests(world))
 
 
 def test_cluster_guests_of_a_reinstalled_node_are_listed_but_not_selected_for_snapshots() -> None:
@@ -164,7 +164,7 @@ def test_cluster_guests_of_a_reinstalled_node_are_listed_but_not_selected_for_sn
     set_up_anew(world)
     add_own_guest(world, "pve03", 101)
 
-    report = listed(world)
+    report = list_guests(world)
     selected = selection.select_guests(world.guest_facts(), "@all", ())
     findings = list(snapshot_guests.selection_findings(world.guest_facts(), selected))
 
@@ -172,7 +172,7 @@ def test_cluster_guests_of_a_reinstalled_node_are_listed_but_not_selected_for_sn
         (100, "pve01", GuestState.RUNNING),
         (105, "pve03", GuestState.UNKNOWN),
     ]
-    assert ("GST-W-0010", "pve03") in codes(report)
+    assert ("GST-W-0010", "pve03") in codes_and_subjects(report)
     assert [guest.vmid for guest in selected.guests] == [100]
     assert [(finding.code, finding.subject) for finding in findings] == [
         ("GST-I-0014", "pve03"),
@@ -187,7 +187,7 @@ def test_a_guest_configured_on_both_a_removed_node_and_the_cluster_is_listed_onc
     world.shared.confs[("pve04", "qemu", 110)] = _UUID.format(7)
     add_own_guest(world, "pve04", 110, _UUID.format(7))
 
-    report = listed(world)
+    report = list_guests(world)
 
     assert [(guest.vmid, guest.state, guest.outside) for guest in report.guests if guest.node == "pve04"] == [
         (110, GuestState.RUNNING, Standing.REMOVED)
@@ -220,7 +220,7 @@ def test_selecting_a_vmid_that_only_a_non_member_node_has_fails_with_a_hint_to_n
         selection.select_guests(world.guest_facts(), "150", ())
 
     assert "-H pve04" in refused.value.hint
-    assert [guest.vmid for guest in listed(world, "150").outside] == [150]
+    assert [guest.vmid for guest in list_guests(world, "150").outside] == [150]
 
 
 def test_standalone_nodes_with_the_same_vmid_have_their_guests_listed_separately() -> None:
@@ -229,12 +229,12 @@ def test_standalone_nodes_with_the_same_vmid_have_their_guests_listed_separately
         world.add_standalone_node(name)
         add_own_guest(world, name, vmid)
 
-    report = listed(world)
+    report = list_guests(world)
 
     assert [(guest.vmid, guest.node, guest.outside) for guest in report.guests] == [(103, "pve03", None)]
     assert [(guest.vmid, guest.node) for guest in report.outside] == [(100, "pve01"), (100, "pve02")]
-    assert {code for code, _ in codes(report)} == {"GST-I-0013"}
-    assert [guest.node for guest in listed(world, "100", on=("pve02",)).guests] == ["pve02"]
+    assert {code for code, _ in codes_and_subjects(report)} == {"GST-I-0013"}
+    assert [guest.node for guest in list_guests(world, "100", on=("pve02",)).guests] == ["pve02"]
 
 
 def test_status_marks_the_guests_of_a_non_member_node_and_keeps_every_cluster_guest() -> None:

@@ -11,7 +11,7 @@ from pvefleet.guests import pending_imports
 from pvefleet.replication.steps import REPLICA_READS
 from pvefleet.status.command import cluster_status
 from tests.support.alerting import Watcher
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.pending_imports import add_import
 from tests.support.replication_world import ReplicationWorld
@@ -63,7 +63,7 @@ def test_a_pending_import_on_the_node_that_owns_the_guest_is_critical(world: Rep
 
     (finding,) = import_findings(world)
 
-    assert (finding.severity, finding.subject, objection(finding)) == (Severity.CRITICAL, "100", "")
+    assert (finding.severity, finding.subject, fix_problem(finding)) == (Severity.CRITICAL, "100", "")
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.guests.selector import Candidate, SelectorError, SelectorScope, TermKind, parse, select
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 NODES = (("pve01", "one"), ("pve02", "two"), ("one", "one"), ("two", "two"), ("three", "three"))
 

@@ -22,8 +22,8 @@ from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.support.fleets import fleet_of
-from tests.support.power_stage import guests, stopped_guests
-from tests.support.snapshot_stage import SnapshotWorld, staged
+from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
+from tests.support.snapshot_stage import SnapshotWorld, make_snapshot_stage
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     world.vm(100, "pve01", f"lock: {lock}\n")
     if dead:
         world.kill(dead)
-    facts = staged(tmp_path, world).process("plan").run_context().observe(procedure.reads)
+    facts = make_snapshot_stage(tmp_path, world).process("plan").run_context().observe(procedure.reads)
 
     report = planning.plan(procedure, facts, ()).report
 
@@ -57,7 +57,7 @@ def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(t
     world.vm(100, "pve01", "lock: clone\n")
     world.vm(101, "pve02")
     world.task("pve02", "qmclone", 101)
-    facts = staged(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
+    facts = make_snapshot_stage(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
 
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
@@ -65,7 +65,7 @@ def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(t
 def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_path: Path) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", "lock: migrate\n")
-    site = staged(tmp_path, world).process("one").run_context()
+    site = make_snapshot_stage(tmp_path, world).process("one").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
     world.kill("pve03")
 
@@ -97,7 +97,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
         candidate for candidate in list_guests(fleet_of(world), "@all").findings if candidate.code == "GST-W-0004"
     )
     procedure = RemoveLock("100")
-    site = staged(tmp_path, world).process("one").run_context()
+    site = make_snapshot_stage(tmp_path, world).process("one").run_context()
 
     plan = planning.plan(procedure, site.observe(procedure.reads), ())
 
@@ -110,7 +110,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
 
 
 def console(directory: Path, vmid: str, options: str = "") -> Console:
-    stage = guests(directory)
+    stage = make_power_stage(directory)
     stage.cluster.shared.confs["pve01", "qemu", 100] += options
     facts = stage.process("plan").run_context().observe(frozenset({GUESTS, GUEST_CONFIGS}))
     return console_of(select_single_guest(facts, vmid))
@@ -130,7 +130,7 @@ def test_guest_console_suggests_a_free_serial_port_for_a_vm_without_a_serial_soc
 
 def test_guest_console_suggests_guest_start_for_a_stopped_guest(tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
-        console_of(select_single_guest(stopped_guests(tmp_path).world.facts(GUESTS, GUEST_CONFIGS), "102"))
+        console_of(select_single_guest(stage_with_stopped_guests(tmp_path).world.facts(GUESTS, GUEST_CONFIGS), "102"))
 
     assert refused.value.hint.endswith("guest.start 102")
 
@@ -154,7 +154,7 @@ def test_guest_console_runs_as_root_with_a_terminal_on_the_node_that_owns_the_gu
         raise ProcessReplaced(*argv)
 
     fleet = replace(
-        on_a_terminal(fleet_of(guests(tmp_path).world)), inventory=Mock(known_hosts=tmp_path / "known_hosts")
+        on_a_terminal(fleet_of(make_power_stage(tmp_path).world)), inventory=Mock(known_hosts=tmp_path / "known_hosts")
     )
     monkeypatch.setattr(type(fleet), "origin_node", property(lambda _fleet: origin))
     monkeypatch.setattr(ssh_command, "_replace_process", execute)
@@ -176,7 +176,7 @@ def test_guest_console_runs_as_root_with_a_terminal_on_the_node_that_owns_the_gu
 def test_the_console_of_a_guest_on_a_dead_node_reports_that_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = guests(tmp_path).world
+    world = make_power_stage(tmp_path).world
     world.kill("pve02")
 
     with pytest.raises(Unreachable) as unreachable:

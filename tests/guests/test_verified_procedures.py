@@ -19,11 +19,11 @@ from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import drain_stage, failover_stage, snapshot_stage
 from tests.support.failover_world import FailoverWorld
-from tests.support.scenarios.drain_move_guest import staged as managed
-from tests.support.scenarios.ha_recover import given_up
-from tests.support.scenarios.snapshots_rollback_guest import world as with_snapshots
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
+from tests.support.scenarios.ha_recover import stage_with_ha_error
+from tests.support.scenarios.snapshots_rollback_guest import world_with_three_snapshots as with_snapshots
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 from tests.support.task_logs import add_task
 from tests.support.world import NOW
 
@@ -68,7 +68,7 @@ def services(stage: Stage) -> Any:
 @pytest.mark.slow
 @pytest.mark.parametrize("procedure", [Migrate("pve01", "101"), Switchover("pve02", "101"), Failback("pve02", "101")])
 def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(procedure: Any, tmp_path: Path) -> None:
-    stage = failover_stage.returned(tmp_path)
+    stage = failover_stage.make_failback_stage(tmp_path)
     target = stage.world[procedure.to]
     add_task(target, "qmstart", 101, "start failed: QEMU exited with code 1", NO_BRIDGE)
     migrated = stage.migrated
@@ -87,7 +87,7 @@ def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(proc
 
 
 def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_migrates(tmp_path: Path) -> None:
-    stage = drain_stage.cluster(tmp_path)
+    stage = drain_stage.make_drain_stage(tmp_path)
     migrate = stage.migrate
 
     def slow_container(vmid: int, source: str, target: str) -> None:
@@ -105,11 +105,13 @@ def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_mi
 
 
 def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) -> None:
-    assert [step.id for step in plan(drain_stage.cluster(tmp_path), Migrate("pve01", "100")).steps] == ["move/100"]
+    assert [step.id for step in plan(drain_stage.make_drain_stage(tmp_path), Migrate("pve01", "100")).steps] == [
+        "move/100"
+    ]
 
 
 def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path: Path) -> None:
-    stage = drain_stage.cluster(tmp_path)
+    stage = drain_stage.make_drain_stage(tmp_path)
     stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
 
     assert run(stage.process("one"), Migrate("pve01", "102")).state is RunState.DONE
@@ -121,7 +123,9 @@ def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_ski
     world.guest(100, {"pve03": 120})
     conf = "memory: 512\nonboot: 1\nstartup: order=1\nrootfs: nas:101/vm-101-disk-0.raw,size=4G\n"
     world.ct(101, "pve02", conf, status="running")
-    stage = failover_stage.FailoverStage(tmp_path, drain_stage.with_storages(world), failover_stage.does)  # type: ignore[arg-type]
+    stage = failover_stage.FailoverStage(
+        tmp_path, drain_stage.with_storages(world), failover_stage.apply_failover_command
+    )  # type: ignore[arg-type]
 
     def container_dies_and_the_operator_starts_the_vm(node: str, vmid: int) -> None:
         del world[node].vms[vmid], world["pve02"].containers[vmid]
@@ -181,10 +185,10 @@ def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_b
 def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     service = services(stage)["vm:100"]
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
+    process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         run(process, MigrateGuest("100", "pve03"))
-    stage.pass_time(20.0)
+    stage.advance_time(20.0)
 
     def start_fails() -> None:
         crash(stage, "pve02", 100)
@@ -192,7 +196,7 @@ def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: 
 
     when(stage, lambda: service["node"] == "pve02", start_fails)
 
-    report = take_up(stage.process("two"), MigrateGuest, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), MigrateGuest, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.exit_code is ExitCode.NEEDS_HANDS
@@ -215,11 +219,14 @@ def test_the_ha_relocate_plan_announces_a_forced_stop_for_a_vm_but_not_for_a_con
 
 @pytest.mark.parametrize("method", ["restart", "stop"])
 def test_the_ha_recover_plan_announces_that_ha_stops_a_vm_by_force(method: str, tmp_path: Path) -> None:
-    assert "HA stops a VM by force after 60 s" in plan(given_up(tmp_path), RecoverGuest("100", method)).steps[0].title
+    assert (
+        "HA stops a VM by force after 60 s"
+        in plan(stage_with_ha_error(tmp_path), RecoverGuest("100", method)).steps[0].title
+    )
 
 
 def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="stopped")
+    stage = stage_with_ha_error(tmp_path, status="stopped")
 
     def start_fails() -> None:
         crash(stage, "pve02", 100)
@@ -243,7 +250,7 @@ def test_a_rollback_fails_if_the_guest_does_not_start(started_by: str, tmp_path:
         conf.snapshots["three"]["vmstate"] = "local:100/vm-100-state-three.raw"
         world.write(100, conf)
     add_task(world["pve01"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
-    stage = snapshot_stage.staged(tmp_path, world, cannot_start={100})
+    stage = snapshot_stage.make_snapshot_stage(tmp_path, world, cannot_start={100})
 
     reason = failure(stage, run(stage.process("one"), RollbackGuest("100", "three", int(NOW), started_by == "option")))
 

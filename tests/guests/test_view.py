@@ -11,8 +11,8 @@ from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list
 from tests.support.guest_world import GuestWorld
-from tests.support.operations import count_operations
-from tests.support.presented import fitting, present
+from tests.support.operation_count import count_operations
+from tests.support.report_output import lines_that_must_fit, present
 
 NOW = 1_795_231_264
 
@@ -128,7 +128,7 @@ def test_guest_and_snapshot_lists_have_no_line_wider_than_the_terminal(
         103, "pve03", "tags: " + ";".join(f"tag{n}" for n in range(40)) + snapshot_section("x" * 40, 1), name="n" * 63
     )
     world.ct(104, "pve03", snapshot_section("s", 1, description="長い説明" * 30), name="c")
-    lines = fitting(render(build(world.guest_facts(), parse("@all")), monkeypatch, width))  # type: ignore[operator]
+    lines = lines_that_must_fit(render(build(world.guest_facts(), parse("@all")), monkeypatch, width))  # type: ignore[operator]
 
     # Commands are not wrapped, so they can be pasted.
     wrapped = [line for line in lines if not line.lstrip().startswith("fab ")]

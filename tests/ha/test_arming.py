@@ -20,10 +20,10 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa, DisarmHa
-from tests.support import takeover
-from tests.support.gates import name_of
+from tests.support import interrupted_runs
+from tests.support.gates import check_name
 from tests.support.ha_world import HaWorld
-from tests.support.scenarios.disarmed_ha import ARM, RUN, asked, disarmed, staged
+from tests.support.scenarios.disarmed_ha import ARM, RUN, native_commands, stage_with_armed_ha, stage_with_disarmed_ha
 from tests.support.stage import Stage
 
 
@@ -78,7 +78,7 @@ def test_arming_ha_is_safe_only_with_quorum_and_every_node_healthy_or_confirmed_
 def test_ha_arm_and_the_end_of_a_temporary_disarm_use_the_same_gate() -> None:
     standalone_step, final_step = disarm_steps.arm_step("pve01"), disarm_steps.with_ha_disarmed((), through="pve01")[-1]
     for step in (standalone_step, final_step):
-        assert [name_of(check) for check in step.gate] == ["is_safe_to_arm", "is_pmxcfs_writable"]
+        assert [check_name(check) for check in step.gate] == ["is_safe_to_arm", "is_pmxcfs_writable"]
         assert EVIDENCE in step.gate_reads
 
 
@@ -88,7 +88,7 @@ def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
 
 
 def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that_node(tmp_path: Path) -> None:
-    stage = disarmed(tmp_path / "stage")
+    stage = stage_with_disarmed_ha(tmp_path / "stage")
     assert isinstance(stage.world, HaWorld)
     stage.world.add("vm:101", "pve03", state="freeze")
     stage.world.die("pve03")
@@ -100,7 +100,7 @@ def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that
     report = runs.start(plan, stage.process("two").run_context(), RUN)
 
     assert plan.report.confirmation == "pve03 is off"
-    assert (report.state, asked(stage)[-1]) == (RunState.DONE, ARM)
+    assert (report.state, native_commands(stage)[-1]) == (RunState.DONE, ARM)
     assert "vm:101" in report.next[0]
 
 
@@ -109,7 +109,7 @@ def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that
 def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
     tmp_path: Path, action: Callable[..., object]
 ) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_armed_ha(tmp_path / "stage")
     procedure = RestartCorosync(("pve03",), disarm_ha=True)
     process = stage.process("one")
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
@@ -124,11 +124,11 @@ def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
     stage.effects = isolate_after_restart
     assert runs.start(plan, process.run_context(), RUN).state is RunState.STUCK
 
-    report = takeover.take_up(stage.process("two"), RestartCorosync, action)  # type: ignore[arg-type]
+    report = interrupted_runs.resume_open_run(stage.process("two"), RestartCorosync, action)  # type: ignore[arg-type]
 
     assert report is not None
     assert report.state not in (RunState.DONE, RunState.UNDONE, RunState.CLEANED)
-    assert ARM not in asked(stage)
+    assert ARM not in native_commands(stage)
 
 
 def test_ha_arm_reads_node_down_evidence_but_ha_disarm_does_not() -> None:

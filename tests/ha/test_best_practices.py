@@ -23,9 +23,9 @@ from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.status_command import ha_status, ha_status_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.ha_world import HaWorld
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 from tests.support.replication_world import ReplicationWorld
 
 SECTIONS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM)
@@ -72,7 +72,7 @@ def findings_of(world: Cluster) -> Sequence[Finding]:
 
 def finding_messages(world: Cluster) -> list[str]:
     findings = findings_of(world)
-    assert [objection(finding) for finding in findings] == [""] * len(findings)
+    assert [fix_problem(finding) for finding in findings] == [""] * len(findings)
     return [finding.message for finding in findings]
 
 
@@ -99,7 +99,7 @@ def test_many_ha_guests_that_are_bound_to_their_nodes_produce_a_single_finding()
     assert finding.message == ("6 HA resources cannot start on another node: vm:200, vm:201, vm:202, vm:203 and 2 more")
     assert finding.evidence[0] == "vm:200 vm200: disk scsi0 is on local storage local-lvm, which is not ZFS"
     assert finding.fix.endswith("on pve01: qm disk move 200 scsi0 nas --delete 1")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_the_finding_for_a_node_bound_ha_guest_names_the_cause_and_the_fix(text:
 
     assert finding.evidence == (f"vm:200 vm200: {why}",)
     assert finding.fix.endswith(fix)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_a_node_bound_ha_guest_pinned_by_a_strict_rule_produces_no_finding() -> None:

@@ -8,15 +8,15 @@ import pytest
 
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.ha.checks import ha_report
-from tests.support.ha_reading import codes, usual
+from tests.support.ha_reports import codes_and_subjects, make_ha_world
 from tests.support.ha_world import HaWorld
-from tests.support.scenarios.findings_every_finding import OF_CHANGES
+from tests.support.scenarios.change_finding_codes import CODES_RAISED_BY_CHANGES
 
 Fault = Callable[[HaWorld], None]
 
 
 def lrm_status_age(name: str, seconds: float) -> Fault:
-    return lambda world: world.ha.agent_ages.update({name: seconds})
+    return lambda world: world.ha.lrm_ages.update({name: seconds})
 
 
 def lrm_status(name: str, **values: str) -> Fault:
@@ -144,12 +144,12 @@ CASES: list[tuple[str, Fault, list[tuple[str, str]]]] = [
 def test_ha_status_reports_exactly_the_expected_findings_for_each_fault(
     inject_fault: Fault, expected: list[tuple[str, str]]
 ) -> None:
-    world = usual()
+    world = make_ha_world()
     inject_fault(world)
 
     report = ha_report(world.ha_facts())
 
-    assert codes(report) == expected
+    assert codes_and_subjects(report) == expected
     letters = {code.split("-")[1] for code, _ in expected}
     assert report.exit_code == (5 if "E" in letters else 4 if "W" in letters else 0)
 
@@ -158,6 +158,6 @@ def test_every_ha_finding_code_in_the_catalogue_is_covered_by_a_test() -> None:
     produced = {code for case in CASES for code, _ in case[2]}
     produced |= {"HAV-E-0005", "HAV-E-0006", "HAV-W-0012", "HAV-W-0020"}
     # These findings come from HA changes, from what-if forecasts and from the best-practice checks.
-    others = OF_CHANGES | {"HAV-W-0038", "HAV-W-0039", "HAV-E-0040", "HAV-W-0041"}
+    others = CODES_RAISED_BY_CHANGES | {"HAV-W-0038", "HAV-W-0039", "HAV-E-0040", "HAV-W-0041"}
 
     assert {entry.code for entry in CATALOGUE if entry.code.startswith("HAV")} <= produced | others

@@ -16,18 +16,24 @@ from pvefleet.engine.procedure import Step
 from pvefleet.facts.ha import HA
 from pvefleet.ha import systemd_services
 from pvefleet.ha.disarm import ArmHa, DisarmHa
-from tests.support import branches, takeover
-from tests.support.gates import name_of
+from tests.support import interrupted_runs, kill_sweep
+from tests.support.gates import check_name
 from tests.support.stage import Process, Stage
-from tests.support.stopped_ha_stage import AGENT, MANAGER, StoppableHa, orders, staged
+from tests.support.stopped_ha_stage import (
+    CRM_UNIT,
+    LRM_UNIT,
+    StoppableHaWorld,
+    apply_ha_service_command,
+    make_stopped_ha_stage,
+)
 
 RUN = "20261121-032104-0001"
 NODES = ("pve02", "pve03", "pve01")
 """The nodes in the order in which their services are stopped. The CRM master comes last."""
 
 
-def world(stage: Stage) -> StoppableHa:
-    assert isinstance(stage.world, StoppableHa)
+def world(stage: Stage) -> StoppableHaWorld:
+    assert isinstance(stage.world, StoppableHaWorld)
     return stage.world
 
 
@@ -43,7 +49,7 @@ def run(stage: Stage, procedure: Any, process: Process | None = None, number: in
 
 
 def disarmed_stage(directory: Path) -> Stage:
-    stage = staged(directory)
+    stage = make_stopped_ha_stage(directory)
     assert run(stage, DisarmHa()).state is RunState.DONE
     return stage
 
@@ -63,9 +69,9 @@ def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path
 
     assert is_disarmed(stage)
     assert stage.commands_run == [
-        *((node, f"systemctl stop --no-block {AGENT}") for node in NODES),
-        *((node, f"systemctl disable --now {AGENT}") for node in NODES),
-        *((node, f"systemctl disable --now {MANAGER}") for node in NODES),
+        *((node, f"systemctl stop --no-block {LRM_UNIT}") for node in NODES),
+        *((node, f"systemctl disable --now {LRM_UNIT}") for node in NODES),
+        *((node, f"systemctl disable --now {CRM_UNIT}") for node in NODES),
     ]
     assert planned(stage.process("two"), DisarmHa()).report.steps == ()
 
@@ -79,21 +85,21 @@ def test_arm_before_9_2_starts_the_ha_services_in_reverse_order(tmp_path: Path) 
     assert is_armed(stage)
     reversed_nodes = NODES[::-1]
     assert stage.commands_run == [
-        (node, f"systemctl enable --now {unit}") for unit in (MANAGER, AGENT) for node in reversed_nodes
+        (node, f"systemctl enable --now {unit}") for unit in (CRM_UNIT, LRM_UNIT) for node in reversed_nodes
     ]
     assert planned(stage.process("three"), ArmHa()).report.steps == ()
 
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
 def test_the_disarm_plan_before_9_2_states_that_the_lrm_and_crm_are_stopped(tmp_path: Path, mode: str) -> None:
-    report = planned(staged(tmp_path / "stage").process("one"), DisarmHa(mode)).report
+    report = planned(make_stopped_ha_stage(tmp_path / "stage").process("one"), DisarmHa(mode)).report
     assert (
         report.summary == "disarm HA by stopping the LRM and CRM on 3 nodes; guests keep running without HA protection"
     )
 
 
 def test_disarm_uses_the_crm_command_only_if_no_node_is_older_than_9_2(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", version="9.2.11")
+    stage = make_stopped_ha_stage(tmp_path / "stage", version="9.2.11")
     (step,) = planned(stage.process("one"), DisarmHa()).report.steps
     assert step.commands == ("pve01: ha-manager crm-command disarm-ha freeze",)
 
@@ -117,7 +123,7 @@ def test_ha_services_stay_stopped_on_a_node_that_reboots_while_ha_is_disarmed(tm
     assert is_disarmed(stage)
 
 
-FAULTS: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
+FAULTS: dict[str, tuple[Callable[[StoppableHaWorld], object], str]] = {
     "dead": (lambda model: model.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
     "cut off": (
         lambda model: setattr(model["pve03"], "partition", 2),
@@ -140,7 +146,7 @@ FAULTS: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
         "HA resource vm:100 has not left pve02, which is in maintenance mode",
     ),
     "silent": (
-        lambda model: model.ha.agent_ages.update(pve03=50),
+        lambda model: model.ha.lrm_ages.update(pve03=50),
         "the HA LRM on pve03 has not updated its status for 50 s",
     ),
 }
@@ -148,7 +154,7 @@ FAULTS: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_disarm_before_9_2_is_refused_when_stopping_the_services_could_fence_a_node(tmp_path: Path, fault: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_stopped_ha_stage(tmp_path / "stage")
     inject_fault, why = FAULTS[fault]
     inject_fault(world(stage))
     assert planned(stage.process("one"), DisarmHa()).report.refusals == (f"ha/disarm: {why}",)
@@ -162,22 +168,22 @@ def test_each_disarm_gate_check_is_the_only_one_that_detects_its_fault(tmp_path:
         "no_resource_must_move": "maintenance",
     }
     for gate, fault in fault_by_check.items():
-        stage = staged(tmp_path / gate)
+        stage = make_stopped_ha_stage(tmp_path / gate)
         FAULTS[fault][0](world(stage))
         plan = planned(stage.process("one"), DisarmHa())
         (step,) = (step for lane in plan.lanes for step in lane.steps)
-        failed_checks = [name_of(check) for check in step.gate if not check(plan.facts).met]
+        failed_checks = [check_name(check) for check in step.gate if not check(plan.facts).met]
         assert failed_checks == [gate]
 
 
 def test_an_lrm_that_does_not_stop_keeps_the_crm_running_and_undo_arms_ha_again(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_stopped_ha_stage(tmp_path / "stage")
     world(stage).stuck.add("pve02")
 
     # The script that stops a CRM is tested separately. This stub refuses in the same way.
     def refuse_to_stop_crm(stage: Stage, name: str, argv: list[str]) -> None:
-        if argv[-1] != MANAGER or argv[1] != "disable":
-            orders(stage, name, argv)
+        if argv[-1] != CRM_UNIT or argv[1] != "disable":
+            apply_ha_service_command(stage, name, argv)
 
     stage.effects = refuse_to_stop_crm
     report = run(stage, DisarmHa())
@@ -189,7 +195,7 @@ def test_an_lrm_that_does_not_stop_keeps_the_crm_running_and_undo_arms_ha_again(
 
     world(stage).stuck.clear()
     world(stage).end("pve02")
-    undone = takeover.take_up(stage.process("two"), DisarmHa, runs.undo)
+    undone = interrupted_runs.resume_open_run(stage.process("two"), DisarmHa, runs.undo)
     assert undone is not None
     assert undone.state is RunState.UNDONE
     assert is_armed(stage)
@@ -227,7 +233,7 @@ def requested_states(stage: Stage) -> list[str]:
 
 def with_stopped_resource(directory: Path) -> Stage:
     """Return an in-memory cluster that also has the HA resource vm:101, with the requested state stopped."""
-    stage = staged(directory)
+    stage = make_stopped_ha_stage(directory)
     world(stage).add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
     return stage
 
@@ -252,7 +258,9 @@ def test_disarm_in_ignore_mode_before_9_2_can_be_resumed_or_undone_from_every_ki
     action = {"resumed": runs.resume, "undone": runs.undo}[outcome]
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = takeover.take_up(stage.process("two"), DisarmHa, action, sweep=f"ignoring before 9.2 {outcome}")
+        report = interrupted_runs.resume_open_run(
+            stage.process("two"), DisarmHa, action, sweep=f"ignoring before 9.2 {outcome}"
+        )
         assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), (
             kill_point,
             report,
@@ -262,7 +270,7 @@ def test_disarm_in_ignore_mode_before_9_2_can_be_resumed_or_undone_from_every_ki
             assert requested_states(stage) == states, kill_point
             assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
-    branches.sweep(
+    kill_sweep.sweep(
         tmp_path, with_stopped_resource, lambda process: run(process.stage, DisarmHa("ignore"), process), check
     )
 
@@ -273,7 +281,7 @@ def test_disarm_before_9_2_can_be_resumed_undone_or_cleaned_from_every_kill_poin
     action = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[outcome]
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = takeover.take_up(stage.process("two"), DisarmHa, action, sweep=f"before 9.2 {outcome}")
+        report = interrupted_runs.resume_open_run(stage.process("two"), DisarmHa, action, sweep=f"before 9.2 {outcome}")
         assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), (
             kill_point,
             report,
@@ -281,17 +289,17 @@ def test_disarm_before_9_2_can_be_resumed_undone_or_cleaned_from_every_kill_poin
         if report is not None:
             assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
-    branches.sweep(tmp_path, staged, lambda process: run(process.stage, DisarmHa(), process), check)
+    kill_sweep.sweep(tmp_path, make_stopped_ha_stage, lambda process: run(process.stage, DisarmHa(), process), check)
 
 
 @pytest.mark.sweep
 def test_arm_before_9_2_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
     def check(stage: Stage, kill_point: int) -> None:
-        report = takeover.take_up(stage.process("two"), ArmHa, sweep="before 9.2 resumed")
+        report = interrupted_runs.resume_open_run(stage.process("two"), ArmHa, sweep="before 9.2 resumed")
         assert report is None or report.state is RunState.DONE, (kill_point, report)
         assert report is None or is_armed(stage), kill_point
 
-    branches.sweep(tmp_path, disarmed_stage, lambda process: run(process.stage, ArmHa(), process, 2), check)
+    kill_sweep.sweep(tmp_path, disarmed_stage, lambda process: run(process.stage, ArmHa(), process, 2), check)
 
 
 def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disarmed(tmp_path: Path) -> None:
@@ -313,18 +321,18 @@ def test_arm_before_9_2_is_refused_while_a_node_is_isolated(tmp_path: Path) -> N
 
 
 def test_failed_ha_services_do_not_count_as_disarmed_but_a_cleanly_stopped_lrm_does(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_stopped_ha_stage(tmp_path / "stage")
     for name in stage.world.nodes:
-        world(stage).states[name, AGENT] = world(stage).states[name, MANAGER] = "failed"
+        world(stage).states[name, LRM_UNIT] = world(stage).states[name, CRM_UNIT] = "failed"
     assert not systemd_services.are_ha_services_stopped(stage.world.facts(HA)).met
     assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
-    world(stage).states["pve02", AGENT], world(stage).ha.lrm_statuses["pve02"]["mode"] = "inactive", "restart"
+    world(stage).states["pve02", LRM_UNIT], world(stage).ha.lrm_statuses["pve02"]["mode"] = "inactive", "restart"
     assert len(planned(stage.process("one"), ArmHa()).report.steps) == 1
 
 
 def test_ha_services_in_an_unknown_state_count_as_neither_stopped_nor_safe_to_stop() -> None:
-    model = StoppableHa()
+    model = StoppableHaWorld()
     model["pve02"].overrides["ha-units"] = (124, "", "")
     facts = model.facts(HA)
     why = "the state of the HA services on pve02 is unknown"
@@ -336,7 +344,7 @@ def test_ha_services_in_an_unknown_state_count_as_neither_stopped_nor_safe_to_st
 
 def test_disarming_by_crm_command_and_by_stopping_services_use_the_same_step_ids(tmp_path: Path) -> None:
     """A run that an earlier pvefleet version started on a cluster with the disarm-ha command must remain resumable."""
-    plan = planned(staged(tmp_path / "stage").process("one"), DisarmHa())
+    plan = planned(make_stopped_ha_stage(tmp_path / "stage").process("one"), DisarmHa())
     (lane,) = DisarmHa().lanes(replace(plan.premise, service_nodes=()))
     steps: list[Step] = [*lane.steps, *plan.lanes[0].steps]
     assert {(step.id, step.undo.id if step.undo else "") for step in steps} == {("ha/disarm", "ha/arm")}

@@ -11,10 +11,17 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
-from tests.support import branches, takeover
+from tests.support import interrupted_runs, kill_sweep
 from tests.support.ha_world import HaWorld
-from tests.support.scenarios.disarmed_ha import ARM, DISARM, RUN, asked, disarmed, staged
-from tests.support.stage import Process, Stage, restarts
+from tests.support.scenarios.disarmed_ha import (
+    ARM,
+    DISARM,
+    RUN,
+    native_commands,
+    stage_with_armed_ha,
+    stage_with_disarmed_ha,
+)
+from tests.support.stage import Process, Stage, apply_corosync_restart
 
 RESTART = "systemctl restart corosync"
 
@@ -36,37 +43,37 @@ def is_armed(stage: Stage) -> bool:
 
 
 def test_a_corosync_restart_without_disarm_ha_is_refused_while_watchdogs_are_armed(tmp_path: Path) -> None:
-    plan = planned(staged(tmp_path / "stage").process("one"), disarm_ha=False)
+    plan = planned(stage_with_armed_ha(tmp_path / "stage").process("one"), disarm_ha=False)
     assert plan.report.refusals == ("RST-W-0001:pve02", "RST-W-0001:pve01"), "the CRM master comes last"
 
 
 def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_armed_ha(tmp_path / "stage")
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert asked(stage) == [DISARM, RESTART, RESTART, RESTART, ARM]
+    assert native_commands(stage) == [DISARM, RESTART, RESTART, RESTART, ARM]
     assert is_armed(stage)
 
 
 def test_a_corosync_restart_does_not_disarm_ha_when_no_watchdog_is_armed(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", HaWorld(3), restarts)
+    stage = Stage(tmp_path / "stage", HaWorld(3), apply_corosync_restart)
     start(stage.process("one"))
-    assert asked(stage) == [RESTART] * 3
+    assert native_commands(stage) == [RESTART] * 3
 
 
 def test_a_corosync_restart_leaves_ha_disarmed_if_it_was_disarmed_before(tmp_path: Path) -> None:
-    stage = disarmed(tmp_path / "stage")
+    stage = stage_with_disarmed_ha(tmp_path / "stage")
 
     start(stage.process("one"))
 
-    assert asked(stage) == [RESTART] * 3
+    assert native_commands(stage) == [RESTART] * 3
     assert not is_armed(stage)
 
 
 def test_a_corosync_restart_with_disarm_ha_is_refused_if_a_node_is_older_than_9_2(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_armed_ha(tmp_path / "stage")
     stage.world["pve03"].version = "9.1.4"
     assert planned(stage.process("one")).report.refusals == ("RST-E-0003:pve03",)
 
@@ -76,18 +83,18 @@ def plan_procedure(stage: Stage, procedure: Any) -> planning.Planned:
 
 
 def test_ha_stays_disarmed_after_ha_disarm_until_ha_arm_is_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_armed_ha(tmp_path / "stage")
 
     report = runs.start(plan_procedure(stage, DisarmHa()), stage.process("two").run_context(), RUN)
-    assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM], False)
+    assert (report.state, native_commands(stage), is_armed(stage)) == (RunState.DONE, [DISARM], False)
     assert plan_procedure(stage, DisarmHa()).report.steps == ()
 
     report = runs.start(plan_procedure(stage, ArmHa()), stage.process("three").run_context(), f"{RUN[:-1]}2")
-    assert (report.state, asked(stage), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
+    assert (report.state, native_commands(stage), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
 
 
 def test_ha_arm_is_refused_while_an_unreachable_node_is_not_confirmed_down(tmp_path: Path) -> None:
-    stage = disarmed(tmp_path / "stage")
+    stage = stage_with_disarmed_ha(tmp_path / "stage")
     stage.world.kill("pve03")
 
     assert plan_procedure(stage, ArmHa()).report.refusals == (
@@ -101,9 +108,11 @@ def test_ha_is_armed_after_a_killed_corosync_restart_is_resumed_undone_or_cleane
     action = {"resumed": runs.resume, "undone": runs.undo, "cleaned": runs.clean}[outcome]
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = takeover.take_up(stage.process("two"), RestartCorosync, action, sweep=f"with HA disarmed {outcome}")
+        report = interrupted_runs.resume_open_run(
+            stage.process("two"), RestartCorosync, action, sweep=f"with HA disarmed {outcome}"
+        )
         assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), kill_point
         assert is_armed(stage), kill_point
-        assert asked(stage).count(DISARM) <= 1, kill_point
+        assert native_commands(stage).count(DISARM) <= 1, kill_point
 
-    branches.sweep(tmp_path, staged, start, check)
+    kill_sweep.sweep(tmp_path, stage_with_armed_ha, start, check)

@@ -9,8 +9,8 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine import runs
 from pvefleet.ha.manage_resources import SetGuests
 from pvefleet.ha.recover import RecoverGuest
-from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
-from tests.support.scenarios.ha_manage_guests import planned, run
+from tests.support.scenarios.ha_failed_start import guest_fails_to_start
+from tests.support.scenarios.ha_manage_guests import plan_ha_change, run
 from tests.support.task_logs import add_task
 
 
@@ -20,7 +20,7 @@ def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
 
     process = stage.process("second")
     recovered = runs.start(
-        planned(process, RecoverGuest("100", "restart")), process.run_context(), "20261121-032104-0002"
+        plan_ha_change(process, RecoverGuest("100", "restart")), process.run_context(), "20261121-032104-0002"
     )
 
     assert recovered.state is RunState.DONE, recovered.steps
@@ -46,7 +46,7 @@ def test_repeated_ha_set_is_refused_while_the_guest_is_in_state_error(tmp_path: 
     stage = guest_fails_to_start(tmp_path)
     run(stage, SetGuests("100", state="started"))
 
-    plan = planned(stage.process("second"), SetGuests("100", state="started")).report
+    plan = plan_ha_change(stage.process("second"), SetGuests("100", state="started")).report
 
     assert plan.exit_code is ExitCode.REFUSED
     assert "fab ha.recover 100" in plan.blocking_findings[0].fix

@@ -17,15 +17,15 @@ from lab.pve.ha.timing import Timing
 from pvefleet.ha.forecast import OutcomeKind, simulate_crm
 from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
 from pvefleet.ha.rule_compliance import resolve_rules
-from tests.support.ha_clusters import Case, foretold, made_up, view_of
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
+from tests.support.random_ha_clusters import Case, ha_model_of, predict_outcomes, random_ha_cluster
 
 GENUINE = json.loads((Path(__file__).parent / "genuine_placements.json").read_text())
 """Generated clusters, each with the final placement chosen by ``PVE::HA::Manager`` of pve-ha-manager 5.2.0."""
 
 
 def predicted_nodes(case: Case) -> dict[str, str]:
-    return {sid: outcome.target or outcome.source for sid, outcome in foretold(case).items()}
+    return {sid: outcome.target or outcome.source for sid, outcome in predict_outcomes(case).items()}
 
 
 def test_the_ha_forecast_matches_the_placements_of_the_real_proxmox_crm() -> None:
@@ -83,8 +83,8 @@ def lab_crm_nodes(case: Case) -> dict[str, str]:
 def test_the_ha_forecast_matches_the_placements_of_the_emulated_crm_on_random_clusters() -> None:
     """Cases with conflicting rules are skipped, because the lab's commands refuse such rules."""
     rng = Random(9)
-    generated = (made_up(rng) for _ in range(450))
-    cases = [case for case in generated if not resolve_rules(view_of(case))[1]]
+    generated = (random_ha_cluster(rng) for _ in range(450))
+    cases = [case for case in generated if not resolve_rules(ha_model_of(case))[1]]
 
     assert len(cases) > 200
     assert [case for case in cases if predicted_nodes(case) != lab_crm_nodes(case)] == []
@@ -120,7 +120,7 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
     ],
 )
 def test_the_ha_forecast_gives_the_reason_when_no_node_can_take_a_guest(scenario: Case, why: str) -> None:
-    outcome = foretold(scenario)["vm:100"]
+    outcome = predict_outcomes(scenario)["vm:100"]
 
     assert (outcome.kind, outcome.reason) == (OutcomeKind.STUCK, why)
     assert outcome.target == ("n1" if scenario["drained"] else "")
@@ -130,8 +130,8 @@ def test_the_ha_forecast_leaves_a_stopped_guest_on_a_drained_node_but_recovers_i
     scenario = case({"vm:100": "n1"}, drained="n1")
     scenario["resources"]["vm:100"]["state"] = "stopped"
 
-    assert foretold(scenario)["vm:100"].kind is OutcomeKind.LEFT
-    assert foretold(scenario | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
+    assert predict_outcomes(scenario)["vm:100"].kind is OutcomeKind.LEFT
+    assert predict_outcomes(scenario | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
 
 
 @pytest.mark.slow
@@ -146,7 +146,7 @@ def test_the_cost_of_the_crm_simulation_grows_linearly_with_the_number_of_guests
             f"resource-affinity: r{index}\n\taffinity {'negative' if index % 2 else 'positive'}\n\tresources {pair}\n\n"
             for index, pair in enumerate(rules)
         )
-        view = view_of(scenario | {"nodes": nodes})
+        view = ha_model_of(scenario | {"nodes": nodes})
         sizes = {sid: Capacity(2, 2**32) for sid in scenario["resources"]}
         load = NodeLoads(nodes[1:], {node: Capacity(64, 2**40) for node in nodes} if static else None, sizes)
 

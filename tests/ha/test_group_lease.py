@@ -6,16 +6,18 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, runs
-from tests.support.scenarios.ha_manage_groups import change, old_cluster
-from tests.support.scenarios.ha_manage_rules import RUN, planned
+from tests.support.scenarios.ha_manage_groups import make_group_change, pve8_stage_with_group
+from tests.support.scenarios.ha_manage_rules import RUN, plan_rule_change
 
 
 def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> None:
-    stage = old_cluster(tmp_path)
+    stage = pve8_stage_with_group(tmp_path)
     (stage.root / "shims" / "ha-manager").write_text("#!/bin/sh\necho 'update group failed' >&2; exit 255\n")
     process = stage.process("change")
 
-    report = runs.start(planned(process, change("old", prefer="pve01,pve02")), process.run_context(), RUN)
+    report = runs.start(
+        plan_rule_change(process, make_group_change("old", prefer="pve01,pve02")), process.run_context(), RUN
+    )
 
     assert report.state is not RunState.DONE
     assert not journal_copies.read_runs(stage.process("look").run_context()).leases

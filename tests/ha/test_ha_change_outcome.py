@@ -10,7 +10,7 @@ import pytest
 from pvefleet.core.errors import ExitCode
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, SetGuests
 from tests.support.ha_stage import HaCluster
-from tests.support.scenarios.ha_manage_guests import CONF, planned, run, staged
+from tests.support.scenarios.ha_manage_guests import CONF, make_ha_guests_stage, plan_ha_change, run
 
 
 @pytest.mark.parametrize(
@@ -19,31 +19,31 @@ from tests.support.scenarios.ha_manage_guests import CONF, planned, run, staged
     ids=str,
 )
 def test_the_plan_of_an_ha_stop_announces_that_ha_stops_a_vm_by_force(tmp_path: Path, procedure: Any) -> None:
-    finding = planned(staged(tmp_path).process("one"), procedure).report.findings[0]
+    finding = plan_ha_change(make_ha_guests_stage(tmp_path).process("one"), procedure).report.findings[0]
 
     assert "HA stops a VM by force after 60 s" in finding.message
     assert "qm shutdown" in finding.fix
 
 
 def test_the_plan_of_an_ha_stop_announces_no_forced_stop_for_a_container(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.ct(110, "pve01", "hostname: dns\n", status="running")
     stage.world.add("ct:110", "pve01")
 
-    (finding,) = planned(stage.process("one"), SetGuests("110", state="stopped")).report.findings
+    (finding,) = plan_ha_change(stage.process("one"), SetGuests("110", state="stopped")).report.findings
 
     assert "force" not in finding.message
     assert "after 60 s keeps running" in finding.message
 
 
 def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.vm(110, "pve01", f"{CONF}startup: down=600\n", status="running")
     stage.world.add("vm:110", "pve01")
 
-    (finding,) = planned(stage.process("one"), SetGuests("110", state="stopped")).report.findings
+    (finding,) = plan_ha_change(stage.process("one"), SetGuests("110", state="stopped")).report.findings
 
     assert "HA ignores the shutdown timeout (down=600) of vm:110" in finding.message
 
@@ -54,7 +54,7 @@ def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) ->
 def test_an_ha_settings_change_fails_when_the_guest_does_not_end_in_the_planned_state(
     tmp_path: Path, procedure: Any, status: str
 ) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     usual_effects = stage.effects
 
     def leave_guest_in_wrong_state(*arguments: Any) -> None:

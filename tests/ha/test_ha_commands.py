@@ -18,16 +18,16 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.procedure import Failover
 from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.snapshots.rollback import RollbackGuest
-from tests.support import branches
-from tests.support.cut_short import cut_short
+from tests.support import kill_sweep
 from tests.support.failover_stage import FailoverStage
-from tests.support.ha_world import HaWorld, in_error
+from tests.support.ha_world import HaWorld, put_in_error_state
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios import failover as failing
 from tests.support.scenarios import snapshots_rollback_guest as returning
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.script_kills import kill_script
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Process, Stage
-from tests.support.swept import SWEPT, moments
-from tests.support.takeover import take_up
+from tests.support.sweep_sampling import SWEPT, moments
 
 OPTIONS = {"max_restart": 3, "failback": 0, "comment": "the one db"}
 CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment the one db\n\n"
@@ -42,27 +42,27 @@ def add_resource_in_error(world: HaWorld, node: str, *, managed: bool) -> None:
 
 def failover_stage(directory: Path, *, managed: bool) -> FailoverStage:
     """Return an in-memory cluster in which guest 100 of the dead node is in HA error state."""
-    stage = failing.staged(directory)
+    stage = failing.make_failover_stage(directory)
     add_resource_in_error(stage.cluster, "pve02", managed=managed)
-    in_error(stage.root, "vm:100", rounds=2 if managed else None)
+    put_in_error_state(stage.root, "vm:100", rounds=2 if managed else None)
     return stage
 
 
 def rollback_stage(directory: Path, *, managed: bool) -> SnapshotStage:
     """Return an in-memory cluster in which the guest to roll back is in HA error state."""
-    world: SnapshotWorld = returning.world()
+    world: SnapshotWorld = returning.world_with_three_snapshots()
     add_resource_in_error(world, "pve01", managed=managed)
-    stage = staged(directory, world)
-    in_error(stage.root, "vm:100", rounds=2 if managed else None)
+    stage = make_snapshot_stage(directory, world)
+    put_in_error_state(stage.root, "vm:100", rounds=2 if managed else None)
     return stage
 
 
 def fail_over(process: Process) -> RunReport:
-    return failing.start(process, failing.FAILOVER, ACCEPT)
+    return failing.run_failover(process, failing.FAILOVER, ACCEPT)
 
 
 def roll_back(process: Process) -> RunReport:
-    return runs.start(returning.planned(process, returning.back()), process.run_context(), failing.RUN)
+    return runs.start(returning.plan_rollback(process, returning.make_rollback()), process.run_context(), failing.RUN)
 
 
 def ha_commands_run(stage: Stage) -> list[str]:
@@ -81,7 +81,7 @@ RELEASE_COMMANDS = {
 @pytest.mark.parametrize("managed", [True, False])
 def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: Path, managed: bool) -> None:
     stage = failover_stage(tmp_path / "stage", managed=managed)
-    plan = failing.planned(stage.process("zero"), failing.FAILOVER, ACCEPT).report
+    plan = failing.plan_failover(stage.process("zero"), failing.FAILOVER, ACCEPT).report
     (step,) = [step for step in plan.steps if step.id == "ha/ignore"]
     assert ("disabled first, which stops the guest" if managed else "temporarily removed from HA") in step.title
 
@@ -101,7 +101,7 @@ def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_pa
     stage.fails(100, 101)
     fail_over(stage.process("one"))
 
-    report = take_up(stage.process("two"), Failover, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), Failover, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE
@@ -111,20 +111,20 @@ def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_pa
 @pytest.mark.slow
 def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others(tmp_path: Path) -> None:
     """The resource enters error state after planning, and no CRM can clear the error. It is not removed from HA."""
-    stage = failing.staged(tmp_path / "stage")
+    stage = failing.make_failover_stage(tmp_path / "stage")
     stage.cluster.ha.resources = CONFIGURED
-    in_error(stage.root, "vm:100", rounds=None)
+    put_in_error_state(stage.root, "vm:100", rounds=None)
 
     report = fail_over(stage.process("one"))
 
     assert report.state is RunState.STUCK
     assert (
         "guest 100 was not moved from pve02: could not release vm:100 from HA: service 'vm:100' in error state"
-        in failing.said(report)
+        in failing.step_reasons(report)
     )
     assert (stage.running_on, stage.owners[100]) == ({101: "pve03"}, "pve02")
     assert not any("rollback" in line and "vm-100-" in line for _, line in stage.commands_run)
-    cleaned = take_up(stage.process("two"), Failover, runs.undo, sweep="undone")
+    cleaned = resume_open_run(stage.process("two"), Failover, runs.undo, sweep="undone")
     assert cleaned is not None
 
 
@@ -146,12 +146,14 @@ def test_a_rollback_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_
     tmp_path: Path, managed: bool
 ) -> None:
     def resume_and_check(stage: SnapshotStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), RollbackGuest)
+        report = resume_open_run(stage.process("two"), RollbackGuest)
         assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
         assert stage.run == ["qm rollback 100 three"] or report is None, kill_point
         assert stage.guests.ha.resources == CONFIGURED, kill_point
 
-    branches.sweep(tmp_path, lambda directory: rollback_stage(directory, managed=managed), roll_back, resume_and_check)
+    kill_sweep.sweep(
+        tmp_path, lambda directory: rollback_stage(directory, managed=managed), roll_back, resume_and_check
+    )
 
 
 @pytest.mark.sweep
@@ -160,10 +162,12 @@ def test_a_failover_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_
     tmp_path: Path, managed: bool
 ) -> None:
     def resume_and_check(stage: FailoverStage, kill_point: int) -> None:
-        failing.resumed(stage, kill_point)
+        failing.assert_resume_completes_failover(stage, kill_point)
         assert stage.double_starts == [], kill_point
 
-    branches.sweep(tmp_path, lambda directory: failover_stage(directory, managed=managed), fail_over, resume_and_check)
+    kill_sweep.sweep(
+        tmp_path, lambda directory: failover_stage(directory, managed=managed), fail_over, resume_and_check
+    )
 
 
 Staged = Callable[..., FailoverStage | SnapshotStage]
@@ -183,11 +187,11 @@ def test_a_run_can_be_resumed_after_the_script_that_releases_an_ha_resource_is_i
 ) -> None:
     make, begin = CHANGES[kind]
     baseline = make(tmp_path / "calm", managed=managed)
-    count = cut_short(baseline, "pve01")
+    count = kill_script(baseline, "pve01")
     samples: list[tuple[int, bool]] = []
     begin(
         baseline.process(
-            "one", at_moment=lambda _: samples.append((len(count.read_text()), bool(ha_commands_run(baseline))))
+            "one", on_kill_point=lambda _: samples.append((len(count.read_text()), bool(ha_commands_run(baseline))))
         )
     )
     # Find how many commands had run before and after the script that calls ha-manager.
@@ -198,9 +202,9 @@ def test_a_run_can_be_resumed_after_the_script_that_releases_an_ha_resource_is_i
     resumed = SWEPT.total()
     for offset in moments(last - first, 3, anchored=True):
         stage = make(tmp_path / f"cut-{offset}", managed=managed)
-        cut_short(stage, "pve01", at=first + offset + 1)
+        kill_script(stage, "pve01", at=first + offset + 1)
         if begin(stage.process("one")).state is not RunState.DONE:
-            report = take_up(stage.process("two"), kind, sweep="done after a script was cut short")
+            report = resume_open_run(stage.process("two"), kind, sweep="done after a script was cut short")
             assert report is not None
             assert report.state is RunState.DONE, (offset, report.steps)
         # The resumed run may disable the resource a second time.

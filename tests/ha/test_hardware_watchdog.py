@@ -8,7 +8,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.ha import HA
 from pvefleet.ha.best_practices import watchdog_findings
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.ha_world import HaWorld
 
 
@@ -18,7 +18,7 @@ def watchdog_messages(node: str, watchdog: str) -> list[str]:
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(HA)
     findings = list(watchdog_findings(build_ha_model(facts, membership(facts))))
-    assert all(objection(finding) == "" for finding in findings)
+    assert all(fix_problem(finding) == "" for finding in findings)
     return [finding.message for finding in findings]
 
 

@@ -12,7 +12,7 @@ from pvefleet.ha import rules_command
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, RemoveGuests, SetGuests
 from pvefleet.ha.recover import RecoverGuest
-from tests.support.ha_stage import HaCluster, staged
+from tests.support.ha_stage import HaCluster, make_ha_stage
 
 CONF = "memory: 512\n"
 FORCED_STOP = "HA stops a VM by force after 60 s"
@@ -58,7 +58,7 @@ def cluster() -> HaCluster:
 def test_the_impact_of_an_ha_plan_names_the_guests_that_are_started_stopped_or_moved(
     tmp_path: Path, procedure: Any, impact: tuple[str, ...]
 ) -> None:
-    facts = staged(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
+    facts = make_ha_stage(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
 
     plan = planning.plan(procedure, facts, ()).report
 

@@ -14,11 +14,11 @@ from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
-from tests.support import branches
-from tests.support.ha_stage import HaCluster, asked
-from tests.support.scenarios.ha_manage_guests import CONF, RUN, planned, run, staged
+from tests.support import kill_sweep
+from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.ha_manage_guests import CONF, RUN, make_ha_guests_stage, plan_ha_change, run
 from tests.support.stage import Process, Stage
-from tests.support.takeover import take_up
 
 
 def states(stage: Stage) -> dict[int, str]:
@@ -26,13 +26,13 @@ def states(stage: Stage) -> dict[int, str]:
 
 
 def test_ha_add_keeps_running_guests_running_and_stopped_guests_stopped(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     before = states(stage)
 
     report = run(stage, AddGuests("100,101", options=(("max_restart", "3"),)))
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == [
+    assert ha_manager_commands(stage) == [
         "ha-manager add vm:100 --state started --max_restart=3",
         "ha-manager add vm:101 --state stopped --max_restart=3",
     ]
@@ -40,13 +40,13 @@ def test_ha_add_keeps_running_guests_running_and_stopped_guests_stopped(tmp_path
 
 
 def test_ha_add_plans_no_step_for_a_guest_that_is_already_an_ha_resource(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
 
-    assert planned(stage.process("one"), AddGuests("102")).report.steps == ()
+    assert plan_ha_change(stage.process("one"), AddGuests("102")).report.steps == ()
 
 
 def test_ha_add_starts_a_stopped_guest_when_the_state_started_is_requested(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
 
     run(stage, AddGuests("101", state="started"))
 
@@ -54,22 +54,22 @@ def test_ha_add_starts_a_stopped_guest_when_the_state_started_is_requested(tmp_p
 
 
 def test_ha_disable_and_enable_keep_the_options_and_the_state_of_a_resource(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
 
     assert run(stage, DisableGuests("102")).state is RunState.DONE
     assert isinstance(stage.world, HaCluster)
     assert "vm:102" not in stage.world.ha.manager["service_status"]
     stage.commands_run.clear()
     process = stage.process("two")
-    report = runs.start(planned(process, EnableGuests("102")), process.run_context(), "20261121-032104-0002")
+    report = runs.start(plan_ha_change(process, EnableGuests("102")), process.run_context(), "20261121-032104-0002")
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == ["ha-manager set vm:102 --state started"]
+    assert ha_manager_commands(stage) == ["ha-manager set vm:102 --state started"]
     assert "\tfailback 0" in stage.world.ha.resources
 
 
 def test_the_ha_set_plan_warns_that_the_state_stopped_shuts_the_guest_down(tmp_path: Path) -> None:
-    plan = planned(staged(tmp_path).process("one"), SetGuests("102", state="stopped")).report
+    plan = plan_ha_change(make_ha_guests_stage(tmp_path).process("one"), SetGuests("102", state="stopped")).report
 
     assert [finding.message for finding in plan.findings] == [
         "HA will shut down vm:102 web; HA stops a VM by force after 60 s"
@@ -77,15 +77,15 @@ def test_the_ha_set_plan_warns_that_the_state_stopped_shuts_the_guest_down(tmp_p
 
 
 def test_ha_set_deletes_an_option_that_is_set_back_to_its_default(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
 
-    planned_step = planned(stage.process("one"), SetGuests("102", options=(("failback", "1"),))).report.steps[0]
+    planned_step = plan_ha_change(stage.process("one"), SetGuests("102", options=(("failback", "1"),))).report.steps[0]
 
     assert planned_step.commands == ("pve01: ha-manager set vm:102 --state started --delete failback",)
 
 
 def test_ha_remove_leaves_the_guest_running(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
 
     assert run(stage, RemoveGuests("102")).state is RunState.DONE
 
@@ -95,7 +95,7 @@ def test_ha_remove_leaves_the_guest_running(tmp_path: Path) -> None:
 
 def with_rules(directory: Path) -> Stage:
     """Return an in-memory cluster in which 102 and 103 share a negative affinity rule and a node affinity rule."""
-    stage = staged(directory)
+    stage = make_ha_guests_stage(directory)
     assert isinstance(stage.world, HaCluster)
     stage.world.vm(103, "pve01", CONF, status="running")
     stage.world.add("vm:103", "pve01")
@@ -107,7 +107,7 @@ def with_rules(directory: Path) -> Stage:
 def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_too_small(tmp_path: Path) -> None:
     stage = with_rules(tmp_path)
     process = stage.process("one")
-    plan = planned(process, RemoveGuests("102"))
+    plan = plan_ha_change(process, RemoveGuests("102"))
 
     assert runs.start(plan, process.run_context(), RUN).state is RunState.DONE
 
@@ -115,7 +115,7 @@ def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_
         "vm:102 will be removed from HA rule apart; the rule will be deleted because too few resources remain",
         "vm:102 will be removed from HA rule pin",
     ]
-    assert asked(stage) == [
+    assert ha_manager_commands(stage) == [
         "ha-manager rules remove apart",
         "ha-manager rules set node-affinity pin --resources=vm:103",
         "ha-manager remove vm:102 --purge 0",
@@ -128,7 +128,7 @@ def test_ha_remove_leaves_a_conflicting_rule_unchanged_because_proxmox_rejects_t
     assert isinstance(stage.world, HaCluster)
     stage.world.node_affinity("second", "vm:103", "pve02")
 
-    plan = planned(stage.process("one"), RemoveGuests("102")).report
+    plan = plan_ha_change(stage.process("one"), RemoveGuests("102")).report
 
     assert plan.findings[1].message == "HA rule pin has a conflict and cannot be changed, so it will still list vm:102"
     assert [finding.id for finding in plan.steps] == ["rule/apart", "ha.remove"]
@@ -143,23 +143,23 @@ def test_undoing_a_killed_ha_remove_restores_the_resource_and_its_rules(tmp_path
     before = ha_config(with_rules(tmp_path / "calm"))
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, RemoveGuests("102")), process.run_context(), RUN)
+        runs.start(plan_ha_change(process, RemoveGuests("102")), process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), RemoveGuests, runs.undo)
+        report = resume_open_run(stage.process("two"), RemoveGuests, runs.undo)
         if report is not None:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
             assert ha_config(stage) == before, kill_point
 
-    branches.sweep(tmp_path, with_rules, begin, check)
+    kill_sweep.sweep(tmp_path, with_rules, begin, check)
 
 
 def test_ha_add_is_refused_while_ha_is_disarmed(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
-    plan = planned(stage.process("one"), AddGuests("100")).report
+    plan = plan_ha_change(stage.process("one"), AddGuests("100")).report
 
     assert plan.refusals == ("ha.add: HA is disarmed",)
 
@@ -167,38 +167,38 @@ def test_ha_add_is_refused_while_ha_is_disarmed(tmp_path: Path) -> None:
 @pytest.mark.parametrize("procedure", [SetGuests("100", state="stopped"), DisableGuests("100"), EnableGuests("100")])
 def test_ha_set_disable_and_enable_reject_a_guest_that_is_not_an_ha_resource(tmp_path: Path, procedure: Any) -> None:
     with pytest.raises(UsageError, match="100 is not an HA resource"):
-        planned(staged(tmp_path).process("one"), procedure)
+        plan_ha_change(make_ha_guests_stage(tmp_path).process("one"), procedure)
 
 
 def test_ha_add_refuses_a_template(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.vm(110, "pve01", f"{CONF}template: 1\n", status="stopped")
 
     with pytest.raises(Refused, match="110 is a template"):
-        planned(stage.process("one"), AddGuests("110"))
+        plan_ha_change(stage.process("one"), AddGuests("110"))
 
 
 def test_ha_add_refuses_the_failback_option_on_version_8(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_guests_stage(tmp_path)
     for node in stage.world.nodes.values():
         node.version = "8.4.14"
 
     with pytest.raises(Refused, match="Proxmox VE 8 supports failback only for HA groups"):
-        planned(stage.process("one"), AddGuests("100", options=(("failback", "0"),)))
+        plan_ha_change(stage.process("one"), AddGuests("100", options=(("failback", "0"),)))
 
 
 @pytest.mark.sweep
 def test_ha_add_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
-        runs.start(planned(process, AddGuests("100,101")), process.run_context(), RUN)
+        runs.start(plan_ha_change(process, AddGuests("100,101")), process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), AddGuests)
+        report = resume_open_run(stage.process("two"), AddGuests)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert isinstance(stage.world, HaCluster)
             assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, staged, begin, check)
+    kill_sweep.sweep(tmp_path, make_ha_guests_stage, begin, check)

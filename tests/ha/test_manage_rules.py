@@ -13,12 +13,19 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_rules import RemoveRule, SetRule
-from tests.support import branches
-from tests.support.ha_stage import HaCluster, asked
-from tests.support.scenarios.engine_gates import Place, begun
-from tests.support.scenarios.ha_manage_rules import RUN, add, cluster, ha, planned, run
+from tests.support import kill_sweep
+from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.engine_gates import StepPosition, step_starts_without_gate
+from tests.support.scenarios.ha_manage_rules import (
+    RUN,
+    ha_world_of,
+    make_add_rule,
+    make_ha_rules_stage,
+    plan_rule_change,
+    run,
+)
 from tests.support.stage import Process, Stage
-from tests.support.takeover import take_up
 
 
 def change(rule: str, **options: Any) -> SetRule:
@@ -53,9 +60,9 @@ def rules(stage: Stage) -> str:
 def test_ha_add_rule_writes_the_rule_in_the_format_of_proxmox_ve(
     tmp_path: Path, options: dict[str, Any], written: str
 ) -> None:
-    stage = cluster(tmp_path)
+    stage = make_ha_rules_stage(tmp_path)
 
-    report = run(stage, add("web", **({"guests": "100"} | options)))
+    report = run(stage, make_add_rule("web", **({"guests": "100"} | options)))
 
     assert report.state is RunState.DONE, report.steps
     assert rules(stage) == written
@@ -64,15 +71,17 @@ def test_ha_add_rule_writes_the_rule_in_the_format_of_proxmox_ve(
 def test_avoid_is_written_as_the_list_of_all_other_nodes_on_releases_without_negative_node_affinity(
     tmp_path: Path,
 ) -> None:
-    stage = cluster(tmp_path, version="9.0.10")
+    stage = make_ha_rules_stage(tmp_path, version="9.0.10")
 
-    run(stage, add("web", guests="100", avoid="pve02", strict=True))
+    run(stage, make_add_rule("web", guests="100", avoid="pve02", strict=True))
 
     assert rules(stage) == "node-affinity: web\n\tnodes pve01,pve03\n\tresources vm:100\n\tstrict 1\n\n"
 
 
 def test_the_ha_add_rule_plan_shows_the_guests_that_ha_will_move(tmp_path: Path) -> None:
-    plan = planned(cluster(tmp_path).process("one"), add("db-apart", guests="100,101", apart=True)).report
+    plan = plan_rule_change(
+        make_ha_rules_stage(tmp_path).process("one"), make_add_rule("db-apart", guests="100,101", apart=True)
+    ).report
 
     # The CRM places 101 while 100 is migrating, and still counts 100 on its source node.
     moves = [(row.guest, row.source, row.target) for row in plan.guests]
@@ -84,10 +93,10 @@ def test_the_ha_add_rule_plan_shows_the_guests_that_ha_will_move(tmp_path: Path)
 
 
 def test_ha_add_rule_drops_node_priorities_that_conflict_with_a_resource_affinity_rule(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).resource_affinity("apart", "negative", "vm:100,vm:102")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).resource_affinity("apart", "negative", "vm:100,vm:102")
 
-    plan = planned(stage.process("one"), add("web", guests="100", prefer="pve03,pve01")).report
+    plan = plan_rule_change(stage.process("one"), make_add_rule("web", guests="100", prefer="pve03,pve01")).report
 
     assert plan.steps[0].commands == (
         "pve01: ha-manager rules add node-affinity web --resources=vm:100 --nodes=pve01,pve03",
@@ -97,10 +106,10 @@ def test_ha_add_rule_drops_node_priorities_that_conflict_with_a_resource_affinit
 
 
 def test_ha_add_rule_refuses_a_conflicting_rule_that_proxmox_would_store_but_ignore(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).node_affinity("pin", "vm:100", "pve01:2,pve02:1")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).node_affinity("pin", "vm:100", "pve01:2,pve02:1")
 
-    plan = planned(stage.process("one"), add("apart", guests="100,102", apart=True)).report
+    plan = plan_rule_change(stage.process("one"), make_add_rule("apart", guests="100,102", apart=True)).report
 
     assert plan.refusals == ("HAV-E-0036:apart",)
     assert not plan.findings[0].acceptable
@@ -108,35 +117,37 @@ def test_ha_add_rule_refuses_a_conflicting_rule_that_proxmox_would_store_but_ign
 
 
 def test_an_existing_conflict_in_an_unrelated_rule_does_not_block_ha_add_rule(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).resource_affinity("lonely", "positive", "vm:102")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).resource_affinity("lonely", "positive", "vm:102")
 
-    assert not planned(stage.process("one"), add("web", guests="100", prefer="pve03")).report.refusals
+    assert not plan_rule_change(
+        stage.process("one"), make_add_rule("web", guests="100", prefer="pve03")
+    ).report.refusals
 
 
 def test_ha_set_rule_adds_and_drops_guests_and_also_drops_former_ha_resources(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).node_affinity("web", "vm:100,vm:777", "pve01", more="\tcomment kept")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).node_affinity("web", "vm:100,vm:777", "pve01", more="\tcomment kept")
 
     report = run(stage, change("web", add_guests="101,102", drop_guests="100"))
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == ["ha-manager rules set node-affinity web --resources=vm:101,vm:102"]
+    assert ha_manager_commands(stage) == ["ha-manager rules set node-affinity web --resources=vm:101,vm:102"]
     assert "comment kept" in rules(stage)
 
 
 def test_ha_set_rule_changes_negative_node_affinity_to_positive(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).node_affinity("web", "vm:100", "pve02", more="\taffinity negative\n")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).node_affinity("web", "vm:100", "pve02", more="\taffinity negative\n")
 
     assert run(stage, change("web", prefer="pve02")).state is RunState.DONE
 
-    assert asked(stage) == ["ha-manager rules set node-affinity web --affinity=positive"]
+    assert ha_manager_commands(stage) == ["ha-manager rules set node-affinity web --affinity=positive"]
 
 
 def test_disabling_and_enabling_an_ha_rule_restores_its_original_configuration(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).node_affinity("web", "vm:100", "pve01")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).node_affinity("web", "vm:100", "pve01")
     before = rules(stage)
 
     run(stage, change("web", off=True))
@@ -144,25 +155,28 @@ def test_disabling_and_enabling_an_ha_rule_restores_its_original_configuration(t
     report = run(stage, change("web", on=True), "20261121-032104-0002")
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage)[-1] == "ha-manager rules set node-affinity web --delete disable"
+    assert ha_manager_commands(stage)[-1] == "ha-manager rules set node-affinity web --delete disable"
     assert rules(stage).split() == before.split()
 
 
 def test_no_step_is_planned_for_an_ha_rule_that_already_has_the_requested_settings(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).node_affinity("web", "vm:100", "pve01:1,pve03:2")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).node_affinity("web", "vm:100", "pve01:1,pve03:2")
 
-    assert planned(stage.process("one"), add("web", guests="100", prefer="pve03,pve01")).report.steps == ()
-    assert planned(stage.process("one"), change("web", add_guests="100", on=True)).report.steps == ()
+    assert (
+        plan_rule_change(stage.process("one"), make_add_rule("web", guests="100", prefer="pve03,pve01")).report.steps
+        == ()
+    )
+    assert plan_rule_change(stage.process("one"), change("web", add_guests="100", on=True)).report.steps == ()
 
 
 @pytest.mark.parametrize(
     ("procedure", "message"),
     [
-        (add("web", guests="103", prefer="pve01"), "not HA resources: 103"),
-        (add("web", guests="100", prefer="pve09"), "the cluster has no node pve09"),
-        (add("web", guests="100", avoid="pve01,pve02,pve03"), "--avoid excludes every node"),
-        (add("old", guests="100", prefer="pve01"), "HA rule old already exists"),
+        (make_add_rule("web", guests="103", prefer="pve01"), "not HA resources: 103"),
+        (make_add_rule("web", guests="100", prefer="pve09"), "the cluster has no node pve09"),
+        (make_add_rule("web", guests="100", avoid="pve01,pve02,pve03"), "--avoid excludes every node"),
+        (make_add_rule("old", guests="100", prefer="pve01"), "HA rule old already exists"),
         (change("web", off=True), "HA rule web does not exist"),
         (RemoveRule("web"), "HA rule web does not exist"),
         (change("old", prefer="pve01"), "rule old is a resource affinity rule and cannot list nodes"),
@@ -173,11 +187,11 @@ def test_no_step_is_planned_for_an_ha_rule_that_already_has_the_requested_settin
 def test_an_ha_rule_request_that_contradicts_the_cluster_state_is_a_usage_error(
     tmp_path: Path, procedure: Any, message: str
 ) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).resource_affinity("old", "negative", "vm:101,vm:102")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).resource_affinity("old", "negative", "vm:101,vm:102")
 
     with pytest.raises(UsageError, match=message):
-        planned(stage.process("one"), procedure)
+        plan_rule_change(stage.process("one"), procedure)
 
 
 @pytest.mark.parametrize(
@@ -194,31 +208,31 @@ def test_an_ha_rule_request_that_contradicts_the_cluster_state_is_a_usage_error(
 )
 def test_ha_add_rule_rejects_missing_conflicting_or_malformed_options(options: dict[str, Any], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        add("web", **options)
+        make_add_rule("web", **options)
 
 
 def test_a_group_selector_in_an_ha_rule_selects_only_ha_resources(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
+    stage = make_ha_rules_stage(tmp_path)
 
-    run(stage, add("web", guests="@node-pve02", prefer="pve03"))
+    run(stage, make_add_rule("web", guests="@node-pve02", prefer="pve03"))
 
     assert "resources vm:102\n" in rules(stage)
 
 
 def test_ha_add_rule_is_refused_and_names_the_node_that_still_runs_version_8(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
+    stage = make_ha_rules_stage(tmp_path)
     stage.world["pve02"].version = "8.4.14"
 
     with pytest.raises(Refused, match="Proxmox VE 8 still runs on pve02"):
-        planned(stage.process("one"), add("web", guests="100", prefer="pve01"))
+        plan_rule_change(stage.process("one"), make_add_rule("web", guests="100", prefer="pve01"))
 
 
 def test_ha_add_rule_is_refused_until_the_ha_groups_are_migrated_to_rules(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    ha(stage).group("old", "pve01")
+    stage = make_ha_rules_stage(tmp_path)
+    ha_world_of(stage).group("old", "pve01")
 
     with pytest.raises(Refused, match="until these HA groups are migrated to rules: old"):
-        planned(stage.process("one"), add("web", guests="100", prefer="pve01"))
+        plan_rule_change(stage.process("one"), make_add_rule("web", guests="100", prefer="pve01"))
 
 
 BEFORE = "node-affinity: web\n\tcomment a%2525\n\tnodes pve01:2,pve02\n\tresources vm:100,vm:101\n\tstrict 1\n\n"
@@ -228,7 +242,7 @@ BEFORE = "node-affinity: web\n\tcomment a%2525\n\tnodes pve01:2,pve02\n\tresourc
 @pytest.mark.parametrize(
     ("procedure", "before"),
     [
-        (add("web", guests="100", prefer="pve03"), ""),
+        (make_add_rule("web", guests="100", prefer="pve03"), ""),
         (change("web", prefer="pve03", drop_guests="101", no_strict=True, comment="", off=True), BEFORE),
         (RemoveRule("web"), BEFORE),
     ],
@@ -237,8 +251,8 @@ def test_an_ha_rule_change_can_be_resumed_or_undone_from_every_kill_point(
     tmp_path: Path, procedure: Any, before: str
 ) -> None:
     def make_stage(directory: Path) -> Stage:
-        stage = cluster(directory)
-        ha(stage).ha.rules = before
+        stage = make_ha_rules_stage(directory)
+        ha_world_of(stage).ha.rules = before
         return stage
 
     baseline = make_stage(tmp_path / "calm")
@@ -247,21 +261,21 @@ def test_an_ha_rule_change_can_be_resumed_or_undone_from_every_kill_point(
     assert after != before
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, procedure), process.run_context(), RUN)
+        runs.start(plan_rule_change(process, procedure), process.run_context(), RUN)
 
     def check(action: Any, expected: str, stage: Stage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(procedure), action)
+        report = resume_open_run(stage.process("two"), type(procedure), action)
         if report is not None:
             assert report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
             assert rules(stage) == expected, kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path / "resumed", make_stage, begin, partial(check, runs.resume, after))
-    branches.sweep(tmp_path / "undone", make_stage, begin, partial(check, runs.undo, before))
+    kill_sweep.sweep(tmp_path / "resumed", make_stage, begin, partial(check, runs.resume, after))
+    kill_sweep.sweep(tmp_path / "undone", make_stage, begin, partial(check, runs.undo, before))
 
 
 def another(stage: Stage) -> None:
-    ha(stage).node_affinity("web", "vm:102", "pve02")
+    ha_world_of(stage).node_affinity("web", "vm:102", "pve02")
 
 
 def read_only(stage: Stage) -> None:
@@ -274,7 +288,7 @@ def read_only(stage: Stage) -> None:
 def test_each_gate_check_alone_prevents_writing_an_ha_rule_when_its_fault_occurs(
     tmp_path: Path, gate: str, inject_fault: Any
 ) -> None:
-    place = Place(add("web", guests="100", prefer="pve03"), cluster, "", "rule/web")
+    place = StepPosition(make_add_rule("web", guests="100", prefer="pve03"), make_ha_rules_stage, "", "rule/web")
 
-    assert not begun(place.staged(tmp_path / "guarded"), place, "", inject_fault)
-    assert begun(place.staged(tmp_path / "careless"), place, gate, inject_fault)
+    assert not step_starts_without_gate(place.staged(tmp_path / "guarded"), place, "", inject_fault)
+    assert step_starts_without_gate(place.staged(tmp_path / "careless"), place, gate, inject_fault)

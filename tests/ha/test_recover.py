@@ -18,14 +18,14 @@ from pvefleet.ha.recover_command import recover_resource
 from pvefleet.ha.recover_diagnosis import READS, diagnose_resource, stuck_reasons
 from pvefleet.ha.recover_methods import recovery_methods
 from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
-from tests.support import branches, ha_stage
-from tests.support.ha_stage import HaCluster, asked
-from tests.support.presented import present
+from tests.support import ha_stage, kill_sweep
+from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.replication_world import ReplicationWorld
-from tests.support.scenarios.ha_recover import SHARED, given_up
+from tests.support.report_output import present
+from tests.support.scenarios.ha_recover import SHARED_DISK_CONFIG, stage_with_ha_error
 from tests.support.stage import Process, Stage
-from tests.support.staged_fleet import fleet_on
-from tests.support.takeover import take_up
+from tests.support.staged_fleet import fleet_for_stage
 
 RUN = "20261121-032104-0001"
 
@@ -41,13 +41,13 @@ def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", 
     world.add("vm:100", "pve02", state="recovery", exists=False)
     if apart:
         for vmid, node in ((101, "pve01"), (102, "pve03")):
-            world.vm(vmid, node, SHARED, status="running")
+            world.vm(vmid, node, SHARED_DISK_CONFIG, status="running")
             world.add(f"vm:{vmid}", node)
         world.resource_affinity("apart", "negative", "vm:100,vm:101,vm:102")
     else:
         world.node_affinity("license", "vm:100", "pve02", strict=True)
     world.die("pve02", seconds=400)
-    return ha_stage.staged(directory, world)
+    return ha_stage.make_ha_stage(directory, world)
 
 
 def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
@@ -76,30 +76,36 @@ def service(stage: Stage) -> Any:
 
 
 def test_ha_recover_keep_clears_the_error_without_stopping_the_guest_or_losing_options(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
+    stage = stage_with_ha_error(tmp_path)
     assert isinstance(stage.world, HaCluster)
     statuses: set[str] = set()
-    process = stage.process("one", at_moment=lambda _: statuses.add(stage.world["pve02"].vms[100]))
+    process = stage.process("one", on_kill_point=lambda _: statuses.add(stage.world["pve02"].vms[100]))
 
     report = run_recovery(process, "keep")
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == ["ha-manager remove vm:100 --purge 0", "ha-manager add vm:100 --state started --failback=0"]
+    assert ha_manager_commands(stage) == [
+        "ha-manager remove vm:100 --purge 0",
+        "ha-manager add vm:100 --state started --failback=0",
+    ]
     assert (statuses, service(stage)["state"]) == ({"running"}, "started")
 
 
 def test_ha_recover_restart_disables_the_resource_before_it_starts_it(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
+    stage = stage_with_ha_error(tmp_path)
 
     assert [finding.message for finding in plan(stage, "restart").findings] == ["HA will shut down vm:100 web"]
     report = run_recovery(stage.process("one"), "restart")
 
     assert report.state is RunState.DONE, report.steps
-    assert asked(stage) == ["ha-manager set vm:100 --state disabled", "ha-manager set vm:100 --state started"]
+    assert ha_manager_commands(stage) == [
+        "ha-manager set vm:100 --state disabled",
+        "ha-manager set vm:100 --state started",
+    ]
 
 
 def test_ha_recover_stop_leaves_the_guest_stopped_and_shows_how_to_start_it(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
+    stage = stage_with_ha_error(tmp_path)
 
     report = run_recovery(stage.process("one"), "stop")
 
@@ -112,7 +118,7 @@ def test_ha_recover_stop_leaves_the_guest_stopped_and_shows_how_to_start_it(tmp_
 
 
 def test_ha_recover_reports_a_guest_lock_as_the_cause_and_refuses_to_restart(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="stopped", lock="backup")
+    stage = stage_with_ha_error(tmp_path, status="stopped", lock="backup")
 
     _, why = diagnose(stage)
 
@@ -126,7 +132,7 @@ def test_ha_recover_reports_a_guest_lock_as_the_cause_and_refuses_to_restart(tmp
 
 
 def test_ha_recover_restarts_a_manually_moved_guest_on_the_node_that_has_its_configuration(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="stopped", on="pve03")
+    stage = stage_with_ha_error(tmp_path, status="stopped", on="pve03")
 
     methods, why = diagnose(stage)
     assert why[0] == "the guest's configuration is on pve03, but the CRM expects the guest on pve02"
@@ -137,7 +143,7 @@ def test_ha_recover_restarts_a_manually_moved_guest_on_the_node_that_has_its_con
 
 
 def test_ha_recover_offers_no_restart_for_a_guest_in_error_on_an_unreachable_node(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
+    stage = stage_with_ha_error(tmp_path)
     assert isinstance(stage.world, HaCluster)
     stage.world.die("pve02")
 
@@ -207,7 +213,7 @@ def test_ha_recover_does_not_offer_widen_while_the_guest_still_runs_on_its_fence
 
 
 def test_ha_recover_has_nothing_to_do_for_a_resource_not_in_error_or_recovery_state(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
+    stage = stage_with_ha_error(tmp_path)
 
     procedure = RecoverGuest("101", "keep")
     facts = stage.process("one").run_context().observe(procedure.reads)
@@ -217,8 +223,8 @@ def test_ha_recover_has_nothing_to_do_for_a_resource_not_in_error_or_recovery_st
 
 @pytest.mark.slow
 def test_ha_recover_lists_every_method_and_runs_only_a_valid_chosen_one(tmp_path: Path) -> None:
-    stage = given_up(tmp_path)
-    fleet = fleet_on(stage, tmp_path / "state")
+    stage = stage_with_ha_error(tmp_path)
+    fleet = fleet_for_stage(stage, tmp_path / "state")
 
     shown = recover_resource(fleet, "100", way="", options=ChangeOptions(plan=True))
     assert isinstance(shown, RecoverReport)
@@ -240,8 +246,8 @@ def test_ha_recover_lists_every_method_and_runs_only_a_valid_chosen_one(tmp_path
 def test_ha_recover_prompts_for_a_method_on_a_terminal_and_enter_cancels(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    stage = given_up(tmp_path)
-    fleet = fleet_on(stage, tmp_path / "state")
+    stage = stage_with_ha_error(tmp_path)
+    fleet = fleet_for_stage(stage, tmp_path / "state")
     object.__setattr__(fleet.environment, "interactive", True)
 
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
@@ -278,18 +284,18 @@ def test_a_killed_ha_recover_ends_with_the_guest_running_under_ha_after_resume_u
     """Undo and clean do not restore the error state. They return the guest to HA management."""
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), RecoverGuest, action, sweep=action.__name__)
+        report = resume_open_run(stage.process("two"), RecoverGuest, action, sweep=action.__name__)
         assert report is None or report.state in (RunState.DONE, RunState.UNDONE, RunState.CLEANED), (
             kill_point,
             report,
         )
-        if report is None or not asked(stage):
+        if report is None or not ha_manager_commands(stage):
             return
         assert (service(stage) or {}).get("state") == "started", kill_point
         assert stage.world["pve02"].vms[100] == "running", kill_point
         assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, given_up, lambda process: run_recovery(process, method), check)
+    kill_sweep.sweep(tmp_path, stage_with_ha_error, lambda process: run_recovery(process, method), check)
 
 
 def test_ha_recover_is_refused_while_ha_is_disarmed_or_no_crm_is_active(tmp_path: Path) -> None:
@@ -304,6 +310,6 @@ def test_ha_recover_is_refused_while_ha_is_disarmed_or_no_crm_is_active(tmp_path
         )
     ):
         for method in ("keep", "restart", "stop"):
-            stage = given_up(tmp_path / f"{index}-{method}")
+            stage = stage_with_ha_error(tmp_path / f"{index}-{method}")
             inject_fault(stage.world)
             assert why in plan(stage, method).refusals[0]

@@ -17,8 +17,8 @@ from pvefleet.ha.checks import ha_report
 from pvefleet.ha.manage_resources import DisableGuests
 from pvefleet.migration.migrate import Migrate
 from tests.support.drain_stage import DrainStage
-from tests.support.fixes import objection
-from tests.support.power_stage import guests, stopped_guests
+from tests.support.fixes import fix_problem
+from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.world import NOW
 
 NODES = ("pve01", "pve02", "pve03")
@@ -36,14 +36,14 @@ def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error
             journal = f"unit watchdog-mux\n{NOW:.6f} {name} watchdog-mux[700]: {mux_error}\n"
             stage.world[name].overrides["unit-journals"] = (0, journal, "")
         if "lrm" in units:
-            stage.cluster.ha.agent_ages[name] = 600
+            stage.cluster.ha.lrm_ages[name] = 600
     if "pve01" in nodes and {"mux", "crm"}.intersection(units):
         stage.cluster.ha.manager_age = 600
 
 
 def findings(stage: DrainStage) -> tuple[Finding, ...]:
     ha_findings = ha_report(stage.cluster.ha_facts(UNIT_JOURNALS)).findings
-    assert [objection(finding) for finding in ha_findings] == [""] * len(ha_findings)
+    assert [fix_problem(finding) for finding in ha_findings] == [""] * len(ha_findings)
     return ha_findings
 
 
@@ -56,7 +56,9 @@ def findings(stage: DrainStage) -> tuple[Finding, ...]:
         (("pve02",), "mux", "watchdog-mux is failed on pve02"),
     ],
 )
-@pytest.mark.parametrize(("build", "procedure"), [(stopped_guests, StartGuests("103")), (guests, StopGuests("103"))])
+@pytest.mark.parametrize(
+    ("build", "procedure"), [(stage_with_stopped_guests, StartGuests("103")), (make_power_stage, StopGuests("103"))]
+)
 def test_starting_or_stopping_an_ha_guest_is_refused_while_a_required_ha_service_is_down(
     build: Any, procedure: Procedure[Any], nodes: tuple[str, ...], unit: str, reason: str, tmp_path: Path
 ) -> None:
@@ -66,7 +68,7 @@ def test_starting_or_stopping_an_ha_guest_is_refused_while_a_required_ha_service
     report = plan(stage, procedure)
 
     (finding,) = report.findings
-    assert (finding.code, objection(finding)) == ("GST-E-0046", "")
+    assert (finding.code, fix_problem(finding)) == ("GST-E-0046", "")
     assert finding.message.endswith(reason)
     assert report.refusals
     assert report.findings[0].commands[-1].endswith(" ha.status")
@@ -74,7 +76,7 @@ def test_starting_or_stopping_an_ha_guest_is_refused_while_a_required_ha_service
 
 
 def test_starting_an_ha_guest_is_allowed_with_a_note_if_another_crm_can_take_over(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, ("pve01",), "crm")
 
     report = plan(stage, StartGuests("103"))
@@ -84,14 +86,14 @@ def test_starting_an_ha_guest_is_allowed_with_a_note_if_another_crm_can_take_ove
 
 
 def test_a_non_ha_guest_starts_although_the_ha_services_are_down(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, NODES, "mux", "crm", "lrm")
 
     assert plan(stage, StartGuests("100")).refusals == ()
 
 
 def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")
     stage.manager["service_status"].clear()
     assert plan(stage, StartGuests("103")).findings[0].commands[0].endswith(" ha.disable 103")
@@ -105,14 +107,14 @@ def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(
 
 
 def test_ha_disable_is_not_advised_while_no_crm_can_release_the_resource(tmp_path: Path) -> None:
-    stage = stopped_guests(tmp_path)
+    stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")
 
     assert "ha.disable" not in plan(stage, StartGuests("103")).findings[0].fix
 
 
 def test_a_migration_without_a_crm_does_not_advise_a_migration_through_ha(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     fail_units(stage, NODES, "crm")
 
     (row,) = plan(stage, Migrate("pve01", "103")).guests
@@ -122,7 +124,7 @@ def test_a_migration_without_a_crm_does_not_advise_a_migration_through_ha(tmp_pa
 
 
 def test_all_findings_start_watchdog_mux_before_the_services_that_need_it(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     fail_units(stage, NODES, "mux", "crm", "lrm")
 
     assert {finding.commands for finding in findings(stage)} == {
@@ -131,7 +133,7 @@ def test_all_findings_start_watchdog_mux_before_the_services_that_need_it(tmp_pa
 
 
 def test_the_fix_for_a_busy_watchdog_device_shows_how_to_find_the_process_that_holds_it(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     fail_units(stage, NODES, "mux", "crm", "lrm", mux_error="watchdog open: Device or resource busy")
 
     ha_findings = findings(stage)
@@ -142,7 +144,7 @@ def test_the_fix_for_a_busy_watchdog_device_shows_how_to_find_the_process_that_h
 
 
 def test_the_fix_advises_starting_the_crm_on_a_node_whose_watchdog_works(tmp_path: Path) -> None:
-    stage = guests(tmp_path)
+    stage = make_power_stage(tmp_path)
     fail_units(stage, NODES, "crm")
     fail_units(stage, ("pve01",), "mux", "crm", mux_error="watchdog open: Device or resource busy")
 

@@ -13,8 +13,8 @@ from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.view import ha_summary_text
 from tests.support.ha_world import HaWorld
-from tests.support.operations import count_operations
-from tests.support.presented import before_next, fitting, present
+from tests.support.operation_count import count_operations
+from tests.support.report_output import lines_that_must_fit, present, without_next_line
 
 
 def render(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
@@ -44,7 +44,7 @@ def world_with_problems() -> HaWorld:
 
 
 def test_ha_status_prints_the_expected_dashboard_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert before_next(render(ha_report(world_with_problems().ha_facts()), monkeypatch)) == (
+    assert without_next_line(render(ha_report(world_with_problems().ha_facts()), monkeypatch)) == (
         """\
 CRITICAL  lab: HA resource vm:200 is in error state on pve02, and 1 more
 
@@ -101,7 +101,7 @@ def test_ha_reports_have_no_line_wider_than_the_terminal(
     world = world_with_problems()
     world.group("production", "pve01:2,pve02:1")
     world.add("vm:300", "pve03", group="production")
-    lines = fitting(render(build(world.ha_facts()), monkeypatch, width))  # type: ignore[operator]
+    lines = lines_that_must_fit(render(build(world.ha_facts()), monkeypatch, width))  # type: ignore[operator]
 
     assert max(len(line) for line in lines) <= width
     assert not [line for line in lines if line != line.rstrip()]

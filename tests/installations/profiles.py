@@ -12,9 +12,9 @@ from tests.advice.ha_daemons import ha_manager
 from tests.advice.memory_backend import MemoryBackend
 from tests.advice.model import QDEVICE, Answer, Disk, Model
 from tests.support.ceph_model import Ceph
-from tests.support.device import Device
 from tests.support.drain_stage import DrainWorld
 from tests.support.pools import DATA
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import NOW, WorldNode
 
 UEFI_VM, LINKED_CLONE, CONTAINER, TEMPLATE = 100, 101, 102, 900
@@ -47,7 +47,7 @@ PROFILES = {
 class Installation(Model):
     """A healthy installation. The guests run on pve01, and have a backup on a backup server."""
 
-    asks_ceph, _osds, _monitor = DrainWorld.asks_ceph, DrainWorld._osds, DrainWorld._monitor
+    run_ceph, _osds, _monitor = DrainWorld.run_ceph, DrainWorld._osds, DrainWorld._monitor
     _ceph_daemons, _ceph_status, _ceph_osds = DrainWorld._ceph_daemons, DrainWorld._ceph_status, DrainWorld._ceph_osds
     _ceph_tree, _ceph_noout = DrainWorld._ceph_tree, DrainWorld._ceph_noout
     _ceph_stop_osds, _ceph_stop_monitors = DrainWorld._ceph_stop_osds, DrainWorld._ceph_stop_monitors
@@ -57,7 +57,7 @@ class Installation(Model):
         self.profile, names = profile, list(self.nodes)
         osds = {str(number): names[number // 2] for number in range(2 * len(names))}
         self.ceph = Ceph(names[:3], osds) if profile.storage_type == "rbd" else None
-        self.device = Device() if profile.has_qdevice else None
+        self.device = QDeviceModel() if profile.has_qdevice else None
         self.conf = self._conf(3) if self.nodelist else ""
         for host in self.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = self.conf

@@ -15,10 +15,10 @@ from lab.client import Lab
 from lab.launch import free_block
 from tests.installations.lab_commands import ON_THE_LAB
 from tests.installations.profiles import PROFILES
-from tests.support.scenarios.lab_discover import Newcomer, newcomer
+from tests.support.scenarios.lab_discover import OperatorWithoutInventory, operator_without_inventory
 from tests.system.conftest import FIRST_BLOCK, Operator
 
-__all__ = ["newcomer"]
+__all__ = ["operator_without_inventory"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -47,7 +47,7 @@ def operator(lab: Lab) -> Operator:
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_a_command_works_or_gives_the_true_reason(
-    profile: str, lab: Lab, operator: Operator, newcomer: Newcomer, tmp_path: Path
+    profile: str, lab: Lab, operator: Operator, operator_without_inventory: OperatorWithoutInventory, tmp_path: Path
 ) -> None:
     names = list(tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"])
     (tmp_path / "plugin.env").write_text("CF_Token=secret\n")
@@ -70,5 +70,5 @@ def test_a_command_works_or_gives_the_true_reason(
 
     assert not unexpected, "\n".join(map(": ".join, unexpected.items()))
     path = f"{tmp_path}/bin:{os.environ['PATH']}"
-    found = newcomer.fab("cluster.discover", "pve01", "--yes", "--plan", PATH=path)
+    found = operator_without_inventory.fab("cluster.discover", "pve01", "--yes", "--plan", PATH=path)
     assert "is not in a cluster yet" in found.err if profile == "standalone" else found.exit == 0

@@ -9,7 +9,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 
 FIRST_TEST_BLOCK = 87
 
@@ -21,7 +21,7 @@ def formed_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), guests=0, block=free_block(FIRST_TEST_BLOCK), tied=True)
 
-    return shared("lab", start)
+    return shared_lab("lab", start)
 
 
 @pytest.fixture

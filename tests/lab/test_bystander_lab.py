@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from lab.client import Lab
-from tests.support.bystander import bystander
+from tests.support.quorum_monitor import monitor_quorum
 
 pytestmark = pytest.mark.lab
 
@@ -26,20 +26,20 @@ def _killed(lab: Lab, *names: str) -> None:
 def test_quorum_monitor_reports_a_loss_when_two_of_three_nodes_leave_but_not_one(
     lab: Lab, inject_fault: Callable[..., None]
 ) -> None:
-    with bystander(lab) as quorum_losses:
+    with monitor_quorum(lab) as quorum_losses:
         inject_fault(lab, "pve03")
         lab.wait_quorate(["pve01", "pve02"])
     assert quorum_losses == []
 
     lab.restore()
-    with bystander(lab) as quorum_losses:
+    with monitor_quorum(lab) as quorum_losses:
         inject_fault(lab, "pve02", "pve03")
         lab.exec("pve01", ["sleep", "4"])
     assert quorum_losses
 
 
 def test_quorum_monitor_reports_a_loss_when_two_of_three_nodes_freeze(lab: Lab) -> None:
-    with bystander(lab) as quorum_losses:
+    with monitor_quorum(lab) as quorum_losses:
         lab.freeze("pve02")
         assert quorum_losses == []
         lab.freeze("pve03")

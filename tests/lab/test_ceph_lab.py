@@ -13,7 +13,7 @@ from lab import ceph_faults, scenes
 from lab.client import Lab
 from lab.launch import free_block
 from tests.support.ceph_lab import TIMEOUT
-from tests.support.labs import end
+from tests.support.labs import stop_shared_labs
 from tests.support.waiting import wait_for_script
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(TIMEOUT)]
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(TIMEOUT)]
 
 @pytest.fixture(scope="module")
 def ceph(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    end()
+    stop_shared_labs()
     state = tmp_path_factory.mktemp("ceph")
     options = ("--ceph", "--osds", "2", "--guests", "0", "--state", str(state), "--block", str(free_block(147)))
     try:

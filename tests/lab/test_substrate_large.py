@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 @pytest.fixture
 def large_lab(tmp_path: Path) -> Iterator[Lab]:
     """Yield a ten-node lab. The shared lab is stopped first, so that only this lab runs."""
-    labs.end()
+    labs.stop_shared_labs()
     lab = Lab.up(tmp_path / "state", nodes=10, guests=0, block=free_block(FIRST_TEST_BLOCK), tied=True)
     yield lab
     lab.down()

@@ -14,7 +14,7 @@ import pytest
 
 from lab import host, rootfs
 from lab.errors import LabError
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 TREE = Path(__file__).parents[2]
 SUCCEEDING_SCRIPT = """#!/bin/sh
@@ -136,7 +136,7 @@ def test_rootfs_build_removes_the_leftovers_of_a_killed_build(mmdebstrap: FakeMm
     mmdebstrap.set_script(HANGING_SCRIPT)
     script = "from lab import rootfs; from pathlib import Path; import sys; rootfs.ensure('trixie', Path(sys.argv[1]))"
     killed = subprocess.Popen([sys.executable, "-c", script, str(cache)], cwd=TREE, start_new_session=True)
-    deadline = time.monotonic() + HANGS
+    deadline = time.monotonic() + HANG_TIMEOUT_SECONDS
     while mmdebstrap.runs == 0:
         assert time.monotonic() < deadline
         time.sleep(0.02)

@@ -17,11 +17,11 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.update_nodes import Update
 from tests.support import drain_stage
 from tests.support.boot_answers import CAUSES, MISSING_DISK, NO_INITRD, NODE, Cause
-from tests.support.drain_stage import inhabited
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_reboot import HOME, boots
-from tests.support.staged_fleet import fleet_on
-from tests.support.update_stage import UpdateStage, does
+from tests.support.drain_stage import make_drain_world
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
+from tests.support.staged_fleet import fleet_for_stage
+from tests.support.update_stage import UpdateStage, apply_command
 
 REBOOT, UPDATE_AND_REBOOT = Reboot((NODE,)), Reboot((NODE,), update=True)
 
@@ -37,17 +37,17 @@ class HarmfulUpgrade(UpdateStage):
 
 
 def stage_with_harmful_upgrade(harm: Cause, directory: Path) -> HarmfulUpgrade:
-    return HarmfulUpgrade(directory / "stage", inhabited(), does, harm=harm)
+    return HarmfulUpgrade(directory / "stage", make_drain_world(), apply_command, harm=harm)
 
 
 def resume(stage: UpdateStage, directory: Path, *accepts: str) -> RunReport:
-    report = resume_run(fleet_on(stage, directory / "other"), "", ChangeOptions(yes=True, accept=accepts))
+    report = resume_run(fleet_for_stage(stage, directory / "other"), "", ChangeOptions(yes=True, accept=accepts))
     assert isinstance(report, RunReport)
     return report
 
 
 def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted(tmp_path: Path) -> None:
-    stage = drain_stage.cluster(tmp_path)
+    stage = drain_stage.make_drain_stage(tmp_path)
     MISSING_DISK(stage.world)
     assert plan(stage, REBOOT).refusals == ("BOT-E-0006:pve02",)
     assert plan(stage, Reboot(("pve03",))).refusals == ()
@@ -59,14 +59,14 @@ def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted
 
 
 def test_reboot_stops_when_a_boot_failure_appears_after_planning(tmp_path: Path) -> None:
-    stage = drain_stage.cluster(tmp_path)
+    stage = drain_stage.make_drain_stage(tmp_path)
     stage.call_later(10, lambda: MISSING_DISK(stage.world))
 
-    assert (run(stage, REBOOT).state, boots(stage)[NODE]) == (RunState.STOPPED, 1)
+    assert (run(stage, REBOOT).state, boot_counts(stage)[NODE]) == (RunState.STOPPED, 1)
 
 
 def test_reboot_plan_is_refused_for_a_timed_out_boot_check_unless_it_is_accepted(tmp_path: Path) -> None:
-    stage = drain_stage.cluster(tmp_path)
+    stage = drain_stage.make_drain_stage(tmp_path)
     stage.world[NODE].overrides["boot-files"] = (124, "", "")
 
     assert plan(stage, REBOOT).refusals == ("OUT-W-0004:boot/pve02",)
@@ -78,16 +78,16 @@ def test_boot_failure_caused_by_the_upgrade_can_be_accepted_on_resume(tmp_path: 
     stage = stage_with_harmful_upgrade(NO_INITRD, tmp_path)
     stopped = run(stage, UPDATE_AND_REBOOT)
     (refused,) = (step for step in stopped.steps if step.phase == "refused")
-    assert (stopped.state, refused.id, boots(stage)[NODE]) == (RunState.STOPPED, "check-boot/pve02", 1)
+    assert (stopped.state, refused.id, boot_counts(stage)[NODE]) == (RunState.STOPPED, "check-boot/pve02", 1)
     assert "--accept BOT-E-0001:pve02=REASON" in refused.why
     with pytest.raises(UsageError, match="does not match"):
         resume(stage, tmp_path, "BOT-E-0006=another failure")
 
     report = resume(stage, tmp_path, "BOT-E-0001:pve02=at the console")
 
-    assert (report.state, boots(stage)[NODE], stage.upgrades(NODE)) == (RunState.DONE, 2, 1)
-    assert running(stage) == HOME
-    journaled = show_run(fleet_on(stage, tmp_path / "third"))
+    assert (report.state, boot_counts(stage)[NODE], stage.upgrades(NODE)) == (RunState.DONE, 2, 1)
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
+    journaled = show_run(fleet_for_stage(stage, tmp_path / "third"))
     assert isinstance(journaled, RunReport)
     assert [(risk.code, risk.reason) for risk in journaled.accepted] == [("BOT-E-0001", "at the console")]
 
@@ -100,7 +100,7 @@ def test_reboot_stopped_by_a_boot_failure_resumes_only_after_the_repair(tmp_path
 
     del stage.world[NODE].overrides["boot-files"]
 
-    assert (resume(stage, tmp_path).state, boots(stage)[NODE]) == (RunState.DONE, 2)
+    assert (resume(stage, tmp_path).state, boot_counts(stage)[NODE]) == (RunState.DONE, 2)
 
 
 @pytest.mark.slow

@@ -18,13 +18,13 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainStage, ceph_cluster, does, with_ceph
+from tests.support.drain_stage import DrainStage, apply_drain_command, make_ceph_stage, make_ceph_world
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import plan, run
-from tests.support.scenarios.engine_gates import planned, without
+from tests.support.scenarios.engine_gates import plan_procedure, without_gate
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 ALL = ("pve01", "pve02", "pve03")
@@ -33,7 +33,7 @@ NOOUT_KEY = "pvefleet/noout"
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return ceph_cluster(tmp_path / "stage")
+    return make_ceph_stage(tmp_path / "stage")
 
 
 def ceph(stage: DrainStage) -> Ceph:
@@ -86,13 +86,13 @@ def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: DrainStage) -> N
 @pytest.mark.slow
 def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage: DrainStage) -> None:
     process = stage.process("one")
-    run_plan = planned(process, Reboot(("pve02",)))
+    run_plan = plan_procedure(process, Reboot(("pve02",)))
 
     def set_noout(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")) and "noout" not in ceph(stage).flags:
             ceph(stage).flags.insert(0, "noout")
 
-    process.at_moment = set_noout
+    process.on_kill_point = set_noout
 
     assert runs.start(run_plan, process.run_context(), RUN).state is RunState.DONE
     assert "noout" in ceph(stage).flags
@@ -110,7 +110,7 @@ def _start(process: Process, procedure: Any) -> None:
 def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp_path: Path, procedure: Any) -> None:
     def check(stage: DrainStage, kill_point: int) -> None:
         outages = record_outages(stage)
-        report = take_up(stage.process("two"), type(procedure))
+        report = resume_open_run(stage.process("two"), type(procedure))
         assert all(noout and is_clean for _, noout, is_clean in outages), (kill_point, outages)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -119,7 +119,7 @@ def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp
                 kill_point
             )
 
-    branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
+    kill_sweep.sweep(tmp_path, make_ceph_stage, lambda process: _start(process, procedure), check)
 
 
 @pytest.mark.sweep
@@ -127,12 +127,12 @@ def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 def test_undo_or_clean_clears_noout_at_every_kill_point(tmp_path: Path, procedure: Any, abort: Any) -> None:
     def check(stage: DrainStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(procedure), abort, sweep=abort.__name__)
+        report = resume_open_run(stage.process("two"), type(procedure), abort, sweep=abort.__name__)
         if report is not None:
             assert "noout" not in ceph(stage).flags, kill_point
             assert ceph(stage).keys == {}, kill_point
 
-    branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
+    kill_sweep.sweep(tmp_path, make_ceph_stage, lambda process: _start(process, procedure), check)
 
 
 @pytest.mark.slow
@@ -142,7 +142,7 @@ def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: Drai
     assert run(stage, Reboot(ALL)).state is RunState.STUCK
     assert "noout" in ceph(stage).flags
 
-    cleaned = take_up(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
+    cleaned = resume_open_run(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
 
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
@@ -152,27 +152,27 @@ def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: Drai
 @pytest.mark.slow
 def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: DrainStage) -> None:
     outages = record_outages(stage)
-    boots_again = stage.boots_again
+    boots_again = stage.boot_node
 
     def boot_with_degraded_data(node: str) -> None:
         boots_again(node)
         ceph(stage).states = {"active+recovering+degraded": 5}
         stage.call_later(900.0, ceph(stage).states.clear)
 
-    stage.boots_again = boot_with_degraded_data  # type: ignore[method-assign]
+    stage.boot_node = boot_with_degraded_data  # type: ignore[method-assign]
 
     assert run(stage, Reboot(("pve02", "pve03"))).state is RunState.DONE
     assert [is_clean for _, _, is_clean in outages] == [True, True]
 
 
 def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: DrainStage) -> None:
-    boots_again = stage.boots_again
+    boots_again = stage.boot_node
 
     def boot_with_one_osd_down(node: str) -> None:
         boots_again(node)
         ceph(stage).down.append(min(int(number) for number, host in ceph(stage).osds.items() if host == node))
 
-    stage.boots_again = boot_with_one_osd_down  # type: ignore[method-assign]
+    stage.boot_node = boot_with_one_osd_down  # type: ignore[method-assign]
 
     report = run(stage, Reboot(("pve02", "pve03")))
 
@@ -184,13 +184,13 @@ def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: Drain
 @pytest.mark.slow
 def test_only_the_node_whose_osds_are_down_may_be_rebooted(stage: DrainStage) -> None:
     ceph(stage).down += [2, 3]
-    boots_again = stage.boots_again
+    boots_again = stage.boot_node
 
     def boot_with_all_osds_up(node: str) -> None:
         boots_again(node)
         ceph(stage).down.clear()
 
-    stage.boots_again = boot_with_all_osds_up  # type: ignore[method-assign]
+    stage.boot_node = boot_with_all_osds_up  # type: ignore[method-assign]
 
     assert plan(stage, Reboot(("pve01",))).refusals == ("CEP-E-0001:pve01",)
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
@@ -228,7 +228,7 @@ def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
 
 
 def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Path) -> None:
-    stage = DrainStage(tmp_path / "stage", with_ceph(4), does)
+    stage = DrainStage(tmp_path / "stage", make_ceph_world(4), apply_drain_command)
     ceph(stage).osds = {number: node for number, node in ceph(stage).osds.items() if node != "pve04"}
 
     assert run(stage, Reboot(("pve04",))).state is RunState.DONE
@@ -243,7 +243,7 @@ def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(
     assert "noout flag is still set (set by node.shutdown pve02)" in note
     assert "ceph osd unset noout" in note
 
-    stage.boots_again("pve02")
+    stage.boot_node("pve02")
     codes = [finding.code for finding in plan(stage, Reboot(("pve03",))).findings]
     assert codes == ["RBT-I-0008", "CEP-W-0002"]
 
@@ -252,9 +252,9 @@ def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(
 @pytest.mark.parametrize("step", ["ceph/noout", "ceph/noout-off"])
 def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path, step: str) -> None:
     for dropped in ("", "is_ceph_responding"):
-        stage = ceph_cluster(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_ceph_stage(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        run_plan = planned(process, without(Reboot(("pve02",)), step, dropped))
+        run_plan = plan_procedure(process, without_gate(Reboot(("pve02",)), step, dropped))
         before = {"ceph/noout": "", "ceph/noout-off": "reboot/pve02"}[step]
 
         def time_out_osd_query(
@@ -267,7 +267,7 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
                 for name in ALL:
                     stage.world[name].overrides["ceph-osds"] = TIMED_OUT
 
-        process.at_moment = time_out_osd_query
+        process.on_kill_point = time_out_osd_query
         runs.start(run_plan, process.run_context(), RUN)
 
         acted = {event.step for event in process.events if event.phase == "intent"}
@@ -282,7 +282,7 @@ def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: Dr
     step = ceph_steps.unset_noout_when_healthy(noout_nodes)
     assert not first_unmet(step.gate, facts).met
 
-    stage.boots_again("pve02")
+    stage.boot_node("pve02")
     assert first_unmet(step.gate, stage.process("back").run_context().observe(ceph_steps.RECOVERY_READS)).met
     for command in step.act:
         stage.run_script(command.node, ["/bin/sh", "-s"], f"PATH=/usr/local/sbin: {command.shown}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.maintenance import ceph_steps
-from tests.support.drain_stage import with_ceph
+from tests.support.drain_stage import make_ceph_world
 from tests.support.recorded_ceph import ok_to_stop
 
 
@@ -21,7 +21,7 @@ from tests.support.recorded_ceph import ok_to_stop
 def test_accept_overrides_an_unanswered_ceph_ok_to_stop_query_but_not_a_refusal(
     osds: str, monitors: str | None, findings: list[str], *, passes_if_accepted: bool
 ) -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     world["pve01"].overrides["ceph-stop-osds"] = ok_to_stop(osds, "osds")
     world["pve01"].overrides["ceph-stop-monitors"] = ok_to_stop(monitors, "monitors") if monitors else (124, "", "")
     facts = world.facts(*ceph_steps.READS)

@@ -13,24 +13,24 @@ from pvefleet.core.errors import UsageError
 from pvefleet.maintenance import command
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain
-from tests.support.drain_stage import cluster
-from tests.support.staged_fleet import fleet_on
+from tests.support.drain_stage import make_drain_stage
+from tests.support.staged_fleet import fleet_for_stage
 
 
 @pytest.mark.slow
 def test_undrain_on_another_workstation_finds_the_guests_that_the_drain_moved(tmp_path: Path) -> None:
-    stage = cluster(tmp_path / "stage")
-    drained = run_change(fleet_on(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))
+    stage = make_drain_stage(tmp_path / "stage")
+    drained = run_change(fleet_for_stage(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))
     assert isinstance(drained, RunReport)
     assert drained.state is RunState.DONE
-    fleet = fleet_on(stage, tmp_path / "two")
+    fleet = fleet_for_stage(stage, tmp_path / "two")
     targeting_pve02 = replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name == "pve02"))
 
     assert command.undrain(targeting_pve02) == Undrain("pve02", ((100, "pve01"), (102, "pve01")), evacuated=(103,))
 
 
 def test_reboot_command_passes_on_the_target_nodes_and_the_local_host_name(tmp_path: Path) -> None:
-    fleet = fleet_on(cluster(tmp_path / "stage"), tmp_path)
+    fleet = fleet_for_stage(make_drain_stage(tmp_path / "stage"), tmp_path)
 
     reboot = command.reboot(fleet, stop_rest=True, eject=False)
 
@@ -39,7 +39,7 @@ def test_reboot_command_passes_on_the_target_nodes_and_the_local_host_name(tmp_p
 
 
 def test_maintenance_command_maps_on_to_drain_and_off_to_undrain(tmp_path: Path) -> None:
-    fleet = fleet_on(cluster(tmp_path / "stage"), tmp_path)
+    fleet = fleet_for_stage(make_drain_stage(tmp_path / "stage"), tmp_path)
     targeting_pve02 = replace(fleet, targets=tuple(entry for entry in fleet.entries if entry.name == "pve02"))
 
     assert command.maintenance(targeting_pve02, "on") == Drain("pve02")

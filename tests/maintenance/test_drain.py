@@ -13,18 +13,18 @@ from pvefleet.maintenance.checks import accepts_guests
 from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain
-from tests.support import branches
-from tests.support.drain_stage import CONF, DrainStage, cluster
-from tests.support.scenarios.drain import big, plan, run, running
+from tests.support import kill_sweep
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain import memory_config, plan, run, running_guests
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 HOME = {100: "pve02", 101: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return cluster(tmp_path / "stage")
+    return make_drain_stage(tmp_path / "stage")
 
 
 def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: DrainStage) -> None:
@@ -42,16 +42,16 @@ def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: Dra
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.DONE, report.steps
-    assert "pve02" not in running(stage).values()
-    assert running(stage).keys() == {100, 102, 103, 110}
+    assert "pve02" not in running_guests(stage).values()
+    assert running_guests(stage).keys() == {100, 102, 103, 110}
     assert "fab node.undrain pve02" in report.next[0]
 
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     report = run(stage, undrain, 2)
 
     assert report.state is RunState.DONE, report.steps
-    stage.pass_time(60)
-    assert running(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
+    stage.advance_time(60)
+    assert running_guests(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
     assert not stage.manager["node_request"]
 
 
@@ -69,7 +69,7 @@ def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_lock
     stage: DrainStage, obstacle: str, managed: bool
 ) -> None:
     line, reason = OBSTACLES[obstacle]
-    stage.cluster.vm(105, "pve02", CONF.format(105).replace("memory: 512\n", "") + line, status="running")
+    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105).replace("memory: 512\n", "") + line, status="running")
     if managed:
         stage.cluster.add("vm:105", "pve02")
 
@@ -85,11 +85,11 @@ def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_lock
 @pytest.mark.slow
 def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(stage: DrainStage) -> None:
     for vmid in (105, 106):
-        stage.cluster.vm(vmid, "pve02", f"{CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
+        stage.cluster.vm(vmid, "pve02", f"{SHARED_DISK_CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
     stage.cluster.add("vm:106", "pve02", failback="0")
 
     assert run(stage, Drain("pve02", stop_rest=True)).state is RunState.DONE
-    assert {105, 106}.isdisjoint(running(stage))
+    assert {105, 106}.isdisjoint(running_guests(stage))
     assert all(vmid in stage.world["pve02"].vms for vmid in (105, 106))
 
     report = run(
@@ -97,22 +97,24 @@ def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(sta
     )
 
     assert report.state is RunState.DONE, report.steps
-    assert {vmid: running(stage)[vmid] for vmid in (105, 106)} == {105: "pve02", 106: "pve02"}
+    assert {vmid: running_guests(stage)[vmid] for vmid in (105, 106)} == {105: "pve02", 106: "pve02"}
     assert "\tstate started\n\tfailback 0" in stage.cluster.ha.resources
 
 
 def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running")
+    stage.cluster.vm(
+        105, "pve02", f"{SHARED_DISK_CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running"
+    )
 
     report = run(stage, Drain("pve02", eject=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert running(stage)[105] != "pve02"
+    assert running_guests(stage)[105] != "pve02"
     assert report.next[1].endswith("qm set 105 --ide2 local:iso/a.iso,media=cdrom")
 
 
 def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{CONF.format(105)}cpu: host,flags=+aes\n", status="running")
+    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host,flags=+aes\n", status="running")
     stage.world.models = {"pve01": "Xeon 2"}  # type: ignore[attr-defined]
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.guest == 105} == {"pve03"}
 
@@ -130,7 +132,7 @@ def test_drain_cannot_move_a_guest_that_a_strict_ha_rule_pins_to_the_node(stage:
 
 def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nodes(stage: DrainStage) -> None:
     for vmid, node in ((120, "pve01"), (121, "pve03")):
-        stage.cluster.vm(vmid, node, CONF.format(vmid), status="running")
+        stage.cluster.vm(vmid, node, SHARED_DISK_CONF.format(vmid), status="running")
         stage.cluster.add(f"vm:{vmid}", node)
     stage.cluster.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
 
@@ -140,22 +142,22 @@ def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nod
 
 def test_drain_reserves_memory_for_the_guests_that_ha_will_move(stage: DrainStage) -> None:
     """Each of the other nodes has 40 GiB of capacity. The HA guest needs 30 GiB on the node that HA chooses."""
-    stage.cluster.vm(105, "pve02", big(30), status="running")
+    stage.cluster.vm(105, "pve02", memory_config(30), status="running")
     stage.cluster.add("vm:105", "pve02")
-    stage.cluster.vm(106, "pve02", big(30), status="running")
+    stage.cluster.vm(106, "pve02", memory_config(30), status="running")
     fitting_plan = plan(stage, Drain("pve02"))
 
     assert fitting_plan.refusals == ()
     assert {row.target for row in fitting_plan.guests if row.guest in (105, 106)} == {"pve01", "pve03"}
 
-    stage.cluster.vm(107, "pve02", big(15), status="running")
+    stage.cluster.vm(107, "pve02", memory_config(15), status="running")
     assert plan(stage, Drain("pve02")).refusals == ("DRN-E-0001:pve02",)
 
 
 def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage: DrainStage) -> None:
     """The basic HA scheduler counts guests: pve03 has one large guest, and pve01 has three small ones."""
     for vmid, node, gib in ((111, "pve01", 1), (112, "pve01", 1), (120, "pve03", 40), (105, "pve02", 20)):
-        stage.cluster.vm(vmid, node, big(gib), status="running")
+        stage.cluster.vm(vmid, node, memory_config(gib), status="running")
     stage.cluster.add("vm:105", "pve02")
     stage.world["pve03"].memory = 8 * 2**30
     refused = plan(stage, Drain("pve02"))
@@ -197,7 +199,7 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
     """Dynamic balancing can move a guest at any time. The test assumes that the guest's obstacle has been removed."""
     line, procedure = PLANNED_ACTIONS[planned_action]
     stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
-    stage.cluster.vm(105, "pve02", CONF.format(105) + line, status="running")
+    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105) + line, status="running")
     stage.cluster.add("vm:105", "pve02")
     process, moved = stage.process("one"), []
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
@@ -205,22 +207,22 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
     def rebalance(_kill_point: int) -> None:
         if not moved and (not line or list(stage.root.glob("nodes/*/pvefleet/runs/*/journal"))):
             moved.append(105)
-            stage.go("vm:105", "pve01")
+            stage.migrate_by_ha("vm:105", "pve01")
 
-    process.at_moment = rebalance
+    process.on_kill_point = rebalance
     report = runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     assert moved
     assert report.state is RunState.DONE, report.steps
-    assert running(stage)[105] == "pve01"
-    assert "pve02" not in running(stage).values()
+    assert running_guests(stage)[105] == "pve01"
+    assert "pve02" not in running_guests(stage).values()
     assert not [line for _, line in stage.commands_run if "105" in line], "no command was run for VM 105"
 
 
 @pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
 def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: DrainStage, procedure: Drain) -> None:
     """This state occurs right after the undrain of another node."""
-    stage.cluster.vm(103, "pve02", f"{CONF.format(103)}lock: migrate\n", status="running")
+    stage.cluster.vm(103, "pve02", f"{SHARED_DISK_CONF.format(103)}lock: migrate\n", status="running")
     stage.manager["service_status"]["vm:103"] |= {"state": "migrate", "target": "pve01"}
 
     planned = plan(stage, procedure)
@@ -287,7 +289,7 @@ def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None
 def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: DrainStage) -> None:
     """HA does not move its guest, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
     stage.held.add("vm:103")
-    stage.call_later(60.0, lambda: stage.maintain("pve02", begins=False))
+    stage.call_later(60.0, lambda: stage.apply_maintenance("pve02", begins=False))
 
     report = run(stage, Drain("pve02"))
 
@@ -295,7 +297,7 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
     assert {step.id: step.why for step in report.steps}[
         "left/pve02"
     ] == "maintenance mode on pve02 was disabled outside this run"
-    assert running(stage)[100] != "pve02", "the non-HA guests have still migrated"
+    assert running_guests(stage)[100] != "pve02", "the non-HA guests have still migrated"
 
 
 @pytest.mark.sweep
@@ -306,13 +308,13 @@ def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> N
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), Drain)
+        report = resume_open_run(stage.process("two"), Drain)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert "pve02" not in running(stage).values(), kill_point
-        assert running(stage).keys() == {100, 102, 103, 110}, kill_point
+            assert "pve02" not in running_guests(stage).values(), kill_point
+        assert running_guests(stage).keys() == {100, 102, 103, 110}, kill_point
 
-    branches.sweep(tmp_path, cluster, begin, check)
+    kill_sweep.sweep(tmp_path, make_drain_stage, begin, check)
 
 
 def kill_drain_after(stage: DrainStage, step: str) -> None:
@@ -322,7 +324,7 @@ def kill_drain_after(stage: DrainStage, step: str) -> None:
         if any(event.step == step and event.phase == "done" for event in process.events):
             process.die()
 
-    process.at_moment = kill_if_step_is_done
+    process.on_kill_point = kill_if_step_is_done
     planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain.reads), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
@@ -331,7 +333,7 @@ def kill_drain_after(stage: DrainStage, step: str) -> None:
 def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: DrainStage) -> None:
     kill_drain_after(stage, "maintenance/pve02")
 
-    report = take_up(stage.process("two"), Drain, runs.clean, sweep="cleaned")
+    report = resume_open_run(stage.process("two"), Drain, runs.clean, sweep="cleaned")
 
     assert report is not None
     assert report.state is RunState.CLEANED
@@ -341,12 +343,12 @@ def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: Drai
 def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: DrainStage) -> None:
     kill_drain_after(stage, "left/pve02")
 
-    report = take_up(stage.process("two"), Drain, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), Drain, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    stage.pass_time(60)
-    assert running(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
+    stage.advance_time(60)
+    assert running_guests(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
 
 
 def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: DrainStage) -> None:
@@ -363,7 +365,7 @@ def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_e
         if any("node-maintenance enable" in line for _, line in stage.commands_run):
             process.die()
 
-    process = stage.process("drain", at_moment=kill_after_the_request)
+    process = stage.process("drain", on_kill_point=kill_after_the_request)
     planned = planning.plan(Drain("pve02"), process.run_context().observe(Drain("pve02").reads), ())
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")

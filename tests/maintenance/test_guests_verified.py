@@ -11,16 +11,16 @@ from pvefleet.cluster.run import RunState
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
-from tests.support.drain_stage import DrainStage, DrainWorld, cluster, does, with_storages
-from tests.support.scenarios.drain import big, plan, run, running
-from tests.support.scenarios.drain_guests_verified import failures
-from tests.support.scenarios.drain_reboot import boots
+from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command, make_drain_stage, with_storages
+from tests.support.scenarios.drain import memory_config, plan, run, running_guests
+from tests.support.scenarios.drain_reboot import boot_counts
+from tests.support.scenarios.step_failures import failure_reasons
 
 GIB = 2**30
 
 
 def with_ha_container(directory: Path) -> DrainStage:
-    stage = cluster(directory)
+    stage = make_drain_stage(directory)
     stage.cluster.add("ct:102", "pve02")
     return stage
 
@@ -38,35 +38,35 @@ def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node
     report = run(stage, procedure)
 
     assert report.exit_code != 0
-    assert "CT 102" in failures(report)
-    assert "fab ha.recover 102" in failures(report)
-    assert "could not be read" not in failures(report)
+    assert "CT 102" in failure_reasons(report)
+    assert "fab ha.recover 102" in failure_reasons(report)
+    assert "could not be read" not in failure_reasons(report)
     assert not [line for _, line in stage.commands_run if line.startswith("systemd-run")]
 
 
 def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp_path: Path) -> None:
     stage = with_ha_container(tmp_path)
-    boots_again = stage.boots_again
+    boots_again = stage.boot_node
 
     def boot_without_the_container(node: str) -> None:
         boots_again(node)
         stage.fails(102)
 
-    stage.boots_again = boot_without_the_container  # type: ignore[method-assign]
+    stage.boot_node = boot_without_the_container  # type: ignore[method-assign]
 
     report = run(stage, Reboot(("pve02", "pve01")))
 
-    assert boots(stage) == {"pve01": 1, "pve02": 2, "pve03": 1}
+    assert boot_counts(stage) == {"pve01": 1, "pve02": 2, "pve03": 1}
     assert report.exit_code != 0
-    assert "CT 102" in failures(report)
+    assert "CT 102" in failure_reasons(report)
 
 
 def with_large_vm(directory: Path, **options: Any) -> DrainStage:
     """Return a cluster with the 30 GiB HA VM 105 on pve02. pve01 runs the CRM and is rebooted last."""
     world = with_storages(DrainWorld())
-    world.vm(105, "pve02", big(30), status="running")
+    world.vm(105, "pve02", memory_config(30), status="running")
     world.add("vm:105", "pve02", **options)
-    return DrainStage(directory, world, does)
+    return DrainStage(directory, world, apply_drain_command)
 
 
 @pytest.mark.parametrize("options", [{"failback": "0"}, {"group": "sticky"}], ids=["failback 0", "nofailback group"])
@@ -98,19 +98,19 @@ def test_rolling_reboot_is_refused_if_a_guest_without_failback_would_overfill_a_
 
 def test_rolling_reboot_checks_capacity_again_before_each_node(tmp_path: Path) -> None:
     stage = with_large_vm(tmp_path)
-    stage.cluster.vm(110, "pve01", big(30), status="running")
+    stage.cluster.vm(110, "pve01", memory_config(30), status="running")
     stage.cluster.add("vm:110", "pve01")
     stage.cluster.node_affinity("apart", "vm:105", "pve02,pve03", strict=True)
-    boots_again = stage.boots_again
+    boots_again = stage.boot_node
 
     def boot_with_less_memory(node: str) -> None:
         boots_again(node)
         stage.world["pve02"].memory = stage.world["pve03"].memory = 8 * GIB
 
-    stage.boots_again = boot_with_less_memory  # type: ignore[method-assign]
+    stage.boot_node = boot_with_less_memory  # type: ignore[method-assign]
 
     report = run(stage, Reboot(("pve02", "pve01")))
 
-    assert (running(stage)[110], boots(stage)["pve01"]) == ("pve01", 1)
+    assert (running_guests(stage)[110], boot_counts(stage)["pve01"]) == ("pve01", 1)
     assert report.state is RunState.STOPPED
-    assert "not enough capacity" in failures(report)
+    assert "not enough capacity" in failure_reasons(report)

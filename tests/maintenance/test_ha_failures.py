@@ -19,8 +19,15 @@ from pvefleet.maintenance import checks, stop_steps
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.drain_plan import READS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
-from tests.support.drain_stage import CONF, DrainStage, DrainWorld, does, inhabited, with_storages
-from tests.support.scenarios.drain import run, running
+from tests.support.drain_stage import (
+    SHARED_DISK_CONF,
+    DrainStage,
+    DrainWorld,
+    apply_drain_command,
+    make_drain_world,
+    with_storages,
+)
+from tests.support.scenarios.drain import run, running_guests
 from tests.support.world import NOW
 
 ERROR = "ERROR: storage migration for 'local-zfs:vm-103-disk-0' failed - checksum mismatch"
@@ -48,7 +55,7 @@ def failed_migrations(*ages: int, running_again: bool = False) -> str:
 def test_drain_reports_a_failed_ha_migration_and_stops_waiting_after_a_repeated_failure(
     tasks: str, stops: bool
 ) -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.maintenance("pve02", drained=False)
     world["pve02"].overrides["guest-task-logs"] = (0, tasks, "")
 
@@ -60,17 +67,17 @@ def test_drain_reports_a_failed_ha_migration_and_stops_waiting_after_a_repeated_
 
 def test_drain_skips_maintenance_mode_when_an_idle_crm_would_not_process_the_request(tmp_path: Path) -> None:
     world = DrainWorld()
-    world.vm(100, "pve02", CONF.format(100), status="running")
+    world.vm(100, "pve02", SHARED_DISK_CONF.format(100), status="running")
     world.ha.manager, world.armed = {}, set()
     for node in world.nodes.values():
         node.version = "8.2.4"
-    stage = DrainStage(tmp_path, with_storages(world), does)
+    stage = DrainStage(tmp_path, with_storages(world), apply_drain_command)
 
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.DONE, report.steps
     assert "maintenance/pve02" not in {step.id for step in report.steps}
-    assert running(stage)[100] != "pve02"
+    assert running_guests(stage)[100] != "pve02"
 
 
 def test_ha_move_reports_the_crm_log_line_when_negative_affinity_rejects_the_move(tmp_path: Path) -> None:
@@ -91,8 +98,8 @@ def test_ha_move_reports_the_crm_log_line_when_negative_affinity_rejects_the_mov
 
 
 def test_negative_affinity_extends_to_guests_with_positive_affinity_to_the_other_guest() -> None:
-    world = inhabited()
-    world.vm(120, "pve03", CONF.format(120), status="running")
+    world = make_drain_world()
+    world.vm(120, "pve03", SHARED_DISK_CONF.format(120), status="running")
     world.add("vm:110", "pve01")
     world.add("vm:120", "pve03")
     world.ha.rules = (
@@ -107,7 +114,7 @@ def test_negative_affinity_extends_to_guests_with_positive_affinity_to_the_other
 
 @pytest.mark.parametrize("vmid", [100, 103], ids=["non-HA guest", "HA guest"])
 def test_stopped_guest_is_not_started_again_while_another_node_runs_it(vmid: int) -> None:
-    world = inhabited()
+    world = make_drain_world()
     world["pve02"].vms[vmid] = "stopped"
     world["pve03"].unconfigured_vms.add(vmid)
     (resource,) = ha_resources_cfg.read(world.ha.resources)

@@ -14,8 +14,8 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate
-from tests.support.drain_stage import CONF, DrainStage, cluster
-from tests.support.fixes import objection
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
+from tests.support.fixes import fix_problem
 from tests.support.scenarios.drain import plan, run
 
 DEVICE = "hostpci0: 0000:01:00.0\n"
@@ -27,11 +27,11 @@ RESTART = "short downtime (restart migration): CT 102"
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return cluster(tmp_path / "stage")
+    return make_drain_stage(tmp_path / "stage")
 
 
 def add_vm(stage: DrainStage, vmid: int, lines: str) -> None:
-    stage.cluster.vm(vmid, "pve02", CONF.format(vmid) + lines, status="running")
+    stage.cluster.vm(vmid, "pve02", SHARED_DISK_CONF.format(vmid) + lines, status="running")
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_refused_reboot_suggests_only_the_option_that_helps(
     for option in ("--stop-rest", "--eject", "--suspend-rules"):
         assert (option in finding.fix) is (option in options)
     assert finding.commands[-1] == f"fab node.reboot pve02{options} --plan"
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_command_suggested_by_a_refused_shutdown_keeps_the_given_options(stage: DrainStage) -> None:

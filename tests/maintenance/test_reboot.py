@@ -15,22 +15,22 @@ from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.maintenance.undrain_node import Undrain
-from tests.support import branches
-from tests.support.device import Device
-from tests.support.drain_stage import DrainStage, DrainWorld, cluster, does, inhabited
+from tests.support import kill_sweep
+from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command, make_drain_stage, make_drain_world
 from tests.support.ha_world import HaState
-from tests.support.replication_stage import copied
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_reboot import HOME, boots
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.replication_stage import add_replicas
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 
 ALL = ("pve01", "pve02", "pve03")
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return cluster(tmp_path / "stage")
+    return make_drain_stage(tmp_path / "stage")
 
 
 @pytest.mark.slow
@@ -38,9 +38,9 @@ def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: Drain
     report = run(stage, Reboot(ALL))
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
-    assert boots(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
-    assert running(stage) == HOME
-    assert stage.down_with == []
+    assert boot_counts(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
+    assert stage.running_at_shutdown == []
     reboots = [step.id for step in report.steps if step.id.startswith("reboot/")]
     assert reboots[-1] == "reboot/pve01", "the CRM's node is rebooted last"
 
@@ -52,14 +52,14 @@ def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: 
         stage.cluster.vm(vmid, "pve02", f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         stage.cluster.pools.volume("pve02", f"vm-{vmid}-disk-0")
     stage.cluster.job("104-0", "pve03", on="pve02", exists=False)
-    copied(stage.cluster, 104, "pve02", "pve03")
+    add_replicas(stage.cluster, 104, "pve02", "pve03")
 
     report = run(stage, Reboot(("pve02",)))
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     moves = [(node, line.split()[3]) for node, line in stage.commands_run if line.startswith("qm migrate 104 ")]
     assert moves == [("pve02", "pve03"), ("pve03", "pve02")]
-    assert running(stage) == HOME | {104: "pve02", 105: "pve02"}
+    assert running_guests(stage) == ORIGINAL_PLACEMENT | {104: "pve02", 105: "pve02"}
 
 
 def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStage) -> None:
@@ -68,8 +68,8 @@ def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStag
     report = run(stage, Reboot(("pve02", "pve01")))
 
     assert report.state is RunState.STUCK
-    assert boots(stage)["pve01"] == 1
-    assert running(stage).keys() == HOME.keys()
+    assert boot_counts(stage)["pve01"] == 1
+    assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys()
     assert any("fab node.power pve02 status" in line for line in report.next)
 
 
@@ -77,11 +77,11 @@ def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(
     stage.stays_down.add("pve02")
     run(stage, Reboot(("pve02",)))
 
-    cleaned = take_up(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
+    cleaned = resume_open_run(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
 
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
-    stage.boots_again("pve02")
+    stage.boot_node("pve02")
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert [vmid for vmid, _ in undrain.away] == [100, 102]
 
@@ -91,18 +91,18 @@ def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: Drain
 
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 
-    assert boots(stage)["pve02"] == 2
+    assert boot_counts(stage)["pve02"] == 2
     assert stage.manager["node_request"] == {"pve02": {"maintenance": 1}}
-    assert "pve02" not in running(stage).values()
+    assert "pve02" not in running_guests(stage).values()
 
 
 def two_node_cluster(directory: Path, device: bool = False) -> DrainStage:
     """Return a two-node cluster without HA resources, because HA would arm the watchdogs."""
-    world = inhabited(2)
+    world = make_drain_world(2)
     world.ha = HaState(lrm_statuses=world.ha.lrm_statuses)
     world.armed.clear()
-    world.device = Device() if device else None
-    return DrainStage(directory, world, does)
+    world.device = QDeviceModel() if device else None
+    return DrainStage(directory, world, apply_drain_command)
 
 
 def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_
     reboot = Reboot(("pve02",))
     planned = planning.plan(reboot, process.run_context().observe(reboot.reads), [accept])
     assert runs.start(planned, process.run_context(), "20261121-032104-0001").state is RunState.DONE
-    assert running(stage) == HOME
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 def test_reboot_in_a_two_node_cluster_needs_no_accept_while_the_qdevice_votes(tmp_path: Path) -> None:
@@ -157,16 +157,16 @@ def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_ho
     report = run(stage, reboot)
 
     assert report.state is RunState.STOPPED
-    assert boots(stage) == {"pve01": 2, "pve02": 1, "pve03": 2}
+    assert boot_counts(stage) == {"pve01": 2, "pve02": 1, "pve03": 2}
     assert [step.id for step in report.steps if step.phase == "refused"] == ["reboot/pve02"]
     assert report.next_command == f"fab run.resume {report.id}"
 
     set_local_node(stage, "pve02", is_local=False)
-    resumed = take_up(stage.process("two"), Reboot)
+    resumed = resume_open_run(stage.process("two"), Reboot)
     assert resumed is not None
     assert resumed.state is RunState.DONE, resumed.steps
-    assert boots(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
-    assert running(stage) == HOME
+    assert boot_counts(stage) == {"pve01": 2, "pve02": 2, "pve03": 2}
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 @pytest.mark.slow
@@ -192,16 +192,16 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.down_with == []
-    assert running(stage).keys() == HOME.keys()
+    assert stage.running_at_shutdown == []
+    assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys()
     assert report.notes == ()
 
-    stage.boots_again("pve02")
+    stage.boot_node("pve02")
     assert not journal_copies.read_runs(stage.process("later").run_context()).leases
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert run(stage, undrain, 2).state is RunState.DONE
-    stage.pass_time(60)
-    assert running(stage) == HOME
+    stage.advance_time(60)
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 @pytest.mark.sweep
@@ -212,14 +212,14 @@ def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_pa
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(procedure))
-        assert stage.down_with == [], kill_point
+        report = resume_open_run(stage.process("two"), type(procedure))
+        assert stage.running_at_shutdown == [], kill_point
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert running(stage).keys() == HOME.keys(), kill_point
-            assert boots(stage)["pve02"] == (2 if isinstance(procedure, Reboot) else 1), kill_point
+            assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys(), kill_point
+            assert boot_counts(stage)["pve02"] == (2 if isinstance(procedure, Reboot) else 1), kill_point
 
-    branches.sweep(tmp_path, cluster, begin, check)
+    kill_sweep.sweep(tmp_path, make_drain_stage, begin, check)
 
 
 @pytest.mark.slow
@@ -239,5 +239,5 @@ def test_undrain_returns_all_guests_after_a_reboot_of_the_drained_node(stage: Dr
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
     assert run(stage, undrain, 3).state is RunState.DONE
-    stage.pass_time(60)
-    assert running(stage) == HOME
+    stage.advance_time(60)
+    assert running_guests(stage) == ORIGINAL_PLACEMENT

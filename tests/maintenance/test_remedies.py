@@ -8,8 +8,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.maintenance.drain_plan import READS, drain_findings
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.migration.ha_migrate import MigrateGuest
-from tests.support.drain_stage import CONF, DrainWorld, inhabited
-from tests.support.fixes import objection
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
+from tests.support.fixes import fix_problem
 
 BRIDGE = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr7\n"
 DEVICE = "hostpci0: 0000:01:00.0\n"
@@ -17,7 +17,7 @@ DEVICE = "hostpci0: 0000:01:00.0\n"
 
 def refusal(world: DrainWorld) -> Finding:
     (finding,) = drain_findings(world.facts(*READS), "pve02", DrainOptions())
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
     return finding
 
 
@@ -45,7 +45,7 @@ def refusal(world: DrainWorld) -> Finding:
 def test_drain_refusal_suggests_the_matching_command_for_each_migration_obstacle(
     lines: str, commands: list[str]
 ) -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.models["pve02"] = "Xeon 2"
     world.vm(105, "pve02", "scsi0: nas:105/vm-105-disk-0.qcow2,size=4G\n" + lines, status="running")
 
@@ -53,7 +53,7 @@ def test_drain_refusal_suggests_the_matching_command_for_each_migration_obstacle
 
 
 def test_drain_refusal_gives_one_remedy_for_guests_with_the_same_obstacle() -> None:
-    world = inhabited()
+    world = make_drain_world()
     for node in ("pve01", "pve03"):
         world[node].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
 
@@ -64,24 +64,24 @@ def test_drain_refusal_gives_one_remedy_for_guests_with_the_same_obstacle() -> N
 
 
 def test_drain_refusal_suggests_ha_recover_for_an_ha_guest_in_the_error_state() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.ha.manager["service_status"]["vm:103"]["state"] = "error"
 
     assert refusal(world).commands == ("fab ha.recover 103", "fab node.drain pve02 --plan")
 
 
 def test_drain_refusal_suggests_ha_migrate_when_ha_would_choose_an_unsuitable_node() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.models["pve03"] = "Xeon 2"
-    world.vm(103, "pve02", CONF.format(103) + "cpu: host\n", status="running")
+    world.vm(103, "pve02", SHARED_DISK_CONF.format(103) + "cpu: host\n", status="running")
 
     assert refusal(world).commands[0] == "fab ha.migrate 103 pve01"
 
 
 def test_ha_migrate_refusal_suggests_detaching_a_passed_through_device() -> None:
-    world = inhabited()
-    world.vm(103, "pve02", CONF.format(103) + DEVICE, status="running")
+    world = make_drain_world()
+    world.vm(103, "pve02", SHARED_DISK_CONF.format(103) + DEVICE, status="running")
 
     (finding,) = MigrateGuest("103", "pve03").findings(world.facts(*MigrateGuest.reads))
 
-    assert (finding.commands, objection(finding)) == (("qm set 103 --delete hostpci0",), "")
+    assert (finding.commands, fix_problem(finding)) == (("qm set 103 --delete hostpci0",), "")

@@ -14,11 +14,18 @@ from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
-from tests.support import branches
-from tests.support.drain_stage import CONF, DrainStage, DrainWorld, cluster, does, with_storages
-from tests.support.scenarios.drain import run, running
+from tests.support import kill_sweep
+from tests.support.drain_stage import (
+    SHARED_DISK_CONF,
+    DrainStage,
+    DrainWorld,
+    apply_drain_command,
+    make_drain_stage,
+    with_storages,
+)
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain import run, running_guests
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 DRAIN = Drain("pve02", stop_rest=True)
 DEVICE = "hostpci0: 0000:01:00.0\n"
@@ -27,12 +34,12 @@ DEVICE = "hostpci0: 0000:01:00.0\n"
 def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -> DrainStage:
     """Return a cluster in which VM 106 is the only guest on pve02, cannot migrate, and has ``down=600``."""
     world = with_storages(DrainWorld())
-    world.vm(106, "pve02", f"{CONF.format(106)}{DEVICE}startup: down=600\n", status="running")
-    world.vm(110, "pve01", CONF.format(110), status="running")
+    world.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}{DEVICE}startup: down=600\n", status="running")
+    world.vm(110, "pve01", SHARED_DISK_CONF.format(110), status="running")
     world.add("vm:110", "pve01")
     if managed:
         world.add("vm:106", "pve02")
-    stage = DrainStage(directory, world, does)
+    stage = DrainStage(directory, world, apply_drain_command)
     stage.shuts_down_in(106, seconds)
     return stage
 
@@ -49,7 +56,7 @@ def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
         if any((event.step, event.phase) == (step, "done") for event in process.events):
             process.die()
 
-    process.at_moment = die
+    process.on_kill_point = die
     with pytest.raises(Killed):
         begin(process, procedure)
 
@@ -67,11 +74,11 @@ def test_stop_rest_gives_a_slow_vm_its_down_timeout_and_does_not_kill_it(
 
     report = run(stage, procedure)
 
-    assert (stage.killed, stage.down_with) == ([], [])
+    assert (stage.killed, stage.running_at_shutdown) == ([], [])
     assert ("pve02", "qm shutdown 106 --timeout 600") in stage.commands_run
     assert report.state is RunState.DONE, report.steps
     restarted = isinstance(procedure, Reboot)
-    assert (106 in running(stage)) is restarted
+    assert (106 in running_guests(stage)) is restarted
     if managed:
         assert stage.ha_options("vm:106")["state"] == ("started" if restarted else "stopped")
 
@@ -92,12 +99,12 @@ def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(
     stage = with_slow_vm(tmp_path, seconds=10**6)
 
     report = run(stage, DRAIN)
-    stage.pass_time(120)
+    stage.advance_time(120)
 
     assert stage.killed == []
     assert report.exit_code != 0
     assert "got timeout" in {step.id: step.why for step in report.steps}["shutdown/106"]
-    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 @pytest.mark.slow
@@ -108,11 +115,13 @@ def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path
     kill_after(stage, procedure, "shutdown/106")
     assert stage.ha_options("vm:106")["state"] == "ignored"
 
-    report = take_up(stage.process("two"), type(procedure), abort, sweep="undone" if abort is runs.undo else "cleaned")
+    report = resume_open_run(
+        stage.process("two"), type(procedure), abort, sweep="undone" if abort is runs.undo else "cleaned"
+    )
 
     assert report is not None
     assert report.exit_code == 0, report.steps
-    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 @pytest.mark.slow
@@ -121,7 +130,7 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
     stage.refuses("qm shutdown 106")
     run(stage, DRAIN)
     stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:106", "--state", "ignored"])
-    stage.pass_time(30)
+    stage.advance_time(30)
     stage.refuses("nothing")
     assert run(stage, DRAIN, 2).state is RunState.DONE
 
@@ -130,18 +139,18 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
     )
 
     assert report.state is RunState.DONE, report.steps
-    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
     process = stage.process("one")
-    process.at_moment = lambda _kill_point: process.die() if "poweroff" in str(stage.commands_run) else None
+    process.on_kill_point = lambda _kill_point: process.die() if "poweroff" in str(stage.commands_run) else None
     with pytest.raises(Killed):
         begin(process, Shutdown("pve02", stop_rest=True))
-    stage.pass_time(30)
+    stage.advance_time(30)
 
-    report = take_up(stage.process("two"), Shutdown)
+    report = resume_open_run(stage.process("two"), Shutdown)
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
@@ -149,8 +158,8 @@ def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tm
 
 @pytest.mark.slow
 def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path: Path) -> None:
-    stage = cluster(tmp_path)
-    stage.cluster.vm(105, "pve02", CONF.format(105) + DEVICE, status="running")
+    stage = make_drain_stage(tmp_path)
+    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105) + DEVICE, status="running")
     stage.refuses("pct migrate 102")
 
     report = run(stage, DRAIN)
@@ -162,17 +171,19 @@ def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path
         assert run_report.next_command == "fab node.undrain pve02"
         assert any("VM 105" in note for note in run_report.next)
     assert run(stage, undrain_from_journals([known], "pve02"), 2).state is RunState.DONE
-    assert running(stage)[105] == "pve02"
+    assert running_guests(stage)[105] == "pve02"
 
 
 @pytest.mark.sweep
 def test_a_drain_killed_at_any_moment_never_forces_the_ha_vm(tmp_path: Path) -> None:
     def check(stage: DrainStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), Drain)
+        report = resume_open_run(stage.process("two"), Drain)
         assert stage.killed == [], kill_point
         assert report is None or report.state is RunState.DONE, (kill_point, report)
         state = stage.ha_options("vm:106")["state"]
         untouched = report is None and not stage.commands_run
-        assert (state, 106 in running(stage)) == (("started", True) if untouched else ("stopped", False)), kill_point
+        assert (state, 106 in running_guests(stage)) == (("started", True) if untouched else ("stopped", False)), (
+            kill_point
+        )
 
-    branches.sweep(tmp_path, lambda directory: with_slow_vm(directory, seconds=90), begin, check)
+    kill_sweep.sweep(tmp_path, lambda directory: with_slow_vm(directory, seconds=90), begin, check)

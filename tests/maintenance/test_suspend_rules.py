@@ -16,13 +16,13 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.maintenance.undrain_node import Undrain
 from pvefleet.views.finding_groups import group_findings
-from tests.support import branches
-from tests.support.drain_stage import CONF, DrainStage, cluster
-from tests.support.fixes import objection
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_guests_verified import failures
+from tests.support import kill_sweep
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
+from tests.support.fixes import fix_problem
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.step_failures import failure_reasons
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 SPREAD = "resource-affinity: spread\n\taffinity negative\n\tresources vm:103,vm:110,vm:120\n\tcomment %C5%81 1%25\n\n"
 PINNED = "node-affinity: pinned\n\tnodes pve02\n\tstrict 1\n\tresources vm:103\n\n"
@@ -33,8 +33,8 @@ DRAIN, REBOOT = Drain("pve02", suspend_rules=True), Reboot(("pve02",), suspend_r
 
 def cluster_with_negative_affinity(directory: Path) -> DrainStage:
     """Return a cluster in which a negative affinity rule keeps three HA guests on three different nodes."""
-    stage = cluster(directory)
-    stage.cluster.vm(120, "pve03", CONF.format(120), status="running")
+    stage = make_drain_stage(directory)
+    stage.cluster.vm(120, "pve03", SHARED_DISK_CONF.format(120), status="running")
     stage.cluster.add("vm:110", "pve01")
     stage.cluster.add("vm:120", "pve03")
     stage.cluster.ha.rules = SPREAD
@@ -68,12 +68,14 @@ def test_drain_refusal_suggests_suspend_rules_before_stop_rest(stage: DrainStage
 
     assert finding.commands == (f"fab {task} pve02 --suspend-rules --plan",)
     assert finding.fix.index("HA rule spread") < finding.fix.index("--stop-rest")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_reboot_refusal_for_several_nodes_suggests_one_command_with_all_needed_options(stage: DrainStage) -> None:
-    stage.cluster.vm(111, "pve01", CONF.format(111) + "ide2: local:iso/a.iso,media=cdrom\n", status="running")
-    stage.cluster.vm(121, "pve03", CONF.format(121) + "hostpci0: 0000:01:00.0\n", status="running")
+    stage.cluster.vm(
+        111, "pve01", SHARED_DISK_CONF.format(111) + "ide2: local:iso/a.iso,media=cdrom\n", status="running"
+    )
+    stage.cluster.vm(121, "pve03", SHARED_DISK_CONF.format(121) + "hostpci0: 0000:01:00.0\n", status="running")
 
     (group,) = group_findings(plan(stage, Reboot(NODES)).blocking_findings)
 
@@ -82,7 +84,7 @@ def test_reboot_refusal_for_several_nodes_suggests_one_command_with_all_needed_o
         "qm set 121 --delete hostpci0",
         "fab node.reboot pve01 pve02 pve03 --suspend-rules --eject --stop-rest --plan",
     )
-    assert objection(group.finding) == ""
+    assert fix_problem(group.finding) == ""
     assert plan(stage, Reboot(NODES, suspend_rules=True, eject=True, stop_rest=True)).refusals == ()
 
 
@@ -107,7 +109,7 @@ def test_a_suspended_rule_is_reported_until_an_undrain_without_journals_restores
     assert warnings(stage) == [("fab node.undrain pve02",)]
 
     assert run(stage, Undrain("pve02"), 2).state is RunState.DONE
-    assert (rules(stage), warnings(stage), running(stage)[103]) == (before, [], "pve02")
+    assert (rules(stage), warnings(stage), running_guests(stage)[103]) == (before, [], "pve02")
 
 
 def test_an_undrain_leaves_a_rule_that_the_operator_has_disabled(stage: DrainStage) -> None:
@@ -127,8 +129,8 @@ def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage:
     report = run(stage, Reboot(("pve02", "pve03"), suspend_rules=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert (rules(stage), stage.down_with) == (before, [])
-    assert {running(stage)[vmid] for vmid in (103, 110, 120)} == set(NODES)
+    assert (rules(stage), stage.running_at_shutdown) == (before, [])
+    assert {running_guests(stage)[vmid] for vmid in (103, 110, 120)} == set(NODES)
 
 
 @pytest.mark.slow
@@ -137,16 +139,16 @@ def test_resumed_reboot_keeps_the_ha_rule_suspended_until_the_current_node_is_do
     procedure = Reboot(("pve02", "pve03"), suspend_rules=True)
 
     def die(_kill_point: int) -> None:
-        if running(stage).get(120, "pve03") != "pve03":
+        if running_guests(stage).get(120, "pve03") != "pve03":
             process.die()
 
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
-    process.at_moment = die
+    process.on_kill_point = die
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
     resumer = stage.process("two")
 
-    report = take_up(resumer, Reboot)
+    report = resume_open_run(resumer, Reboot)
 
     assert (report and report.state, rules(stage)) == (RunState.DONE, before)
     assert [event.step for event in resumer.events if event.phase == "intent" and "/spread" in event.step] == [
@@ -162,7 +164,7 @@ def test_undrain_keeps_an_ha_rule_suspended_that_would_move_a_guest_to_an_unsuit
 
     report = run(stage, Undrain("pve02"), 2)
 
-    assert "HA rule spread stays suspended" in failures(report)
+    assert "HA rule spread stays suspended" in failure_reasons(report)
     assert warnings(stage) == [("fab node.undrain pve02",)]
 
 
@@ -176,17 +178,17 @@ def test_resumed_drain_or_reboot_keeps_track_of_the_suspended_ha_rule_at_every_k
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
     def check(stage: DrainStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(procedure))
+        report = resume_open_run(stage.process("two"), type(procedure))
         assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
-        if procedure is DRAIN and running(stage)[103] != "pve02":
+        if procedure is DRAIN and running_guests(stage)[103] != "pve02":
             assert warnings(stage), kill_point
             if report is None:
                 return  # The drain had finished.
             assert run(stage, Undrain("pve02"), 2).state is RunState.DONE, kill_point
         assert rules(stage) == {"spread": dict(section.parse(SPREAD)["spread"].options)}, kill_point
-        assert (running(stage)[103], stage.down_with) == ("pve02", []), kill_point
+        assert (running_guests(stage)[103], stage.running_at_shutdown) == ("pve02", []), kill_point
 
-    branches.sweep(tmp_path, cluster_with_negative_affinity, begin, check)
+    kill_sweep.sweep(tmp_path, cluster_with_negative_affinity, begin, check)
 
 
 @pytest.mark.slow
@@ -198,17 +200,17 @@ def test_undo_or_clean_restores_the_suspended_ha_rule_after_the_guest_is_back(
     before, process = rules(stage), stage.process("one")
 
     def die(_kill_point: int) -> None:
-        if running(stage).get(103, "pve02") != "pve02":
+        if running_guests(stage).get(103, "pve02") != "pve02":
             process.die()
 
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
-    process.at_moment = die
+    process.on_kill_point = die
     with pytest.raises(Killed):
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
-    take_up(stage.process("two"), type(procedure), abort, sweep=sweep)
+    resume_open_run(stage.process("two"), type(procedure), abort, sweep=sweep)
 
-    assert (rules(stage), running(stage)[103]) == (before, "pve02")
+    assert (rules(stage), running_guests(stage)[103]) == (before, "pve02")
 
 
 def test_a_strict_rule_is_suspended_only_if_its_guest_can_start_everywhere(stage: DrainStage) -> None:

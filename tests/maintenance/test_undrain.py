@@ -13,16 +13,16 @@ from pvefleet.guests import guest_state
 from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain
-from tests.support.drain_stage import DrainStage, cluster
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.drain_stage import DrainStage, make_drain_stage
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.step_failures import failure_reasons
 
 HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    return cluster(tmp_path / "stage")
+    return make_drain_stage(tmp_path / "stage")
 
 
 def undrain(stage: DrainStage) -> Undrain:
@@ -37,7 +37,7 @@ def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) 
     report = run(stage, undrain(stage), 2)
 
     assert report.state is RunState.DONE, report.steps
-    assert running(stage) == HOME
+    assert running_guests(stage) == HOME
 
 
 @pytest.mark.slow
@@ -53,7 +53,7 @@ def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stag
 
     stage.world["pve01"].unreachable = None
     assert run(stage, undrain(stage), 3).state is RunState.DONE
-    assert running(stage) == HOME
+    assert running_guests(stage) == HOME
 
 
 @pytest.mark.slow
@@ -63,7 +63,7 @@ def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_pla
 
     assert "failback" in {row.guest: row.why for row in plan(stage, undrain(stage)).guests}[103]
     assert run(stage, undrain(stage), 2).state is RunState.DONE
-    assert running(stage)[103] != "pve02"
+    assert running_guests(stage)[103] != "pve02"
 
 
 @pytest.mark.slow
@@ -75,8 +75,8 @@ def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainS
     report = run(stage, undrain(stage), 2)
 
     assert report.exit_code != 0
-    assert "fab ha.recover 102" in failures(report)
-    assert running(stage)[100] == "pve02"
+    assert "fab ha.recover 102" in failure_reasons(report)
+    assert running_guests(stage)[100] == "pve02"
 
 
 @pytest.mark.slow
@@ -89,7 +89,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
     report = run(stage, undrain(stage), 2)
 
     assert report.exit_code != 0
-    assert "VM 103" in failures(report)
+    assert "VM 103" in failure_reasons(report)
     commands = [command for step in plan(stage, undrain(stage)).steps for command in step.commands]
     assert commands == ["pve01: ha-manager crm-command migrate vm:103 pve02"]
 

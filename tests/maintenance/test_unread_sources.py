@@ -14,7 +14,7 @@ from pvefleet.facts.cluster import script_for_sections
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
-from tests.support.drain_stage import CONF, DrainWorld, cluster, inhabited
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_stage, make_drain_world
 
 TIMED_OUT = (124, "", "")
 DRAIN = Drain("pve02", stop_rest=True)
@@ -32,7 +32,7 @@ def time_out_source(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
 @pytest.mark.parametrize("source", SOURCE_NAMES)
 def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> None:
     for nodes in (("pve02",), ("pve03",), ("pve01", "pve03"), ("pve01", "pve02", "pve03")):
-        world = inhabited()
+        world = make_drain_world()
         world.guest(104, {"pve03": 60})
         facts = time_out_source(world, source, *nodes).facts(*DRAIN.reads)
         try:
@@ -46,7 +46,7 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
 
 
 def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> None:
-    world = time_out_source(inhabited(), "room-storages", "pve01", "pve03")
+    world = time_out_source(make_drain_world(), "room-storages", "pve01", "pve03")
 
     report = planning.plan(DRAIN, world.facts(*DRAIN.reads), ()).report
 
@@ -56,7 +56,7 @@ def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> N
 
 
 def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: Path) -> None:
-    stage = cluster(tmp_path / "stage")
+    stage = make_drain_stage(tmp_path / "stage")
     assert isinstance(stage.world, DrainWorld)
     time_out_source(stage.world, "room-storages", "pve01", "pve03")
     context = stage.process("drain").run_context()
@@ -69,7 +69,7 @@ def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: 
 
 
 def test_drain_prefers_a_target_node_whose_storages_could_be_verified() -> None:
-    world = time_out_source(inhabited(), "room-storages", "pve01")
+    world = time_out_source(make_drain_world(), "room-storages", "pve01")
 
     verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DrainOptions())
 
@@ -77,7 +77,7 @@ def test_drain_prefers_a_target_node_whose_storages_could_be_verified() -> None:
 
 
 def test_drain_cannot_accept_unread_pools_when_a_replication_job_would_run() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.guest(104, {"pve01": 60, "pve03": 60})
 
     report = planning.plan(
@@ -88,8 +88,8 @@ def test_drain_cannot_accept_unread_pools_when_a_replication_job_would_run() -> 
 
 
 def test_drain_honours_a_known_migration_obstacle_although_another_source_timed_out() -> None:
-    world = time_out_source(inhabited(), "room-storages", "pve01", "pve03")
-    world.vm(104, "pve02", CONF.format(104) + "hostpci0: 0000:01:00.0\n", status="running")
+    world = time_out_source(make_drain_world(), "room-storages", "pve01", "pve03")
+    world.vm(104, "pve02", SHARED_DISK_CONF.format(104) + "hostpci0: 0000:01:00.0\n", status="running")
 
     verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.drain_options)
 

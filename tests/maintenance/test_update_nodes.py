@@ -13,14 +13,14 @@ from pvefleet.ha.recover import RecoverGuest
 from pvefleet.maintenance import node_outage, update_packages
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.update_nodes import Update
-from tests.support import branches
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_guests_verified import failures
-from tests.support.scenarios.drain_reboot import HOME, boots
-from tests.support.scenarios.engine_gates import RUN, planned
+from tests.support import kill_sweep
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
+from tests.support.scenarios.engine_gates import RUN, plan_procedure
+from tests.support.scenarios.step_failures import failure_reasons
 from tests.support.stage import Process
-from tests.support.takeover import take_up
-from tests.support.update_stage import MINOR, UpdateStage, cluster
+from tests.support.update_stage import MINOR_UPGRADE, UpdateStage, make_update_stage
 
 NODES = ("pve02", "pve03")
 MANAGER = (PackageChange("pve-manager", "9.2.11", "9.2.12"),)
@@ -32,7 +32,7 @@ IF_NEEDED = Reboot(NODES, update=True, if_needed=True)
 
 @pytest.fixture
 def stage(tmp_path: Path) -> UpdateStage:
-    return cluster(tmp_path / "stage")
+    return make_update_stage(tmp_path / "stage")
 
 
 def set_apt(stage: UpdateStage, node: str, **files: str) -> None:
@@ -54,7 +54,7 @@ def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: U
         "pve02": (MANAGER, (), True),
         "pve03": ((), ("lvm2",), False),
     }
-    assert (stage.running, boots(stage)["pve02"]) == ({"pve02": [100, 103]}, 1)
+    assert (stage.running, boot_counts(stage)["pve02"]) == ({"pve02": [100, 103]}, 1)
     assert report.next_command == "fab node.reboot pve02"
     assert "skipped, because there was nothing to do: pve03" in report.notes
 
@@ -75,7 +75,7 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
 
     report = run(stage, Reboot(("pve02",), update=True, if_needed=True))
 
-    assert (report.state, report.next_command, boots(stage)["pve02"]) == (RunState.DONE, "", 2)
+    assert (report.state, report.next_command, boot_counts(stage)["pve02"]) == (RunState.DONE, "", 2)
     assert report.next[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
 
 
@@ -87,7 +87,7 @@ def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage
 
     report = run(stage, Update(("pve03", "pve01")))
 
-    assert "services are not running on pve03" in failures(report)
+    assert "services are not running on pve03" in failure_reasons(report)
     assert (stage.upgrades("pve03"), stage.upgrades("pve01")) == (1, 0)
     assert [(row.node, row.pending) for row in report.packages] == [("pve01", 1), ("pve03", 0)]
 
@@ -102,7 +102,7 @@ def test_apt_update_waits_five_minutes_for_the_package_list_lock(
     report = run(stage, Update(("pve02",)))
 
     assert report.state is state
-    assert ("It is held by process 694" in failures(report)) is (state is RunState.PARTLY)
+    assert ("It is held by process 694" in failure_reasons(report)) is (state is RunState.PARTLY)
 
 
 @pytest.mark.slow
@@ -113,8 +113,8 @@ def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_mi
         if any(event.step == "lists/pve02" for event in process.events):
             stage.world["pve01"].corosync = "stopped"
 
-    process.at_moment = stop_corosync
-    report = runs.start(planned(process, Update(NODES)), process.run_context(), RUN)
+    process.on_kill_point = stop_corosync
+    report = runs.start(plan_procedure(process, Update(NODES)), process.run_context(), RUN)
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["upgrade/pve02"]
     assert (stage.upgrades("pve03"), stage.upgrades("pve02")) == (1, 0)
@@ -126,22 +126,25 @@ def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kil
     tmp_path: Path, procedure: Update | Reboot, boot: int
 ) -> None:
     def make_stage(directory: Path) -> UpdateStage:
-        stage = cluster(directory)
+        stage = make_update_stage(directory)
         set_apt(stage, "pve02", mirror="")
         return stage
 
     def begin(process: Process) -> None:
-        runs.start(planned(process, procedure), process.run_context(), RUN)
+        runs.start(plan_procedure(process, procedure), process.run_context(), RUN)
 
     def check(stage: UpdateStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), type(procedure))
+        report = resume_open_run(stage.process("two"), type(procedure))
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert [row.changes for row in report.packages] == [(), MANAGER], kill_point
             assert [stage.upgrades(node) for node in NODES] == [0, 1], kill_point
-            assert (boots(stage), running(stage)) == ({"pve01": 1, "pve02": 1, "pve03": boot}, HOME), kill_point
+            assert (boot_counts(stage), running_guests(stage)) == (
+                {"pve01": 1, "pve02": 1, "pve03": boot},
+                ORIGINAL_PLACEMENT,
+            ), kill_point
 
-    branches.sweep(tmp_path, make_stage, begin, check)
+    kill_sweep.sweep(tmp_path, make_stage, begin, check)
 
 
 def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
@@ -159,18 +162,18 @@ def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decisio
     set_apt(stage, "pve03", lists="", broken="")
     assert run(stage, IF_NEEDED).state is RunState.STUCK
     (stage.own("pve03") / "apt/broken").unlink()
-    set_apt(stage, "pve02", lists=MINOR)
+    set_apt(stage, "pve02", lists=MINOR_UPGRADE)
 
-    report = take_up(stage.process("two"), Reboot)
+    report = resume_open_run(stage.process("two"), Reboot)
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
-    assert boots(stage) == {"pve01": 1, "pve02": 1, "pve03": 2}
+    assert boot_counts(stage) == {"pve01": 1, "pve02": 1, "pve03": 2}
     assert not [line for _, line in stage.commands_run if " migrate " in line or line.endswith("enable pve02")]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR, RunState.PARTLY)])
+@pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR_UPGRADE, RunState.PARTLY)])
 def test_unmovable_guest_blocks_reboot_if_needed_only_when_the_node_is_not_skipped(
     stage: UpdateStage, mirror: str, state: RunState
 ) -> None:
@@ -182,12 +185,12 @@ def test_unmovable_guest_blocks_reboot_if_needed_only_when_the_node_is_not_skipp
     reboot = Reboot(("pve02",), update=True, if_needed=True)
     assert [line.partition(",")[0] for line in plan(stage, reboot).impact] == ["skipped"]
     assert run(stage, reboot).state is state
-    assert (running(stage), boots(stage)["pve02"]) == (HOME | {104: "pve02"}, 1)
+    assert (running_guests(stage), boot_counts(stage)["pve02"]) == (ORIGINAL_PLACEMENT | {104: "pve02"}, 1)
 
 
 @pytest.mark.parametrize(
     ("lists", "advised"),
-    [(MINOR, True), (f"Remv proxmox-ve [9.1.0]\n{MINOR}", False), (COROSYNC, False), (KERNEL, False)],
+    [(MINOR_UPGRADE, True), (f"Remv proxmox-ve [9.1.0]\n{MINOR_UPGRADE}", False), (COROSYNC, False), (KERNEL, False)],
 )
 def test_reboot_advises_node_update_only_if_that_suffices(stage: UpdateStage, lists: str, advised: bool) -> None:
     set_apt(stage, "pve02", lists=lists)
@@ -208,11 +211,11 @@ def test_reboot_if_needed_without_update_checks_the_kernel_and_refuses_if_it_is_
 
 @pytest.mark.slow
 def test_reboot_returns_guests_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
-    stage.maintain("pve02", begins=True)
-    stage.pass_time(30)
+    stage.apply_maintenance("pve02", begins=True)
+    stage.advance_time(30)
 
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
-    assert running(stage)[100] == "pve02"
+    assert running_guests(stage)[100] == "pve02"
 
 
 def test_reboot_and_power_off_timers_use_an_accuracy_of_100_ms() -> None:
@@ -225,8 +228,8 @@ def test_unfinished_reboot_advises_run_clean_before_ha_recover(stage: UpdateStag
     stage.cluster.add("ct:102", "pve02")
     stage.fails(102)
 
-    assert "fab run.clean && fab ha.recover 102" in failures(run(stage, Reboot(("pve02",))))
-    cleaned = take_up(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
+    assert "fab run.clean && fab ha.recover 102" in failure_reasons(run(stage, Reboot(("pve02",))))
+    cleaned = resume_open_run(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED
     assert plan(stage, RecoverGuest("102", "stop")).refusals == ()

@@ -14,25 +14,25 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.maintenance.reboot_nodes import Reboot
-from tests.support import branches
-from tests.support.gates import name_of
-from tests.support.scenarios.drain import plan, run, running
-from tests.support.scenarios.drain_reboot import HOME, boots
-from tests.support.scenarios.engine_gates import planned, without
+from tests.support import kill_sweep
+from tests.support.gates import check_name
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain import plan, run, running_guests
+from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
+from tests.support.scenarios.engine_gates import plan_procedure, without_gate
 from tests.support.stage import Process
-from tests.support.takeover import take_up
-from tests.support.update_stage import MINOR, UpdateStage, cluster
+from tests.support.update_stage import MINOR_UPGRADE, UpdateStage, make_update_stage
 
 RUN = "20261121-032104-0001"
 UPDATE_AND_REBOOT = Reboot(("pve02",), update=True)
-REMOVES_PROXMOX_VE = f"Remv proxmox-ve [9.1.0]\n{MINOR}"
+REMOVES_PROXMOX_VE = f"Remv proxmox-ve [9.1.0]\n{MINOR_UPGRADE}"
 MAJOR_PVE_UPGRADE = "Inst pve-manager [8.4.14] (9.0.10 Proxmox Debian Repository:stable [all])\n"
 MAJOR_CEPH_UPGRADE = "Inst ceph-mon [1:19.2.3-pve1] (1:20.2.1-pve1 Proxmox Ceph:stable [amd64])\n"
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> UpdateStage:
-    return cluster(tmp_path / "stage")
+    return make_update_stage(tmp_path / "stage")
 
 
 def step_ids_in_phase(report: RunReport, phase: str) -> list[str]:
@@ -40,7 +40,7 @@ def step_ids_in_phase(report: RunReport, phase: str) -> list[str]:
 
 
 def resume(stage: UpdateStage, name: str = "two") -> RunReport:
-    report = take_up(stage.process(name), Reboot)
+    report = resume_open_run(stage.process(name), Reboot)
     assert report is not None
     return report
 
@@ -52,8 +52,8 @@ def test_reboot_with_update_drains_upgrades_and_reboots_each_node_in_that_order(
     assert report.state is RunState.DONE, report.steps
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 1, 1]
     assert stage.running == {"pve02": [], "pve03": []}
-    assert boots(stage) == {"pve01": 1, "pve02": 2, "pve03": 2}
-    assert running(stage) == HOME
+    assert boot_counts(stage) == {"pve01": 1, "pve02": 2, "pve03": 2}
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
     order = [step.id for step in report.steps if step.id.startswith(("lists", "upgrade", "maintenance", "reboot"))]
     for node in ("pve02", "pve03"):
         start = order.index(f"maintenance/{node}")
@@ -96,7 +96,7 @@ def test_unsafe_upgrade_revealed_by_apt_update_stops_the_run_before_any_migratio
     assert step_ids_in_phase(report, "stuck") == ["lists"]
     assert "an upgrade of pve03 would" in report.steps[0].why
     assert report.state is RunState.PARTLY, "the run has ended and does not block other runs"
-    assert running(stage) == HOME
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 0, 0]
 
 
@@ -107,7 +107,7 @@ def test_failing_apt_repository_stops_the_run_before_any_migration(stage: Update
 
     assert step_ids_in_phase(report, "stuck") == ["lists"]
     assert "pve03: E: Failed to fetch https://enterprise.proxmox.com  401  Unauthorized" in report.steps[0].why
-    assert running(stage) == HOME
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 @pytest.mark.slow
@@ -117,14 +117,14 @@ def test_rolling_upgrade_stops_at_a_dpkg_error_and_resumes_after_the_repair(stag
     report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
     (step,) = [step for step in report.steps if step.phase == "stuck"]
-    assert (step.id, boots(stage)["pve02"]) == ("upgrade/pve02", 1)
+    assert (step.id, boot_counts(stage)["pve02"]) == ("upgrade/pve02", 1)
     assert "dpkg: error processing package pve-manager (--configure):" in step.why
     assert any("cat /var/lib/pvefleet/tasks/upgrade/log" in line for line in report.next)
 
     (stage.own("pve02") / "apt/broken").unlink()
     assert resume(stage).state is RunState.DONE
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 1, 1]
-    assert running(stage) == HOME
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 @pytest.mark.slow
@@ -138,13 +138,13 @@ def test_resume_after_a_killed_dpkg_names_the_repair_command_and_waits_for_the_r
     assert step.why.endswith(
         "packages are only partially installed on pve02: dpkg; complete the installation on pve02: dpkg --configure -a"
     )
-    assert boots(stage)["pve02"] == 1
+    assert boot_counts(stage)["pve02"] == 1
     assert plan(stage, UPDATE_AND_REBOOT).refusals == ("RBT-E-0005:pve02",)
 
     (stage.own("pve02") / "dpkg/updates/0001").unlink()
     stage.update_world("pve02")
     assert resume(stage, "three").state is RunState.DONE
-    assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2)
+    assert (stage.upgrades("pve02"), boot_counts(stage)["pve02"]) == (1, 2)
 
 
 @pytest.mark.slow
@@ -169,7 +169,7 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
         stage.update_world("pve02")
 
     process = stage.process("one")
-    process.at_moment = delete_exit_status
+    process.on_kill_point = delete_exit_status
     report = runs.start(
         planning.plan(UPDATE_AND_REBOOT, process.run_context().observe(UPDATE_AND_REBOOT.reads), ()),
         process.run_context(),
@@ -177,7 +177,7 @@ def test_completed_apt_task_counts_as_done_although_its_exit_status_was_lost(sta
     )
 
     assert report.state is RunState.DONE, report.steps
-    assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2)
+    assert (stage.upgrades("pve02"), boot_counts(stage)["pve02"]) == (1, 2)
 
 
 @pytest.mark.sweep
@@ -190,14 +190,14 @@ def test_resumed_reboot_with_update_upgrades_and_reboots_once_at_every_kill_poin
         )
 
     def check(stage: UpdateStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), Reboot)
-        assert stage.down_with == [], kill_point
+        report = resume_open_run(stage.process("two"), Reboot)
+        assert stage.running_at_shutdown == [], kill_point
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2), kill_point
-            assert running(stage) == HOME, kill_point
+            assert (stage.upgrades("pve02"), boot_counts(stage)["pve02"]) == (1, 2), kill_point
+            assert running_guests(stage) == ORIGINAL_PLACEMENT, kill_point
 
-    branches.sweep(tmp_path, cluster, begin, check)
+    kill_sweep.sweep(tmp_path, make_update_stage, begin, check)
 
 
 def with_pending_upgrade(text: str) -> Callable[[UpdateStage], object]:
@@ -231,9 +231,11 @@ GATE_VIOLATIONS: dict[str, dict[str, Callable[[UpdateStage], Any]]] = {
 
 
 def test_every_gate_of_the_package_upgrade_steps_has_a_test_case(stage: UpdateStage) -> None:
-    steps = {step.id: step for lane in planned(stage.process("one"), UPDATE_AND_REBOOT).lanes for step in lane.steps}
+    steps = {
+        step.id: step for lane in plan_procedure(stage.process("one"), UPDATE_AND_REBOOT).lanes for step in lane.steps
+    }
 
-    assert {step: {name_of(check) for check in steps[step].gate} for step in GATE_VIOLATIONS} == {
+    assert {step: {check_name(check) for check in steps[step].gate} for step in GATE_VIOLATIONS} == {
         step: set(gates) for step, gates in GATE_VIOLATIONS.items()
     }
 
@@ -244,9 +246,9 @@ def test_package_upgrade_step_runs_in_an_unsafe_state_only_if_its_gate_is_remove
     tmp_path: Path, step: str, gate: str
 ) -> None:
     for dropped in ("", gate):
-        stage = cluster(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_update_stage(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        plan = planned(process, without(UPDATE_AND_REBOOT, step, dropped))
+        plan = plan_procedure(process, without_gate(UPDATE_AND_REBOOT, step, dropped))
         ids = [planned_step.id for planned_step in plan.lanes[0].steps]
         before = ids[ids.index(step) - 1]
 
@@ -257,7 +259,7 @@ def test_package_upgrade_step_runs_in_an_unsafe_state_only_if_its_gate_is_remove
             if phases.get(before) == "done" and phases.get(step) != "intent":
                 GATE_VIOLATIONS[step][gate](stage)
 
-        process.at_moment = violate_gate
+        process.on_kill_point = violate_gate
         runs.start(plan, process.run_context(), RUN)
 
         acted = {event.step for event in process.events if event.phase == "intent"}

@@ -12,14 +12,14 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster
-from tests.support import branches
+from tests.support import kill_sweep
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.joining_create import (
     CreateStage,
-    planned,
-    staged,
-    start,
+    plan_cluster_creation,
+    run_cluster_creation,
+    stage_with_standalone_nodes,
 )
-from tests.support.takeover import take_up
 
 
 def pvecm_commands(stage: CreateStage) -> list[str]:
@@ -27,9 +27,9 @@ def pvecm_commands(stage: CreateStage) -> list[str]:
 
 
 def test_cluster_create_succeeds_on_a_standalone_node_that_has_a_guest(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_standalone_nodes(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_cluster_creation(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert pvecm_commands(stage) == ["pvecm create lab --link0 10.77.0.1 --link1 10.78.0.1"]
@@ -40,16 +40,18 @@ def test_cluster_create_succeeds_on_a_standalone_node_that_has_a_guest(tmp_path:
 def test_cluster_create_passes_a_non_default_vote_count_to_pvecm(tmp_path: Path) -> None:
     procedure = CreateCluster(Candidate("pve01", ((0, "10.77.0.1"),), 2))
 
-    (step,) = planned(staged(tmp_path / "stage").process("one"), procedure=procedure).report.steps
+    (step,) = plan_cluster_creation(
+        stage_with_standalone_nodes(tmp_path / "stage").process("one"), procedure=procedure
+    ).report.steps
 
     assert step.commands == ("pve01: pvecm create lab --link0 10.77.0.1 --votes 2",)
 
 
 def test_cluster_create_reports_the_error_output_of_a_failed_pvecm_create(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_standalone_nodes(tmp_path / "stage")
     stage.fails = True
 
-    report = start(stage.process("one"))
+    report = run_cluster_creation(stage.process("one"))
 
     assert report.state is RunState.STUCK
     assert "authentication key already exists" in report.steps[0].why
@@ -57,18 +59,18 @@ def test_cluster_create_reports_the_error_output_of_a_failed_pvecm_create(tmp_pa
 
 @pytest.mark.sweep
 def test_resumed_cluster_create_matches_an_uninterrupted_run_at_every_kill_point(tmp_path: Path) -> None:
-    uninterrupted = staged(tmp_path / "calm")
+    uninterrupted = stage_with_standalone_nodes(tmp_path / "calm")
     process = uninterrupted.process("one")
-    start(process)
+    run_cluster_creation(process)
 
     def check(stage: CreateStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), CreateCluster)
+        report = resume_open_run(stage.process("two"), CreateCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert pvecm_commands(stage) == pvecm_commands(uninterrupted), kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, staged, start, check)
+    kill_sweep.sweep(tmp_path, stage_with_standalone_nodes, run_cluster_creation, check)
 
 
 def override_source(source: str, text: str) -> Callable[[CreateStage], None]:
@@ -84,26 +86,26 @@ FAULTS: dict[str, Callable[[CreateStage], None]] = {
 
 @pytest.mark.parametrize("finding", FAULTS)
 def test_cluster_create_is_refused_with_one_finding_for_each_failed_precondition(tmp_path: Path, finding: str) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_standalone_nodes(tmp_path / "stage")
     FAULTS[finding](stage)
 
-    assert planned(stage.process("one")).report.refusals == (finding,)
+    assert plan_cluster_creation(stage.process("one")).report.refusals == (finding,)
     assert not list(stage.root.glob("nodes/*/pvefleet/*"))
 
 
 def test_cluster_create_is_allowed_when_an_unreachable_inventory_node_is_accepted(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = stage_with_standalone_nodes(tmp_path / "stage")
     stage.world.kill("pve02")
 
-    plan = planned(stage.process("one"), Accept("PFL-E-0037", "pve02", "it is still in its box"))
+    plan = plan_cluster_creation(stage.process("one"), Accept("PFL-E-0037", "pve02", "it is still in its box"))
 
     assert plan.report.refusals == ()
 
 
 def test_cluster_create_is_refused_when_a_cluster_of_that_name_exists(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", members=2)
+    stage = stage_with_standalone_nodes(tmp_path / "stage", members=2)
     procedure = CreateCluster(Candidate("pve03", ((0, "10.77.0.3"), (1, "10.78.0.3"))))
 
-    refusals = planned(stage.process("one"), procedure=procedure).report.refusals
+    refusals = plan_cluster_creation(stage.process("one"), procedure=procedure).report.refusals
 
     assert refusals == ("PFL-E-0003:lab",)

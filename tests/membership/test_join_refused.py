@@ -18,11 +18,20 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster, Transport
 from tests.support.fleets import fleet_of
-from tests.support.join_stage import JoinStage, joins, staged
-from tests.support.joining import RUN, added, has_a_guest, join, kill_once, phases, planned, start
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.join_stage import JoinStage, apply_join_command, make_join_stage
+from tests.support.joining import (
+    RUN,
+    add_guest_to_pve03,
+    join_procedure,
+    kill_if,
+    nodes_that_ran_pvecm_add,
+    plan_join,
+    start_join,
+    step_phases,
+)
 from tests.support.network import Network
 from tests.support.stage import Killed, StageNode
-from tests.support.takeover import take_up
 from tests.support.world import World
 
 
@@ -55,7 +64,7 @@ FAULTS: dict[str, Callable[[JoinStage], None]] = {
     "PFL-E-0004:pve03": lambda stage: stage.world.kill("pve03"),
     "PFL-W-0005:pve03": override_source("free", "1048576\n"),
     "PFL-E-0008:pve03": override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n"),
-    "PFL-E-0009:pve03": has_a_guest,
+    "PFL-E-0009:pve03": add_guest_to_pve03,
     "PFL-E-0010:pve03": override_source("names", "pve03 127.0.1.1\n"),
     "PFL-E-0011:pve03/link1": remove_link_address,
     "PFL-W-0012:pve03": leave_guest_config_in_cluster,
@@ -75,7 +84,7 @@ FAULTS: dict[str, Callable[[JoinStage], None]] = {
 def attempt_refused_join(stage: JoinStage, network: Network | None = None) -> list[str]:
     """Run the join with ``--yes``, expect a refusal, and return the refusals that are finding codes."""
     process = stage.process("one")
-    plan = planned(process, "pve03", network=network)
+    plan = plan_join(process, "pve03", network=network)
 
     def open_nodes(entries: Sequence[NodeEntry]) -> tuple[StageNode, ...]:
         return tuple(StageNode(process, entry.name) for entry in entries)
@@ -95,7 +104,7 @@ def is_unchanged(stage: JoinStage) -> bool:
 
 @pytest.mark.parametrize("finding", FAULTS)
 def test_join_is_refused_with_one_finding_for_each_failed_precondition(tmp_path: Path, finding: str) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03")
     FAULTS[finding](stage)
 
     assert attempt_refused_join(stage) == [finding]
@@ -110,9 +119,9 @@ def test_join_plan_reports_failed_preconditions_of_a_node_that_is_still_in_the_n
 ) -> None:
     """The node is still in the nodelist, after an interrupted join or a reinstallation under its old name."""
     stage = stage_with_stale_nodelist_entry(tmp_path / "stage")
-    (add_local_guest if FAULTS[finding] is has_a_guest else FAULTS[finding])(stage)
+    (add_local_guest if FAULTS[finding] is add_guest_to_pve03 else FAULTS[finding])(stage)
 
-    assert [refusal for refusal in planned(stage.process("one"), "pve03").report.refusals if " " not in refusal] == [
+    assert [refusal for refusal in plan_join(stage.process("one"), "pve03").report.refusals if " " not in refusal] == [
         finding
     ]
 
@@ -123,9 +132,9 @@ def add_local_guest(stage: JoinStage) -> None:
 
 
 def stage_with_stale_nodelist_entry(directory: Path) -> JoinStage:
-    stage = staged(directory, 2, "pve03", pve03="request")
-    joins(stage, "pve03", ["pvecm", "add"])
-    stage.pass_time(20.0)
+    stage = make_join_stage(directory, 2, "pve03", pve03="request")
+    apply_join_command(stage, "pve03", ["pvecm", "add"])
+    stage.advance_time(20.0)
     stage.commands_run.clear()
     return stage
 
@@ -134,7 +143,7 @@ def test_reinstalled_node_rejoins_in_one_run_when_its_clock_skew_is_accepted(tmp
     stage = stage_with_stale_nodelist_entry(tmp_path / "stage")
     stage.world["pve03"].clock = 4.0
 
-    report = start(stage.process("one"), "pve03", accepts=(Accept("PFL-W-0018", "pve03", "NTP is on its way"),))
+    report = start_join(stage.process("one"), "pve03", accepts=(Accept("PFL-W-0018", "pve03", "NTP is on its way"),))
 
     assert report.state is RunState.DONE, report.steps
     assert [line.split()[1] for _, line in stage.commands_run if line.startswith("pvecm")] == ["delnode", "add"]
@@ -152,21 +161,21 @@ def duplicate_link_address(stage: JoinStage) -> None:
 
 
 def test_join_plan_is_refused_for_clock_skew_between_two_joining_nodes(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03", "pve04")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03", "pve04")
     skew_clocks(stage)
 
-    plan = planned(stage.process("one"), "pve03", "pve04")
+    plan = plan_join(stage.process("one"), "pve03", "pve04")
 
     assert plan.report.refusals == ("PFL-W-0018:pve04",)
 
 
 def test_join_plan_is_refused_for_two_joining_nodes_with_the_same_address(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03", "pve04")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03", "pve04")
     duplicate_link_address(stage)
     process = stage.process("one")
-    first, second = join(stage, "pve03", "pve04").joiners
+    first, second = join_procedure(stage, "pve03", "pve04").joiners
     procedure = replace(
-        join(stage, "pve03"), joiners=(first, replace(second, links=((0, "10.77.0.4"), first.links[1])))
+        join_procedure(stage, "pve03"), joiners=(first, replace(second, links=((0, "10.77.0.4"), first.links[1])))
     )
 
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
@@ -175,15 +184,15 @@ def test_join_plan_is_refused_for_two_joining_nodes_with_the_same_address(tmp_pa
 
 
 def test_join_is_refused_when_root_on_the_joining_node_has_no_ssh_key(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03")
     stage.world["pve03"].overrides["ssh-keys"] = (0, "host ssh-ed25519 AAAAhost3 root@pve03\n", "")
 
-    assert planned(stage.process("one"), "pve03").report.refusals == ("root on pve03 has no SSH key",)
+    assert plan_join(stage.process("one"), "pve03").report.refusals == ("root on pve03 has no SSH key",)
 
 
 def test_join_is_refused_when_the_votes_of_the_joining_node_would_break_quorum(tmp_path: Path) -> None:
-    process = staged(tmp_path / "stage", 2, "pve03").process("one")
-    procedure = join(process.stage, "pve03")  # type: ignore[arg-type]
+    process = make_join_stage(tmp_path / "stage", 2, "pve03").process("one")
+    procedure = join_procedure(process.stage, "pve03")  # type: ignore[arg-type]
     procedure = replace(procedure, joiners=tuple(replace(joiner, votes=3) for joiner in procedure.joiners))
 
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
@@ -220,7 +229,7 @@ NETWORK_FAULTS: dict[str, Callable[[Network], object]] = {
 
 @pytest.mark.parametrize("finding", NETWORK_FAULTS)
 def test_join_is_refused_with_one_finding_for_each_network_fault(tmp_path: Path, finding: str) -> None:
-    stage, network = staged(tmp_path / "stage", 2, "pve03"), Network()
+    stage, network = make_join_stage(tmp_path / "stage", 2, "pve03"), Network()
     NETWORK_FAULTS[finding](network)
 
     assert attempt_refused_join(stage, network) == [finding]
@@ -239,8 +248,8 @@ def test_join_is_refused_with_one_finding_for_each_network_fault(tmp_path: Path,
 def test_api_join_uses_a_member_whose_api_port_the_joining_node_can_reach(
     tmp_path: Path, closed: str, through: str, transport: Transport, expected_member: str
 ) -> None:
-    process, network = staged(tmp_path / "stage", 2, "pve03").process("one"), Network(closed={(closed, 8006)})
-    procedure = replace(join(process.stage, "pve03"), through=through, transport=transport)  # type: ignore[arg-type]
+    process, network = make_join_stage(tmp_path / "stage", 2, "pve03").process("one"), Network(closed={(closed, 8006)})
+    procedure = replace(join_procedure(process.stage, "pve03"), through=through, transport=transport)  # type: ignore[arg-type]
     facts = process.run_context().observe(procedure.reads)
     pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
 
@@ -256,15 +265,17 @@ def test_api_join_uses_a_member_whose_api_port_the_joining_node_can_reach(
 def test_retry_of_an_interrupted_join_is_refused_while_corosync_traffic_is_blocked(
     tmp_path: Path, failure: str
 ) -> None:
-    stage, blocked = staged(tmp_path / "stage", 2, "pve03", pve03=failure), Network()
+    stage, blocked = make_join_stage(tmp_path / "stage", 2, "pve03", pve03=failure), Network()
     link_fault("lost")(blocked)
     with pytest.raises(Killed):
-        start(stage.process("one", at_moment=lambda _kill_point: kill_once(added(stage))), "pve03")
-    stage.pass_time(20.0)
-    take_up(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
+        start_join(
+            stage.process("one", on_kill_point=lambda _kill_point: kill_if(nodes_that_ran_pvecm_add(stage))), "pve03"
+        )
+    stage.advance_time(20.0)
+    resume_open_run(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
 
     refusals = [
-        planned(stage.process("three"), "pve03", network=network).report.refusals for network in (blocked, Network())
+        plan_join(stage.process("three"), "pve03", network=network).report.refusals for network in (blocked, Network())
     ]
 
     assert refusals == [("PFL-E-0026:pve03/link0",), ()]
@@ -272,34 +283,36 @@ def test_retry_of_an_interrupted_join_is_refused_while_corosync_traffic_is_block
 
 @pytest.mark.parametrize("finding", ["PFL-E-0009:pve03", "PFL-E-0010:pve03"])
 def test_join_step_is_refused_when_a_precondition_fails_after_planning(tmp_path: Path, finding: str) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03")
     process = stage.process("one")
-    plan = planned(process, "pve03")
+    plan = plan_join(process, "pve03")
 
     def inject_fault_after_start(_kill_point: int) -> None:
         if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
             FAULTS[finding](stage)
 
-    process.at_moment = inject_fault_after_start
+    process.on_kill_point = inject_fault_after_start
     report = runs.start(plan, process.run_context(), RUN)
 
-    assert phases(report)["join/pve03"] == "refused"
-    assert added(stage) == []
+    assert step_phases(report)["join/pve03"] == "refused"
+    assert nodes_that_ran_pvecm_add(stage) == []
 
 
 def test_join_to_a_single_node_cluster_is_refused_while_its_watchdog_is_armed(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 1, "pve02")
+    stage = make_join_stage(tmp_path / "stage", 1, "pve02")
     stage.world["pve01"].overrides["ha-watchdog"] = (0, "armed\nSoftware Watchdog\n", "")
 
-    assert planned(stage.process("one"), "pve02").report.refusals == ("JOI-W-0002:pve01",)
+    assert plan_join(stage.process("one"), "pve02").report.refusals == ("JOI-W-0002:pve01",)
 
 
 def test_second_join_is_refused_while_an_unfinished_join_locks_the_cluster(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03", "pve04")
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03", "pve04")
     with pytest.raises(Killed):
-        start(stage.process("one", kill_at=30), "pve03")
+        start_join(stage.process("one", kill_at=30), "pve03")
 
     with pytest.raises(Refused, match=f"another change has locked the cluster: run {RUN}"):
-        runs.start(planned(stage.process("two"), "pve04"), stage.process("three").run_context(), "20261121-040000-0002")
+        runs.start(
+            plan_join(stage.process("two"), "pve04"), stage.process("three").run_context(), "20261121-040000-0002"
+        )
 
-    assert "pve04" not in added(stage)
+    assert "pve04" not in nodes_that_ran_pvecm_add(stage)

@@ -10,17 +10,24 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.join import JoinCluster
-from tests.support import branches
-from tests.support.join_stage import JoinStage, staged
-from tests.support.joining import RUN, added, join, left_by, planned, whole
+from tests.support import kill_sweep
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.join_stage import JoinStage, make_join_stage
+from tests.support.joining import (
+    RUN,
+    is_fully_joined,
+    join_procedure,
+    make_manual_join_stage,
+    nodes_that_ran_pvecm_add,
+    plan_join,
+)
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 
 
 def test_join_without_redo_qdevice_is_refused_when_the_cluster_has_a_qdevice(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2, "pve03", device=True)
+    stage = make_join_stage(tmp_path / "stage", 2, "pve03", device=True)
 
-    assert planned(stage.process("one"), "pve03").report.refusals == ("PFL-E-0021:lab",)
+    assert plan_join(stage.process("one"), "pve03").report.refusals == ("PFL-E-0021:lab",)
 
 
 @pytest.mark.slow
@@ -28,9 +35,9 @@ def test_join_without_redo_qdevice_is_refused_when_the_cluster_has_a_qdevice(tmp
 def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     tmp_path: Path, newcomers: tuple[str, ...], restores_qdevice: bool
 ) -> None:
-    stage = staged(tmp_path / "stage", 2, *newcomers, device=True)
+    stage = make_join_stage(tmp_path / "stage", 2, *newcomers, device=True)
     process = stage.process("one")
-    procedure = replace(join(stage, *newcomers), redo_qdevice=True)
+    procedure = replace(join_procedure(stage, *newcomers), redo_qdevice=True)
 
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     report = runs.start(plan, process.run_context(), RUN)
@@ -46,23 +53,23 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     assert commands == ["qdevice remove", *["add 10.77.0.1"] * len(newcomers), *setup]
     assert (stage.world.device is not None) is restores_qdevice
     assert report.left == ()
-    assert whole(stage)
+    assert is_fully_joined(stage)
 
 
 def plan_and_join(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
     """Join the nodes unless the plan is refused. Return the plan and the ``pvecm`` commands in the order they ran."""
-    process, procedure = stage.process("one"), replace(join(stage, *names), redo_qdevice=redo)
+    process, procedure = stage.process("one"), replace(join_procedure(stage, *names), redo_qdevice=redo)
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     if not plan.report.refusals:
         report = runs.start(plan, process.run_context(), RUN)
         assert report.state is RunState.DONE, report.steps
-        assert whole(stage)
+        assert is_fully_joined(stage)
     lines = [line.removeprefix("pvecm ") for _, line in stage.commands_run if line.startswith("pvecm")]
     return plan, [line.partition(" 1")[0] for line in lines]
 
 
 def test_qdevice_also_blocks_the_join_of_a_node_with_a_stale_nodelist_entry(tmp_path: Path) -> None:
-    plan, commands = plan_and_join(left_by(tmp_path / "stage", "request"), "pve03", redo=False)
+    plan, commands = plan_and_join(make_manual_join_stage(tmp_path / "stage", "request"), "pve03", redo=False)
 
     assert (plan.report.refusals, commands) == (("PFL-E-0021:lab",), [])
 
@@ -82,7 +89,7 @@ def test_join_removes_the_qdevice_only_after_all_nodes_in_the_nodelist_are_onlin
     tmp_path: Path, failure: str, others: tuple[str, ...], expected_commands: list[str]
 ) -> None:
     """``pvecm`` refuses to remove a QDevice while a node in the nodelist is offline."""
-    stage = left_by(tmp_path / "stage", failure, *others)
+    stage = make_manual_join_stage(tmp_path / "stage", failure, *others)
 
     assert plan_and_join(stage, *others, "pve03", redo=True)[1] == expected_commands
 
@@ -92,23 +99,23 @@ def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_k
     tmp_path: Path,
 ) -> None:
     def check(stage: JoinStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), JoinCluster)
+        report = resume_open_run(stage.process("two"), JoinCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert added(stage) == ["pve03"], kill_point
-            assert whole(stage), kill_point
+            assert nodes_that_ran_pvecm_add(stage) == ["pve03"], kill_point
+            assert is_fully_joined(stage), kill_point
 
     def begin(process: Process) -> None:
-        procedure = replace(join(process.stage, "pve03"), redo_qdevice=True)  # type: ignore[arg-type]
+        procedure = replace(join_procedure(process.stage, "pve03"), redo_qdevice=True)  # type: ignore[arg-type]
         context = process.run_context()
         runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, RUN)
 
-    branches.sweep(tmp_path, lambda root: left_by(root, "request"), begin, check)
+    kill_sweep.sweep(tmp_path, lambda root: make_manual_join_stage(root, "request"), begin, check)
 
 
 @pytest.mark.parametrize("redo", [False, True])
 def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_path: Path, redo: bool) -> None:
-    stage = staged(tmp_path / "stage", 2, device=True)
+    stage = make_join_stage(tmp_path / "stage", 2, device=True)
     stage.certified.remove("pve02")
     stage.update_world(())
 
@@ -118,7 +125,7 @@ def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_pat
 
 @pytest.mark.parametrize("failure", ["quorum", "outdated"])
 def test_join_keeps_the_qdevice_when_an_interrupted_join_only_needs_completing(tmp_path: Path, failure: str) -> None:
-    stage = left_by(tmp_path / "stage", failure)
+    stage = make_manual_join_stage(tmp_path / "stage", failure)
 
     assert plan_and_join(stage, "pve03", redo=False)[1] == ["updatecerts"]
     assert stage.world.device is not None

@@ -19,8 +19,8 @@ from pvefleet.membership import preflight
 from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.wizards import cluster_plan
-from tests.support.device import Device
 from tests.support.network import Network
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 NEW = "pve09"
@@ -163,7 +163,7 @@ CASES: tuple[tuple[str, str, Fault], ...] = (
     ("CLK-W-0002", NEW, override_source("ntp", "no\n")),
     ("PFL-E-0019", "lab", two_gone),
     ("PFL-E-0020", "lab", set_node_attribute("corosync", "stopped", on="pve02")),
-    ("PFL-E-0021", "lab", lambda scenario: setattr(scenario.world, "device", Device())),
+    ("PFL-E-0021", "lab", lambda scenario: setattr(scenario.world, "device", QDeviceModel())),
     ("PFL-E-0024", "lab", override_source("cluster-files", "node pve01\nlocked\n", on="pve01")),
     ("CFG-E-0008", "lab", override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n", on="pve02")),
     ("PFL-E-0025", NEW, lambda scenario: scenario.network.closed.add((NEW, 22))),

@@ -78,7 +78,7 @@ def test_preflight_reports_no_network_finding_for_a_healthy_network() -> None:
             [("PFL-W-0029", f"{NEW}/link0")],
         ),
         (lambda net: net.lossy.update(paths_to(NEW, 1)), [("PFL-W-0041", f"{NEW}/link1")]),
-        (lambda net: net.mute.update(paths_to(NEW, 0)), [("PFL-W-0030", f"{NEW}/link0")]),
+        (lambda net: net.no_ping_reply.update(paths_to(NEW, 0)), [("PFL-W-0030", f"{NEW}/link0")]),
         (lambda net: net.names.update({("pve01", NEW): ["192.0.2.77"]}), [("PFL-W-0031", NEW)]),
         # The installer's /etc/hosts has only the node's own name.
         (lambda net: net.names.update({("pve01", NEW): [], (NEW, "pve01"): []}), []),
@@ -105,7 +105,7 @@ def test_packet_loss_finding_reports_how_many_pings_were_lost() -> None:
 
 def test_preflight_reports_a_dead_link_without_an_extra_ping_warning() -> None:
     both = paths_to(NEW, 0) | paths_from(NEW, 0)
-    assert finding_keys(Network(lost=set(both), mute=set(both))) == [("PFL-E-0026", f"{NEW}/link0")]
+    assert finding_keys(Network(lost=set(both), no_ping_reply=set(both))) == [("PFL-E-0026", f"{NEW}/link0")]
 
 
 def test_preflight_of_a_joining_node_ignores_latency_between_existing_members() -> None:

@@ -11,7 +11,7 @@ from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
 from tests.support.network import Network
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.support.world import World
 
 

@@ -14,10 +14,10 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
+from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.qdevice_stage import HOST, QdeviceStage, staged
+from tests.support.qdevice_stage import HOST, QdeviceStage, make_qdevice_stage
 from tests.support.stage import Killed, Process
-from tests.support.takeover import give_up_stray_leases, take_up
 
 RUN = "20261121-032104-0001"
 SET_UP, REMOVE = SetUpQdevice(HOST), RemoveQdevice(HOST)
@@ -49,7 +49,7 @@ def has_no_qdevice(stage: QdeviceStage) -> bool:
 
 
 def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_path: Path) -> None:
-    stage = staged(tmp_path, strangers_to={"pve01"})
+    stage = make_qdevice_stage(tmp_path, login_denied={"pve01"})
 
     report = start(stage.process("one"), SET_UP)
 
@@ -63,7 +63,7 @@ def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_pa
 
 
 def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp_path: Path) -> None:
-    stage = staged(tmp_path, lacking={"pve02"})
+    stage = make_qdevice_stage(tmp_path, lacking={"pve02"})
     stage.server = replace(stage.server, installed=False, runs=False)
 
     report = start(stage.process("one"), replace(SET_UP, install=True))
@@ -74,8 +74,8 @@ def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp
 
 
 def test_qdevice_setup_first_cleans_up_the_leftovers_of_an_earlier_setup(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
-    stage.give_keys()
+    stage = make_qdevice_stage(tmp_path)
+    stage.distribute_keys()
 
     report = start(stage.process("one"), SET_UP)
 
@@ -88,13 +88,13 @@ def test_qdevice_setup_first_cleans_up_the_leftovers_of_an_earlier_setup(tmp_pat
     ("fails", "why"), [("keys", "failed: exit code 255"), ("votes", "the QDevice is not connected on pve01, pve02")]
 )
 def test_failed_qdevice_setup_reports_the_cause_and_succeeds_on_resume(tmp_path: Path, fails: str, why: str) -> None:
-    stage = staged(tmp_path, fails=fails)
+    stage = make_qdevice_stage(tmp_path, fails=fails)
 
     report = start(stage.process("one"), SET_UP)
 
     assert report.state is RunState.STUCK
     assert why in report.steps[-1].why
-    resumed = take_up(stage.process("two"), SetUpQdevice)
+    resumed = resume_open_run(stage.process("two"), SetUpQdevice)
     assert resumed is not None
     assert resumed.state is RunState.DONE, resumed.steps
     assert qdevice_votes(stage)
@@ -102,10 +102,10 @@ def test_failed_qdevice_setup_reports_the_cause_and_succeeds_on_resume(tmp_path:
 
 @pytest.mark.slow
 def test_undo_of_a_failed_qdevice_setup_removes_the_qdevice_from_all_nodes(tmp_path: Path) -> None:
-    stage = staged(tmp_path, fails="votes")
+    stage = make_qdevice_stage(tmp_path, fails="votes")
     start(stage.process("one"), SET_UP)
 
-    report = take_up(stage.process("two"), SetUpQdevice, runs.undo)
+    report = resume_open_run(stage.process("two"), SetUpQdevice, runs.undo)
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
@@ -113,7 +113,7 @@ def test_undo_of_a_failed_qdevice_setup_removes_the_qdevice_from_all_nodes(tmp_p
 
 
 def test_qdevice_remove_leaves_the_qnetd_server_running(tmp_path: Path) -> None:
-    stage = staged(tmp_path, device=True)
+    stage = make_qdevice_stage(tmp_path, device=True)
 
     report = start(stage.process("one"), REMOVE)
 
@@ -125,7 +125,7 @@ def test_qdevice_remove_leaves_the_qnetd_server_running(tmp_path: Path) -> None:
 
 
 def test_qdevice_remove_with_purge_host_uninstalls_an_unused_qnetd(tmp_path: Path) -> None:
-    stage = staged(tmp_path, device=True)
+    stage = make_qdevice_stage(tmp_path, device=True)
     stage.server = replace(stage.server, signed=("lab",))
 
     report = start(stage.process("one"), replace(REMOVE, purge_host=True))
@@ -135,18 +135,18 @@ def test_qdevice_remove_with_purge_host_uninstalls_an_unused_qnetd(tmp_path: Pat
 
 
 def test_qdevice_remove_keeps_qnetd_when_another_cluster_starts_using_it_during_the_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path, device=True)
+    stage = make_qdevice_stage(tmp_path, device=True)
 
     def add_other_cluster(_kill_point: int) -> None:
         if stage.world.device is None:
             stage.server = replace(stage.server, signed=("other",))
 
-    report = start(stage.process("one", at_moment=add_other_cluster), replace(REMOVE, purge_host=True))
+    report = start(stage.process("one", on_kill_point=add_other_cluster), replace(REMOVE, purge_host=True))
 
     assert report.state is RunState.STOPPED
     assert report.steps[-1].why == f"QNetd server {HOST} is still used by other"
     assert stage.server.runs
-    undone = take_up(stage.process("two"), RemoveQdevice, runs.undo)
+    undone = resume_open_run(stage.process("two"), RemoveQdevice, runs.undo)
     assert undone is not None
     assert undone.state is RunState.UNDONE, undone.steps
     assert qdevice_votes(stage)
@@ -192,7 +192,7 @@ def name_of(check: Any) -> str:
 
 def steps_of(directory: Path, procedure: Any) -> tuple[QdeviceStage, dict[str, Step]]:
     setting_up = procedure is INSTALL
-    stage = staged(directory, device=not setting_up, lacking={"pve01"} if setting_up else set())
+    stage = make_qdevice_stage(directory, device=not setting_up, lacking={"pve01"} if setting_up else set())
     (lane,) = planned(stage.process("one"), procedure).lanes
     return stage, {step.id: step for step in lane.steps}
 
@@ -212,15 +212,15 @@ def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tm
 
 def sweep(directory: Path, procedure: Any, is_finished: Callable[[QdeviceStage], bool], *, device: bool) -> None:
     """Kill the procedure at each kill point, and resume it from another workstation."""
-    points = KillPoints(staged(directory / "calm", device=device))
+    points = KillPoints(make_qdevice_stage(directory / "calm", device=device))
     start(points.process, procedure)
     for kill_point in points.each():
-        stage = staged(directory / f"killed-{kill_point}", device=device)
+        stage = make_qdevice_stage(directory / f"killed-{kill_point}", device=device)
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point), procedure)
-        report = take_up(stage.process("two"), type(procedure))
+        report = resume_open_run(stage.process("two"), type(procedure))
         if report is None:
-            give_up_stray_leases(stage.process("two"))
+            release_stray_leases(stage.process("two"))
             report = start(stage.process("three"), procedure) if not is_finished(stage) else None
         assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
         assert is_finished(stage), kill_point

@@ -7,7 +7,7 @@ import io
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.core.errors import ExitCode
 from pvefleet.membership.qdevice_status import QdeviceNodeRow, QdeviceReport, QnetdRow
-from tests.support.presented import present
+from tests.support.report_output import present
 
 ROW = QdeviceRow("192.0.2.9:5403", "ffsplit", 1, 1, ("pve01",), (QdeviceNode("pve02", "Connecting"),))
 NODES = (QdeviceNodeRow("pve01", "Connected", True, True), QdeviceNodeRow("pve02", "Connecting", False, None))

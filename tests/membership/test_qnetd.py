@@ -16,7 +16,7 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.membership.qdevice_status import QdeviceNodeRow, QnetdRow, qdevice_report
 from pvefleet.membership.qnetd_checks import configured_qnetd_host
-from tests.support.device import Device
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 HOST = "192.0.2.100"
@@ -33,7 +33,7 @@ def server_with_client(nodeid: int, name: str = "lab") -> QnetdServer:
 
 def facts(count: int = 2, fault: Fault | None = None, *, device: bool = False) -> ClusterFacts:
     world = World(count)
-    world.device = Device() if device else None
+    world.device = QDeviceModel() if device else None
     names = list(world.nodes)
     sides = tuple(QnetdSide(name, installed=True, runs=device, can_connect=True, server=SERVER) for name in names)
     qnetd = QnetdFacts(HOST, sides)
@@ -61,7 +61,7 @@ def dies(world: World, qnetd: QnetdFacts) -> QnetdFacts:
 
 def elsewhere(world: World, qnetd: QnetdFacts) -> QnetdFacts:
     """Give the cluster a QDevice on a different server than the requested one."""
-    world.device = Device()
+    world.device = QDeviceModel()
     return replace(qnetd, address="192.0.2.7")
 
 
@@ -153,14 +153,14 @@ def test_qdevice_report_lists_state_and_vote_per_node_and_the_clusters_of_the_se
 
 def test_configured_qnetd_host_is_found_when_pvefleet_runs_on_a_node() -> None:
     world = World(2)
-    world.device = Device()
+    world.device = QDeviceModel()
 
     assert configured_qnetd_host(world.facts(here="pve01")) == HOST
 
 
 def test_qdevice_report_warns_of_a_connected_node_that_gets_no_vote() -> None:
     def withhold_vote(world: World, qnetd: QnetdFacts) -> QnetdFacts:
-        world.device = Device(voteless={"pve02"})
+        world.device = QDeviceModel(voteless={"pve02"})
         return qnetd
 
     report = qdevice_report(facts(fault=withhold_vote, device=True))

@@ -20,12 +20,12 @@ from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.command import cluster_status
-from tests.support.device import Device
 from tests.support.fleets import fleet_of
-from tests.support.join_stage import staged
-from tests.support.joining import RUN, WORKSTATION_KEY, left_by, planned
-from tests.support.reinstalled import ClusterWithHa, reinstall, with_guests_on_pve02
-from tests.support.replication_stage import copied
+from tests.support.join_stage import make_join_stage
+from tests.support.joining import RUN, WORKSTATION_KEY, make_manual_join_stage, plan_join
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.reinstalled_node import ClusterWithHa, reinstall, with_guests_on_pve02
+from tests.support.replication_stage import add_replicas
 
 PVE02 = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
 PREFLIGHT = f"{PROGRAM} -H pve02 cluster.preflight"
@@ -111,7 +111,7 @@ def test_preflight_of_a_reinstalled_member_confirms_its_disks_and_advises_a_vali
 
 def test_join_advised_for_a_reinstalled_member_is_not_blocked_by_a_qdevice() -> None:
     world = with_guests_on_pve02(2)
-    world.device = Device()
+    world.device = QDeviceModel()
     reinstall(world)
 
     assert plan_advised_join(world).report.refusals == ()
@@ -136,7 +136,7 @@ def test_preflight_advises_importing_a_pool_before_the_join(world: ClusterWithHa
 def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_guest(world: ClusterWithHa) -> None:
     before = preflight(world)
     world.job("105-0", "pve02", synced=None)
-    copied(world, 105, "pve01", "pve02")
+    add_replicas(world, 105, "pve01", "pve02")
 
     report = plan_advised_join(world).report
 
@@ -161,8 +161,8 @@ def test_rejoin_offers_to_start_only_non_ha_guests_with_verified_disks(world: Cl
 
 @pytest.mark.slow
 def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: Path) -> None:
-    process = staged(tmp_path / "stage", 2, "pve03").process("one")
-    plan = planned(process, "pve03")
+    process = make_join_stage(tmp_path / "stage", 2, "pve03").process("one")
+    plan = plan_join(process, "pve03")
     newcomer = replace(plan.premise.newcomers[0], guests=InheritedGuests(onboot=(104, 108), others=(101,)))
     report = runs.start(plan, process.run_context(), RUN)
 
@@ -177,9 +177,9 @@ def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: 
 
 @pytest.mark.slow
 def test_join_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Path) -> None:
-    stage = left_by(tmp_path / "stage", "request")
+    stage = make_manual_join_stage(tmp_path / "stage", "request")
     process = stage.process("one")
-    join = replace(planned(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]
+    join = replace(plan_join(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]
     plan = planning.plan(join, process.run_context().observe(join.reads), ())
     events: list[RunEvent] = []
 

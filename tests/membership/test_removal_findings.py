@@ -19,9 +19,9 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.findings import removal
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.membership.remove_findings import removal_findings
-from tests.support.device import Device
 from tests.support.guest_world import archive
 from tests.support.ha_world import HaWorld
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.replication_world import STORAGES
 
 SECTIONS = (
@@ -100,7 +100,7 @@ CASES: list[tuple[str, Fault, dict[str, Any]]] = [
     ("REM-E-0008", lambda world: world.kill("pve04"), {}),
     ("REM-E-0009", lambda _world: None, {"dead": True}),
     ("REM-W-0010", lambda world: world["pve04"].vms.update({104: "running"}) or world.kill("pve04"), {"dead": True}),
-    ("REM-W-0011", lambda world: setattr(world, "device", Device()), {}),
+    ("REM-W-0011", lambda world: setattr(world, "device", QDeviceModel()), {}),
     ("REM-W-0012", lambda world: world.kill("pve03"), {}),
     ("REM-E-0013", lambda _world: None, {"names": tuple(HaWorld(5).nodes), "dead": True}),
     ("REM-E-0014", endanger_quorum_with_ha, {}),

@@ -12,11 +12,20 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.remove import RemoveNode
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.member_stage import MemberStage
-from tests.support.scenarios.joining_remove_node import ALIVE, RESCUE, RUN, planned, powers_off, proof, staged, start
+from tests.support.scenarios.joining_remove_node import (
+    REMOVE_RUNNING_NODE,
+    REMOVE_TWO_DEAD_NODES,
+    RUN,
+    apply_poweroff,
+    make_bmc_proof,
+    make_removal_stage,
+    plan_removal,
+    run_removal,
+)
 from tests.support.stage import Killed
-from tests.support.takeover import take_up
 from tests.support.world import World
 
 
@@ -27,9 +36,9 @@ def native_commands(stage: MemberStage) -> list[str]:
 
 
 def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_removal_stage(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_removal(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["off/pve04", "delnode/pve04", "tidy"]
@@ -43,19 +52,21 @@ def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tm
 
 
 def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membership(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_removal_stage(tmp_path / "stage")
     survivor = stage.world["pve02"]
     stage.call_later(3.0, partial(setattr, survivor, "corosync", "stopped"))
     stage.call_later(12.0, partial(setattr, survivor, "corosync", "running"))
 
-    report = start(stage.process("one"))
+    report = run_removal(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
 
 
 def test_remove_plan_shows_the_votes_and_quorum_after_each_delnode(tmp_path: Path) -> None:
-    alive = planned(staged(tmp_path / "alive").process("one")).report.steps
-    rescue = planned(staged(tmp_path / "dead", 3, dead=("pve02", "pve03")).process("one"), RESCUE).report.steps
+    alive = plan_removal(make_removal_stage(tmp_path / "alive").process("one")).report.steps
+    rescue = plan_removal(
+        make_removal_stage(tmp_path / "dead", 3, dead=("pve02", "pve03")).process("one"), REMOVE_TWO_DEAD_NODES
+    ).report.steps
 
     assert [step.title for step in (*alive, *rescue) if step.id.startswith("delnode")] == [
         "remove pve04 from the corosync nodelist (new total: 3 votes instead of 4, quorum: 2)",
@@ -65,11 +76,11 @@ def test_remove_plan_shows_the_votes_and_quorum_after_each_delnode(tmp_path: Pat
 
 
 def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 3, dead=("pve02", "pve03"))
-    plan = planned(stage.process("one"), RESCUE)
+    stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve02", "pve03"))
+    plan = plan_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES)
     assert plan.report.confirmation == "pve02 is off, pve03 is off"
 
-    report = start(stage.process("one"), RESCUE)
+    report = run_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES)
 
     assert report.state is RunState.DONE, report.steps
     lower_votes = "corosync-quorumtool -e 1"
@@ -81,11 +92,11 @@ def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> No
 
 def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path) -> None:
     """The script allows the command five seconds, which a busy test host can exceed."""
-    stage = staged(tmp_path / "stage", 3, dead=("pve02", "pve03"))
+    stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve02", "pve03"))
     shim, marker = stage.root / "shims" / "corosync-quorumtool", tmp_path / "delayed"
     shim.write_text(shim.read_text().replace("-e)\n", f"-e)\n[ -e {marker} ] || {{ : >{marker}; sleep 5.5; }}\n"))
 
-    report = start(stage.process("one"), RESCUE)
+    report = run_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES)
 
     assert marker.exists()
     assert report.state is RunState.DONE, report.steps
@@ -94,11 +105,11 @@ def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path)
 def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) -> None:
     world = World(3)
     world["pve03"].vms, world["pve03"].containers = {103: "running"}, {203: "stopped"}
-    stage = MemberStage(tmp_path / "stage", world, powers_off)
+    stage = MemberStage(tmp_path / "stage", world, apply_poweroff)
     world.kill("pve03")
-    stage.proofs = (proof("pve03"),)
+    stage.proofs = (make_bmc_proof("pve03"),)
 
-    report = start(stage.process("one"), RemoveNode(("pve03",), dead=True))
+    report = run_removal(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
     assert [path.name for path in stage.node_directory("pve03").rglob("*.conf")] == ["203.conf", "103.conf"]
@@ -106,9 +117,9 @@ def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) ->
 
 
 def test_remove_from_a_two_node_cluster_lowers_expected_votes_before_delnode(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", 2)
+    stage = make_removal_stage(tmp_path / "stage", 2)
 
-    report = start(stage.process("one"), RemoveNode(("pve02",), provable=True))
+    report = run_removal(stage.process("one"), RemoveNode(("pve02",), provable=True))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == ["systemctl poweroff", "corosync-quorumtool -e 1", "pvecm delnode pve02"]
@@ -117,9 +128,9 @@ def test_remove_from_a_two_node_cluster_lowers_expected_votes_before_delnode(tmp
 @pytest.mark.slow
 @pytest.mark.parametrize("dead", [False, True])
 def test_qdevice_is_removed_before_a_live_node_but_after_a_dead_node(tmp_path: Path, dead: bool) -> None:
-    stage = staged(tmp_path / "stage", 4, dead=("pve04",) if dead else (), device=True)
+    stage = make_removal_stage(tmp_path / "stage", 4, dead=("pve04",) if dead else (), device=True)
 
-    report = start(stage.process("one"), RemoveNode(("pve04",), dead=dead, provable=True))
+    report = run_removal(stage.process("one"), RemoveNode(("pve04",), dead=dead, provable=True))
 
     assert report.state is RunState.DONE, report.steps
     commands = [line for line in native_commands(stage) if line.startswith("pvecm")]
@@ -129,7 +140,7 @@ def test_qdevice_is_removed_before_a_live_node_but_after_a_dead_node(tmp_path: P
 
 def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_path: Path) -> None:
     """``pvecm qdevice remove`` requires all nodes in the nodelist to be online. The run does not wait for that."""
-    process = staged(tmp_path / "stage", 6, dead=("pve05", "pve06"), device=True).process("one")
+    process = make_removal_stage(tmp_path / "stage", 6, dead=("pve05", "pve06"), device=True).process("one")
     procedure = RemoveNode(("pve06",), dead=True, provable=True)
     accepts = (Accept("REM-W-0012", "pve05", "it is repaired"),)
 
@@ -148,9 +159,9 @@ def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_
 def test_remove_sets_the_qdevice_up_again_when_an_even_number_of_nodes_remains(
     tmp_path: Path, count: int, last_step: str
 ) -> None:
-    stage = staged(tmp_path / "stage", count, device=True)
+    stage = make_removal_stage(tmp_path / "stage", count, device=True)
 
-    (lane,) = planned(stage.process("one"), RemoveNode((f"pve0{count}",), provable=True)).lanes
+    (lane,) = plan_removal(stage.process("one"), RemoveNode((f"pve0{count}",), provable=True)).lanes
 
     assert (lane.steps[0].id, lane.steps[-1].id) == ("qdevice/remove", last_step)
 
@@ -171,11 +182,11 @@ def test_remove_deletes_a_half_joined_node_without_powering_it_off(
 
     The QDevice stays if it suits the remaining node count. It could not be removed while the node is in the nodelist.
     """
-    stage, node = staged(tmp_path / "stage", count, device=device), f"pve{count:02d}"
+    stage, node = make_removal_stage(tmp_path / "stage", count, device=device), f"pve{count:02d}"
     stage.world[node].corosync = "absent"
     stage.update_world()
 
-    report = start(stage.process("one"), RemoveNode((node,)))
+    report = run_removal(stage.process("one"), RemoveNode((node,)))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == expected_commands
@@ -183,31 +194,33 @@ def test_remove_deletes_a_half_joined_node_without_powering_it_off(
 
 def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path) -> None:
     """An operator ran ``pvecm delnode`` long ago."""
-    stage = staged(tmp_path / "stage", 3, dead=("pve03",))
+    stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve03",))
     stage.run_script("pve01", ["/bin/sh", "-s"], "PATH=/usr/local/sbin:$PATH; pvecm delnode pve03")
-    stage.pass_time(5.0)
+    stage.advance_time(5.0)
     stage.commands_run.clear()
 
-    report = start(stage.process("one"), RemoveNode(("pve03",), dead=True))
+    report = run_removal(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == []
     assert not stage.node_directory("pve03").exists()
-    assert planned(stage.process("two"), RemoveNode(("pve03",), dead=True)).report.refusals == ("REM-E-0001:pve03",)
+    assert plan_removal(stage.process("two"), RemoveNode(("pve03",), dead=True)).report.refusals == (
+        "REM-E-0001:pve03",
+    )
 
 
 def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_join(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_removal_stage(tmp_path / "stage")
     process = stage.process("one")
 
     def kill_after_delnode(_kill_point: int) -> None:
         if any((event.step, event.phase) == ("delnode/pve04", "done") for event in process.events):
             raise Killed
 
-    process.at_moment = kill_after_delnode
+    process.on_kill_point = kill_after_delnode
     with pytest.raises(Killed):
-        start(process)
-    report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
+        run_removal(process)
+    report = resume_open_run(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
 
     assert report is not None
     assert (
@@ -218,22 +231,26 @@ def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_j
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("procedure", [ALIVE, RESCUE], ids=["alive", "rescue"])
+@pytest.mark.parametrize("procedure", [REMOVE_RUNNING_NODE, REMOVE_TWO_DEAD_NODES], ids=["alive", "rescue"])
 def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
     tmp_path: Path, procedure: RemoveNode
 ) -> None:
     def make_stage(name: str) -> MemberStage:
-        return staged(tmp_path / name, 4 if procedure is ALIVE else 3, dead=() if procedure is ALIVE else RESCUE.nodes)
+        return make_removal_stage(
+            tmp_path / name,
+            4 if procedure is REMOVE_RUNNING_NODE else 3,
+            dead=() if procedure is REMOVE_RUNNING_NODE else REMOVE_TWO_DEAD_NODES.nodes,
+        )
 
     uninterrupted = make_stage("calm")
     points = KillPoints(uninterrupted)
-    start(points.process, procedure)
+    run_removal(points.process, procedure)
 
     for kill_point in points.each():
         stage = make_stage(f"killed-{kill_point}")
         with pytest.raises(Killed):
-            start(stage.process("one", kill_at=kill_point), procedure)
-        report = take_up(stage.process("two"), RemoveNode)
+            run_removal(stage.process("one", kill_at=kill_point), procedure)
+        report = resume_open_run(stage.process("two"), RemoveNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert native_commands(stage) == native_commands(uninterrupted), kill_point
@@ -245,7 +262,7 @@ def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
 
 def test_node_directory_cleanup_keeps_a_guest_configuration_that_appears_after_the_check(tmp_path: Path) -> None:
     """A guest is moved to the node after the check for guests and before the directory is deleted."""
-    plan = planned(staged(tmp_path / "stage").process("one"), ALIVE)
+    plan = plan_removal(make_removal_stage(tmp_path / "stage").process("one"), REMOVE_RUNNING_NODE)
     (script,) = [command.argv for step in plan.lanes[0].steps if step.id == "tidy" for command in step.act]
     conf = tmp_path / "nodes/pve04/lxc/200.conf"
     conf.parent.mkdir(parents=True)
@@ -281,7 +298,7 @@ PVE01_ENTRIES, PVE04_ADDRESS_ENTRIES = (
     ids=["its own", "shared with a clone", "nothing is left"],
 )
 def test_remove_deletes_the_known_hosts_entries_of_the_removed_node(tmp_path: Path, before: str, after: str) -> None:
-    plan = planned(staged(tmp_path / "stage").process("one"), ALIVE)
+    plan = plan_removal(make_removal_stage(tmp_path / "stage").process("one"), REMOVE_RUNNING_NODE)
     (script,) = [command.argv for step in plan.lanes[0].steps if step.id == "tidy" for command in step.act]
     known_hosts = tmp_path / "priv/known_hosts"
     known_hosts.parent.mkdir()
@@ -294,12 +311,12 @@ def test_remove_deletes_the_known_hosts_entries_of_the_removed_node(tmp_path: Pa
 
 
 def test_remove_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_path: Path) -> None:
-    alive = planned(staged(tmp_path / "alive").process("one")).report
-    stage = staged(tmp_path / "dead", 3, dead=("pve02", "pve03"))
+    alive = plan_removal(make_removal_stage(tmp_path / "alive").process("one")).report
+    stage = make_removal_stage(tmp_path / "dead", 3, dead=("pve02", "pve03"))
     stage.world["pve03"].vms = {103: "running"}
 
     assert alive.impact == ("powered off and permanently removed from the cluster: pve04",)
-    assert planned(stage.process("one"), RESCUE).report.impact == (
+    assert plan_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES).report.impact == (
         "permanently removed from the cluster: pve02, pve03",
         "guests that stay down until they are recovered: 103",
     )

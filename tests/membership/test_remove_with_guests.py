@@ -9,19 +9,19 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.remove import RemoveNode
-from tests.support.drain_stage import CONF, DrainStage
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import jobs
-from tests.support.scenarios.engine_gates import without
-from tests.support.scenarios.joining_remove_with_guests import EMPTY, staged
+from tests.support.replication_stage import configured_jobs
+from tests.support.scenarios.engine_gates import without_gate
+from tests.support.scenarios.joining_remove_with_guests import DRAIN_AND_REMOVE, make_drain_and_remove_stage
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 GUESTS = {100, 101, 102, 103, 105, 110}
 
 
-def planned(process: Process, procedure: RemoveNode = EMPTY) -> planning.Planned:
+def planned(process: Process, procedure: RemoveNode = DRAIN_AND_REMOVE) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
@@ -34,12 +34,14 @@ def start(process: Process) -> RunReport:
 def all_guests_migrated(stage: DrainStage) -> bool:
     """Return whether every guest is on another node, and no guest went down with the removed node."""
     present = {vmid for node in stage.world.nodes.values() for vmid in (*node.vms, *node.containers)}
-    return present == GUESTS and not (stage.world["pve02"].vms or stage.world["pve02"].containers or stage.down_with)
+    return present == GUESTS and not (
+        stage.world["pve02"].vms or stage.world["pve02"].containers or stage.running_at_shutdown
+    )
 
 
 @pytest.mark.slow
 def test_remove_with_drain_migrates_running_and_stopped_guests_before_deleting_the_node(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_drain_and_remove_stage(tmp_path / "stage")
     process = stage.process("one")
     rows = {row.guest: row.how for row in planned(process).report.guests}
 
@@ -50,14 +52,14 @@ def test_remove_with_drain_migrates_running_and_stopped_guests_before_deleting_t
     assert all_guests_migrated(stage)
     assert "pve02" in stage.world.standalone_nodes
     assert not stage.manager["node_request"], "HA does not wait for the removed node"
-    assert jobs(stage) == {}, "no job replicates to the removed node"
+    assert configured_jobs(stage) == {}, "no job replicates to the removed node"
     order = [step.id for step in report.steps]
     assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "tidy", "verify"]
 
 
 def test_remove_is_refused_for_an_unmovable_guest_with_and_without_drain(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
-    stage.cluster.vm(106, "pve02", f"{CONF.format(106)}hostpci0: 0000:01:00.0\n", status="running")
+    stage = make_drain_and_remove_stage(tmp_path / "stage")
+    stage.cluster.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}hostpci0: 0000:01:00.0\n", status="running")
 
     assert planned(stage.process("one")).report.refusals == ("DRN-E-0001:pve02",)
     without_drain = RemoveNode(("pve02",), provable=True)
@@ -66,14 +68,14 @@ def test_remove_is_refused_for_an_unmovable_guest_with_and_without_drain(tmp_pat
 
 @pytest.mark.sweep
 def test_resumed_remove_with_drain_loses_no_guest_at_any_kill_point(tmp_path: Path) -> None:
-    points = KillPoints(staged(tmp_path / "calm"))
+    points = KillPoints(make_drain_and_remove_stage(tmp_path / "calm"))
     start(points.process)
 
     for kill_point in points.each(3):
-        stage = staged(tmp_path / f"killed-{kill_point}")
+        stage = make_drain_and_remove_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))
-        report = take_up(stage.process("two"), RemoveNode)
+        report = resume_open_run(stage.process("two"), RemoveNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all_guests_migrated(stage), kill_point
@@ -82,21 +84,21 @@ def test_resumed_remove_with_drain_loses_no_guest_at_any_kill_point(tmp_path: Pa
 
 @pytest.mark.slow
 def test_undo_of_remove_with_drain_before_the_power_off_returns_all_guests(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_drain_and_remove_stage(tmp_path / "stage")
     process = stage.process("one")
 
     def kill_after_drain(_kill_point: int) -> None:
         if any(event.step == "left/pve02" and event.phase == "done" for event in process.events):
             process.die()
 
-    process.at_moment = kill_after_drain
+    process.on_kill_point = kill_after_drain
     with pytest.raises(Killed):
         start(process)
-    report = take_up(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), RemoveNode, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, [(step.id, step.why) for step in report.steps if step.why]
-    stage.pass_time(60)
+    stage.advance_time(60)
     removed_node = stage.world["pve02"]
     assert {*removed_node.vms, *removed_node.containers} == GUESTS - {110}
 
@@ -104,15 +106,15 @@ def test_undo_of_remove_with_drain_before_the_power_off_returns_all_guests(tmp_p
 @pytest.mark.slow
 def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(tmp_path: Path) -> None:
     for dropped in ("", "ha_guests_have_left"):
-        stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_drain_and_remove_stage(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
-        plan = planned(process, without(EMPTY, "off/pve02", dropped))
+        plan = planned(process, without_gate(DRAIN_AND_REMOVE, "off/pve02", dropped))
 
         def add_ha_guest(_kill_point: int, stage: DrainStage = stage, process: Process = process) -> None:
             if any(event.step == "left/pve02" and event.phase == "done" for event in process.events):
                 stage.manager["service_status"]["vm:199"] = {"node": "pve02", "state": "started", "uid": "uid199"}
 
-        process.at_moment = add_ha_guest
+        process.on_kill_point = add_ha_guest
         runs.start(plan, process.run_context(), RUN)
 
         acted = any(event.step == "off/pve02" and event.phase == "intent" for event in process.events)
@@ -121,7 +123,7 @@ def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(
 
 def test_remove_of_a_node_in_maintenance_clears_its_ha_maintenance_request(tmp_path: Path) -> None:
     """An operator drained the node before the removal."""
-    stage = staged(tmp_path / "stage")
+    stage = make_drain_and_remove_stage(tmp_path / "stage")
     stage.cluster.maintenance("pve04")
 
     (lane,) = planned(stage.process("one"), RemoveNode(("pve04",), provable=True)).lanes
@@ -130,7 +132,7 @@ def test_remove_of_a_node_in_maintenance_clears_its_ha_maintenance_request(tmp_p
 
 
 def test_remove_with_drain_impact_groups_the_guests_by_downtime(tmp_path: Path) -> None:
-    assert planned(staged(tmp_path / "stage").process("one")).report.impact == (
+    assert planned(make_drain_and_remove_stage(tmp_path / "stage").process("one")).report.impact == (
         "powered off and permanently removed from the cluster: pve02",
         "no downtime (live migration): VM 100, VM 103, VM 105",
         "short downtime (restart migration): CT 102",

@@ -12,18 +12,18 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.membership.reset import ResetNode, ResetPremise
-from tests.support import branches
-from tests.support.gates import name_of
+from tests.support import kill_sweep
+from tests.support.gates import check_name
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.joining_reset_node import (
     NODE,
     RUN,
     ResetStage,
-    planned,
-    staged,
-    start,
+    make_reset_stage,
+    plan_reset,
+    run_reset,
 )
 from tests.support.stage import Process
-from tests.support.takeover import take_up
 from tests.support.world import NOW
 
 
@@ -32,9 +32,9 @@ def native_commands(stage: ResetStage) -> list[str]:
 
 
 def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", listed=True)
+    stage = make_reset_stage(tmp_path / "stage", listed=True)
 
-    report = start(stage.process("one"))
+    report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}"]
@@ -48,28 +48,28 @@ def test_reset_removes_the_qdevice_after_delnode_when_an_odd_number_of_nodes_rem
     tmp_path: Path, count: int, final_commands: list[str]
 ) -> None:
     """``pvecm`` removes a QDevice only while all nodes in the nodelist are online, and the reset node stays offline."""
-    stage = staged(tmp_path / "stage", count, listed=True, device=True)
+    stage = make_reset_stage(tmp_path / "stage", count, listed=True, device=True)
 
-    report = start(stage.process("one"))
+    report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}", *final_commands]
 
 
 def test_reset_of_an_already_removed_node_only_runs_the_separation_script(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_reset_stage(tmp_path / "stage")
 
-    report = start(stage.process("one"))
+    report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == ["systemd-run separate"]
 
 
 def test_reset_reports_the_error_output_of_a_failed_separation_script(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage")
+    stage = make_reset_stage(tmp_path / "stage")
     stage.fails = True
 
-    report = start(stage.process("one"))
+    report = run_reset(stage.process("one"))
 
     assert report.state is RunState.STUCK
     assert report.steps[0].why.startswith(f"{NODE}: no such name (exit status 1)")
@@ -78,18 +78,18 @@ def test_reset_reports_the_error_output_of_a_failed_separation_script(tmp_path: 
 @pytest.mark.sweep
 @pytest.mark.parametrize("listed", [False, True], ids=["removed", "broken-join"])
 def test_resumed_reset_matches_an_uninterrupted_run_at_every_kill_point(tmp_path: Path, listed: bool) -> None:
-    uninterrupted = staged(tmp_path / "calm", listed=listed)
+    uninterrupted = make_reset_stage(tmp_path / "calm", listed=listed)
     process = uninterrupted.process("one")
-    start(process)
+    run_reset(process)
 
     def check(stage: ResetStage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), ResetNode)
+        report = resume_open_run(stage.process("two"), ResetNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert native_commands(stage) == native_commands(uninterrupted), kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, lambda directory: staged(directory, listed=listed), start, check)
+    kill_sweep.sweep(tmp_path, lambda directory: make_reset_stage(directory, listed=listed), run_reset, check)
 
 
 def rejoin_cluster(stage: ResetStage) -> None:
@@ -125,13 +125,13 @@ class ResetWithoutGate(ResetNode):
     def lanes(self, premise: ResetPremise) -> Iterator[Lane]:
         for lane in ResetNode(self.node).lanes(premise):
             first, *others = lane.steps
-            kept = tuple(check for check in first.gate if name_of(check) != self.dropped)
+            kept = tuple(check for check in first.gate if check_name(check) != self.dropped)
             yield Lane((replace(first, gate=kept), *others))
 
 
 def test_every_gate_of_the_reset_step_has_a_test_case(tmp_path: Path) -> None:
-    first = planned(staged(tmp_path / "stage").process("one")).lanes[0].steps[0]
-    assert {name_of(check) for check in first.gate} == set(GATES)
+    first = plan_reset(make_reset_stage(tmp_path / "stage").process("one")).lanes[0].steps[0]
+    assert {check_name(check) for check in first.gate} == set(GATES)
 
 
 @pytest.mark.sweep
@@ -139,22 +139,22 @@ def test_every_gate_of_the_reset_step_has_a_test_case(tmp_path: Path) -> None:
 def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
     """The condition fails after planning, so only the gate can prevent the step."""
     for dropped in ("", gate):
-        stage = staged(tmp_path / f"without-{dropped}", listed=True)
+        stage = make_reset_stage(tmp_path / f"without-{dropped}", listed=True)
         process = stage.process("one")
-        plan = planned(process, ResetWithoutGate(NODE, dropped=dropped))
+        plan = plan_reset(process, ResetWithoutGate(NODE, dropped=dropped))
 
         def violate_gate_after_start(_kill_point: int, stage: ResetStage = stage, process: Process = process) -> None:
             if process.events and stage.now < NOW + 60:
-                stage.pass_time(60)
+                stage.advance_time(60)
                 GATES[gate](stage)
 
-        process.at_moment = violate_gate_after_start
+        process.on_kill_point = violate_gate_after_start
         runs.start(plan, process.run_context(), RUN)
 
         assert ("systemd-run separate" in native_commands(stage)) is bool(dropped)
 
 
 def test_reset_impact_states_which_configuration_is_deleted_from_the_node(tmp_path: Path) -> None:
-    impact = planned(staged(tmp_path / "stage").process("one")).report.impact
+    impact = plan_reset(make_reset_stage(tmp_path / "stage").process("one")).report.impact
 
     assert impact[0] == f"the cluster, HA and replication configuration is deleted from {NODE}"

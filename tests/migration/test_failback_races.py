@@ -14,7 +14,7 @@ from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.migration.migrate import Failback
-from tests.support.failover_stage import FailoverStage, does, returned
+from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
 from tests.support.stage import Stage
 from tests.support.world import NOW
 
@@ -24,7 +24,7 @@ CLUSTER_LOCK = "2026-11-21 03:21:04 ERROR: cfs-lock 'file-replication_cfg' error
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
-    return returned(tmp_path / "stage")
+    return make_failback_stage(tmp_path / "stage")
 
 
 def fail_back(context: RunContext) -> RunReport:
@@ -68,7 +68,7 @@ def test_a_migration_is_retried_only_for_lock_timeouts_and_at_most_five_times(
 
 def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverStage) -> None:
     def stop_on_failure(_stage: Stage, node: str, argv: list[str]) -> None:
-        does(stage, node, argv)
+        apply_failover_command(stage, node, argv)
         if argv == ["qm", "failed"]:
             stage.world[node].vms[101] = "stopped"
 
@@ -83,7 +83,7 @@ def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverSt
 def test_an_old_error_is_not_taken_for_the_result_of_the_new_replication_run(
     stage: FailoverStage, status: int, polls: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.support.replication_stage.TAKES", 60.0)
+    monkeypatch.setattr("tests.support.replication_stage.REPLICATION_SECONDS", 60.0)
     old = {"last_try": int(NOW) - 600, "last_sync": 0, "last_iteration": 0, "fail_count": 1, "error": "no route"}
     stage.cluster.states.setdefault("pve03", {})["101"] = {"local/pve02": old}
     context, overrides = stage.process("one").run_context(), stage.world["pve03"].overrides

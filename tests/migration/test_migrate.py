@@ -14,10 +14,10 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from tests.support import takeover
-from tests.support.failover_stage import FailoverStage, returned
+from tests.support import interrupted_runs
+from tests.support.failover_stage import FailoverStage, make_failback_stage
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import copied, pvesr, run
+from tests.support.replication_stage import add_replicas, apply_pvesr, run_replication_job
 from tests.support.stage import Killed
 
 RUN = "20261121-032104-0001"
@@ -26,7 +26,7 @@ MIB = 2**20
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:
-    return returned(tmp_path / "stage")
+    return make_failback_stage(tmp_path / "stage")
 
 
 def start(stage: FailoverStage, procedure: Any, *accepts: Accept, kill_at: int | None = None) -> RunReport:
@@ -37,7 +37,7 @@ def start(stage: FailoverStage, procedure: Any, *accepts: Accept, kill_at: int |
 
 
 def kill_points(directory: Path, procedure: Any) -> KillPoints:
-    points = KillPoints(returned(directory / "calm"))
+    points = KillPoints(make_failback_stage(directory / "calm"))
     site = points.process.run_context()
     runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
     return points
@@ -72,7 +72,7 @@ def test_failback_moves_a_guest_that_was_never_failed_over_only_if_it_is_named(s
     """The guest's replication job works, which shows that the guest was never failed over from that node."""
     stage.cluster.vm(102, "pve03", "scsi0: local-zfs:vm-102-disk-0,size=4G\n", status="running")
     stage.cluster.job("102-0", "pve02", on="pve03", exists=False)
-    copied(stage.cluster, 102, "pve02", "pve03")
+    add_replicas(stage.cluster, 102, "pve02", "pve03")
 
     assert [row.guest for row in start(stage, Failback("pve02", "@all")).guests] == [101]
 
@@ -134,8 +134,8 @@ def test_a_switchover_runs_the_replication_job_before_it_migrates(stage: Failove
 @pytest.mark.parametrize("running_job", ["101-0", "101-1"])
 def test_a_switchover_waits_for_a_replication_that_holds_the_guest_lock(stage: FailoverStage, running_job: str) -> None:
     stage.cluster.job("101-1", "pve01", on="pve03", exists=False)
-    pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
-    run(stage, running_job)
+    apply_pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
+    run_replication_job(stage, running_job)
 
     report = start(stage, Switchover("pve02", "101"))
 
@@ -274,10 +274,10 @@ def test_salvage_refuses_a_guest_that_is_still_running_on_the_old_node(stage: Fa
 @pytest.mark.sweep
 def test_a_killed_and_resumed_failback_leaves_every_guest_running_on_one_node(tmp_path: Path) -> None:
     for kill_point in kill_points(tmp_path, Failback("pve02", "101")).each():
-        stage = returned(tmp_path / f"killed-{kill_point}")
+        stage = make_failback_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             start(stage, Failback("pve02", "101"), kill_at=kill_point)
-        report = takeover.take_up(stage.process("two"), Failback)
+        report = interrupted_runs.resume_open_run(stage.process("two"), Failback)
         assert report is None or (report.state, stage.owners[101]) == (RunState.DONE, "pve02"), kill_point
         assert stage.running_on.keys() == {100, 101}, kill_point
         assert stage.running_on == stage.owners, kill_point
@@ -286,10 +286,10 @@ def test_a_killed_and_resumed_failback_leaves_every_guest_running_on_one_node(tm
 @pytest.mark.sweep
 def test_undoing_a_killed_salvage_restores_the_original_volume_name(tmp_path: Path) -> None:
     for kill_point in kill_points(tmp_path, Salvage("pve02")).each(6):
-        stage = returned(tmp_path / f"killed-{kill_point}")
+        stage = make_failback_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             start(stage, Salvage("pve02"), kill_at=kill_point)
-        report = takeover.take_up(stage.process("two"), Salvage, runs.undo, sweep="undone")
+        report = interrupted_runs.resume_open_run(stage.process("two"), Salvage, runs.undo, sweep="undone")
         if report is not None:
             assert report.state is RunState.UNDONE, kill_point
             assert stage.cluster.pools.volumes["pve02"]["rpool/data/vm-100-disk-0"].written == 5 * MIB, kill_point

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.migration.migrate import Migrate
-from tests.support.drain_stage import CONF, DrainStage, does, inhabited
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, apply_drain_command, make_drain_world
 from tests.support.stage import Stage
 
 _JOURNAL = """\
@@ -24,7 +24,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Emulate an HA migration, which also moves guests with a positive affinity. Other commands act as in a drain."""
     assert isinstance(stage, DrainStage)
     if argv[:3] != ["ha-manager", "crm-command", "migrate"]:
-        does(stage, name, argv)
+        apply_drain_command(stage, name, argv)
         return
     together = ["vm:103", "vm:104"] if "together" in (stage.cluster.ha.rules or "") else [argv[3]]
     for sid in together:
@@ -34,7 +34,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
 
 
 def finish_ha_migration(stage: DrainStage, sid: str, node: str) -> None:
-    stage.go(sid, node)
+    stage.migrate_by_ha(sid, node)
     service: Any = stage.manager["service_status"][sid]  # type: ignore[index]
     service["state"] = "started"
     service.pop("target", None)
@@ -42,7 +42,7 @@ def finish_ha_migration(stage: DrainStage, sid: str, node: str) -> None:
 
 @pytest.fixture
 def stage(tmp_path: Path) -> DrainStage:
-    cluster = DrainStage(tmp_path / "stage", inhabited(), apply_command)
+    cluster = DrainStage(tmp_path / "stage", make_drain_world(), apply_command)
     (cluster.root / "shims" / "journalctl").write_text(_JOURNAL)
     (cluster.root / "shims" / "journalctl").chmod(0o755)
     return cluster
@@ -91,7 +91,7 @@ def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(st
 
 
 def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{CONF.format(105)}hostpci0: 0000:01:00.0\n", status="running")
+    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}hostpci0: 0000:01:00.0\n", status="running")
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("pve03", "@node-pve02")).guests}
     report = run(stage, Migrate("pve03", "@node-pve02"))
@@ -103,8 +103,8 @@ def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: D
 
 
 def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{CONF.format(105)}cpu: host\n", status="running")
-    stage.cluster.vm(106, "pve02", f"{CONF.format(106)}cpu: host\n")
+    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host\n", status="running")
+    stage.cluster.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}cpu: host\n")
     stage.world.models = {"pve03": "Xeon 2"}  # type: ignore[attr-defined]
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("pve03", "105,106")).guests}
@@ -130,7 +130,7 @@ def test_migrate_without_a_target_places_each_guest_on_a_node_with_enough_memory
 
 
 def add_second_ha_guest(stage: DrainStage) -> None:
-    stage.cluster.vm(104, "pve02", CONF.format(104), status="running")
+    stage.cluster.vm(104, "pve02", SHARED_DISK_CONF.format(104), status="running")
     stage.cluster.add("vm:104", "pve02")
 
 

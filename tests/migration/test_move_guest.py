@@ -15,12 +15,12 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.ha import HA
 from pvefleet.ha import crm_commands
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
-from tests.support import branches
-from tests.support.drain_stage import CONF
+from tests.support import kill_sweep
+from tests.support.drain_stage import SHARED_DISK_CONF
 from tests.support.ha_world import HaWorld
-from tests.support.scenarios.drain_move_guest import place, staged
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.drain_move_guest import make_ha_migration_stage, node_of_ha_resource
 from tests.support.stage import Process, Stage
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 
@@ -40,17 +40,17 @@ def run(stage: Stage, procedure: Any) -> RunReport:
 @pytest.mark.parametrize("guest", ["100", "vm:100", "vm100"])
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_ha_migrate_and_relocate_move_the_guest_with_one_crm_command(tmp_path: Path, kind: Any, guest: str) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
 
     report = run(stage, kind(guest, "pve03"))
 
     assert report.state is RunState.DONE, report.steps
-    assert place(stage) == "pve03"
+    assert node_of_ha_resource(stage) == "pve03"
     assert stage.commands_run == [("pve01", f"ha-manager crm-command {kind.verb} vm:100 pve03")]
 
 
 def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
-    stage = staged(tmp_path, loses=2)
+    stage = make_ha_migration_stage(tmp_path, loses=2)
 
     assert run(stage, MigrateGuest("100", "pve03")).state is RunState.DONE
     assert len(stage.commands_run) == 3
@@ -59,14 +59,14 @@ def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
 def test_ha_migrate_quotes_the_error_of_a_crm_that_rejects_the_command(tmp_path: Path) -> None:
     error = "crm command error - node not online: migrate vm:100 pve03"
 
-    report = run(staged(tmp_path, refuses=f"{error}\n"), MigrateGuest("100", "pve03"))
+    report = run(make_ha_migration_stage(tmp_path, refuses=f"{error}\n"), MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.REFUSED
     assert report.steps[0].why == f"pve01 reported: {error}"
 
 
 def test_ha_migrate_fails_without_a_retry_when_ha_leaves_the_guest_on_its_source(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     (stage.root / "fails").touch()
 
     report = run(stage, MigrateGuest("100", "pve03"))
@@ -80,7 +80,7 @@ def test_ha_migrate_fails_without_a_retry_when_ha_leaves_the_guest_on_its_source
 def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
     tmp_path: Path, waiting: str, age: int
 ) -> None:
-    world = staged(tmp_path).world
+    world = make_ha_migration_stage(tmp_path).world
     assert isinstance(world, HaWorld)
 
     def verdict() -> Verdict:
@@ -92,7 +92,7 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
 
 
 def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)
     service = stage.world.ha.manager["service_status"]["vm:100"]
     service["state"] = "request_start"
@@ -103,7 +103,7 @@ def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(
         if stage.commands_run:
             states.append(service["state"])
 
-    process = stage.process("one", at_moment=record_state)
+    process = stage.process("one", on_kill_point=record_state)
     procedure = MigrateGuest("100", "pve03")
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
@@ -111,7 +111,7 @@ def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(
 
 
 def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
@@ -123,7 +123,7 @@ def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp
 
 
 def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.add("vm:110", "pve03")
     stage.world.resource_affinity("apart", "negative", "vm:100,vm:110")
@@ -134,7 +134,7 @@ def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity
 
 
 def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.node_affinity("home", "vm:100", "pve02:2,pve03:1")
 
@@ -143,8 +143,8 @@ def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tm
 
 
 def test_ha_migrate_suggests_ha_relocate_for_a_vm_that_cannot_migrate_live(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
-    stage.world.vm(100, "pve02", f"cpu: host\n{CONF.format(100)}", status="running")
+    stage = make_ha_migration_stage(tmp_path)
+    stage.world.vm(100, "pve02", f"cpu: host\n{SHARED_DISK_CONF.format(100)}", status="running")
     stage.world.models["pve03"] = "EPYC 2"
 
     refused = plan(stage, MigrateGuest("100", "pve03"))
@@ -159,7 +159,7 @@ def test_ha_migrate_suggests_ha_relocate_for_a_vm_that_cannot_migrate_live(tmp_p
 def test_an_ha_move_is_refused_if_a_guest_with_a_positive_affinity_cannot_follow(
     tmp_path: Path, kind: Any, conf: str
 ) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     stage.world.vm(101, "pve02", conf, status="running")
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
@@ -167,17 +167,17 @@ def test_an_ha_move_is_refused_if_a_guest_with_a_positive_affinity_cannot_follow
 
 
 def test_ha_migrate_plans_no_steps_for_a_guest_that_is_already_on_the_target(tmp_path: Path) -> None:
-    assert plan(staged(tmp_path), MigrateGuest("100", "pve02")).steps == ()
+    assert plan(make_ha_migration_stage(tmp_path), MigrateGuest("100", "pve02")).steps == ()
 
 
 @pytest.mark.parametrize(("guest", "why"), [("102", "102 is not an HA resource"), ("109", "109 is not an HA resource")])
 def test_ha_migrate_rejects_a_guest_that_is_not_an_ha_resource(tmp_path: Path, guest: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
-        plan(staged(tmp_path), MigrateGuest(guest, "pve03"))
+        plan(make_ha_migration_stage(tmp_path), MigrateGuest(guest, "pve03"))
 
 
 def test_ha_migrate_refuses_a_target_node_in_maintenance_mode(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)
     stage.world.maintenance("pve03")
 
@@ -199,10 +199,10 @@ def test_a_killed_ha_migrate_ends_on_the_target_after_resume_and_the_source_afte
         runs.start(planned, process.run_context(), RUN)
 
     def check(stage: Stage, kill_point: int) -> None:
-        report = take_up(stage.process("two"), MigrateGuest, action)
+        report = resume_open_run(stage.process("two"), MigrateGuest, action)
         if report is not None:
             assert report.state is state, (kill_point, report.steps)
-            assert place(stage) == node, kill_point
+            assert node_of_ha_resource(stage) == node, kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
-    branches.sweep(tmp_path, staged, begin, check)
+    kill_sweep.sweep(tmp_path, make_ha_migration_stage, begin, check)

@@ -10,18 +10,18 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from tests.support.drain_stage import CONF, cluster, inhabited
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world
 
 
 def planned(procedure: Any, line: str = "") -> PlanReport:
     """Plan with guests 110 and 111 on pve01, both on shared storage. *line* is added to guest 111."""
-    world = inhabited()
-    world.vm(111, "pve01", CONF.format(111) + line, status="running")
+    world = make_drain_world()
+    world.vm(111, "pve01", SHARED_DISK_CONF.format(111) + line, status="running")
     return planning.plan(procedure, world.facts(*procedure.reads), ()).report
 
 
 def test_failback_moves_a_named_guest_on_shared_storage(tmp_path: Path) -> None:
-    stage, failback = cluster(tmp_path / "stage"), Failback("pve02", "110")
+    stage, failback = make_drain_stage(tmp_path / "stage"), Failback("pve02", "110")
     site = stage.process("failback").run_context()
 
     report = runs.start(planning.plan(failback, site.observe(failback.reads), ()), site, "20261121-032104-0001")

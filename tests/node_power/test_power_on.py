@@ -17,10 +17,10 @@ from pvefleet.engine import planning, runs
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_power.command import node_power
-from tests.support.scenarios.evidence_expected_votes import RUN, proof, votequorum
-from tests.support.scenarios.evidence_returning import Cluster
+from tests.support.scenarios.evidence_expected_votes import RUN, apply_votequorum_command, make_proof
+from tests.support.scenarios.returning_node import ReplicationHaWorld
 from tests.support.stage import Stage
-from tests.support.staged_fleet import fleet_on
+from tests.support.staged_fleet import fleet_for_stage
 
 _IPMITOOL = """\
 #!/bin/sh
@@ -77,7 +77,7 @@ class ClusterWithBmc:
         return (self.directory / "orders").read_text().split() if (self.directory / "orders").exists() else []
 
     def fleet(self) -> Fleet:
-        fleet = fleet_on(self.stage, self.directory / "state")
+        fleet = fleet_for_stage(self.stage, self.directory / "state")
         bmc = BmcEntry("ipmitool", Endpoint("127.0.0.1", 623), "fleet", PasswordSource("env", ("SECRET",)))
         entries = tuple(replace(entry, bmc=bmc) if entry.name == "pve02" else entry for entry in fleet.entries)
         variables = {**fleet.environment.variables, "SECRET": "hunter2", "PATH": f"{self.directory}:/usr/bin:/bin"}
@@ -94,7 +94,7 @@ class ClusterWithBmc:
 @pytest.fixture
 def cluster(tmp_path: Path) -> ClusterWithBmc:
     """Return a cluster in which pve02 is off and the other two nodes are quorate."""
-    stage = Stage(tmp_path / "stage", Cluster(3), votequorum)
+    stage = Stage(tmp_path / "stage", ReplicationHaWorld(3), apply_votequorum_command)
     stage.world.kill("pve02")
     return ClusterWithBmc(stage, tmp_path / "bmc")
 
@@ -105,10 +105,10 @@ def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
 
     pve03 has since returned, and the expected votes are back to normal.
     """
-    stage = Stage(tmp_path / "stage", Cluster(3), votequorum)
+    stage = Stage(tmp_path / "stage", ReplicationHaWorld(3), apply_votequorum_command)
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
-    stage.proofs = (proof("pve02"), proof("pve03"))
+    stage.proofs = (make_proof("pve02"), make_proof("pve03"))
     process = stage.process("one")
     procedure = SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())

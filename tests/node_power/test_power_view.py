@@ -17,8 +17,8 @@ from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.findings.evidence import BMC_OF_ANOTHER_SERVER
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
-from tests.support.presented import present
-from tests.support.scenarios.evidence_checks import WORD, silent
+from tests.support.report_output import present
+from tests.support.scenarios.evidence_checks import OPERATOR_STATEMENT, evidence_of_no_response
 
 UNPLUGGED = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
 FORCED = EXPECTED_VOTES_SET_MANUALLY.finding(
@@ -89,13 +89,13 @@ def test_finding_for_weak_node_down_evidence_explains_how_to_meet_the_required_l
     power: tuple[PowerReading, ...], minimum: Level, advice: str
 ) -> None:
     (finding,) = evaluate_evidence(
-        silent(power=power, statement=WORD if minimum is Level.E4 else None), minimum
+        evidence_of_no_response(power=power, statement=OPERATOR_STATEMENT if minimum is Level.E4 else None), minimum
     ).findings
     assert advice in finding.fix
 
 
 def test_finding_for_a_node_probed_from_too_few_hosts_suggests_more_nodes() -> None:
-    (finding,) = evaluate_evidence(silent("pve01"), Level.E3).findings
+    (finding,) = evaluate_evidence(evidence_of_no_response("pve01"), Level.E3).findings
     assert finding.code == "EVD-E-0002"
     assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in finding.fix
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.node_runtime.scripts import shell_script
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 PRODUCT = Path(__file__).parents[2] / "pvefleet"
 
@@ -23,7 +23,7 @@ def test_script_receives_named_arguments_unchanged_and_can_call_fragments(tmp_pa
 
     script = shell_script("scripted", "greet.sh", "show() { printf '%s\\n' \"$1\"; }", TEXT="it's $HOME; `id`")
 
-    printed = subprocess.check_output(["sh", "-c", script, "greet", "second"], text=True, timeout=HANGS)
+    printed = subprocess.check_output(["sh", "-c", script, "greet", "second"], text=True, timeout=HANG_TIMEOUT_SECONDS)
     assert printed.splitlines() == ["it's $HOME; `id`", "second"]
     assert "#" not in script
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.swept import SAMPLING
+from tests.support.sweep_sampling import SAMPLING
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from parsers import guest_conf
 from tests.parsers.cases import valid_cases
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 FILE = next(case.text for case in valid_cases("guest_conf") if "pve-9.2/guest_conf--snapshots" in str(case))
 

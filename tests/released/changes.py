@@ -67,25 +67,25 @@ from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
 from tests.support import power_stage, restore_stage, trial_stage
 from tests.support.certificate_stage import fingerprint
-from tests.support.certificate_stage import staged as certified
+from tests.support.certificate_stage import make_certificate_stage as certified
 from tests.support.database_stage import REPAIR_ID
-from tests.support.database_stage import staged as with_damaged_database
-from tests.support.drain_stage import cluster as inhabited
-from tests.support.failover_stage import returned
-from tests.support.node_restore_stage import with_held_guest
+from tests.support.database_stage import make_database_stage as with_damaged_database
+from tests.support.drain_stage import make_drain_stage as inhabited
+from tests.support.failover_stage import make_failback_stage
+from tests.support.node_restore_stage import stage_with_held_guest
 from tests.support.qdevice_stage import HOST
 from tests.support.scenarios import corosync_change_links as linking
-from tests.support.scenarios.corosync_refresh_node import staged as asleep
-from tests.support.scenarios.corosync_test_link import staged as cut
-from tests.support.scenarios.disarmed_ha import disarmed
-from tests.support.scenarios.disarmed_ha import staged as with_ha
-from tests.support.scenarios.drain_move_guest import staged as managed
-from tests.support.scenarios.ha_recover import given_up
-from tests.support.scenarios.joining_create import staged as apart
-from tests.support.scenarios.joining_reset_node import staged as removed
-from tests.support.site_stage import site, site_back
+from tests.support.scenarios.corosync_refresh_node import stage_with_outdated_node as asleep
+from tests.support.scenarios.corosync_test_link import make_link_test_stage as cut
+from tests.support.scenarios.disarmed_ha import stage_with_armed_ha as with_ha
+from tests.support.scenarios.disarmed_ha import stage_with_disarmed_ha
+from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
+from tests.support.scenarios.ha_recover import stage_with_ha_error
+from tests.support.scenarios.joining_create import stage_with_standalone_nodes as apart
+from tests.support.scenarios.joining_reset_node import make_reset_stage as removed
+from tests.support.site_stage import make_site_stage, site_after_power_on
 from tests.support.stage import Stage
-from tests.support.update_stage import cluster as with_upgrades
+from tests.support.update_stage import make_update_stage as with_upgrades
 from tests.support.world import NOW
 
 
@@ -111,7 +111,7 @@ _EAB = "key-id\nswordfish\n"
 _CERTIFICATE = SetCertificate(
     node="pve02", chain=CHAIN, fingerprint=fingerprint(CHAIN), about="pve02.example.com", key="own.key"
 )
-_LINK, _NEW = {"link": 1, "asked": linking.commands_run()}, linking.NEW
+_LINK, _NEW = {"link": 1, "asked": linking.commands_run()}, linking.NEW_ADDRESSES
 _FOUNDER = Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1")))
 _NEWCOMER = Candidate("pve03", ((0, "10.77.0.3"), (1, "10.78.0.3")))
 _OFF = (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))
@@ -148,33 +148,33 @@ _TABLE = (
     Change(RemoveNode(("pve04",), provable=True), clusters.leaving, "delnode/"),
     Change(ResetNode("pve03"), removed, "separate/"),
     Change(RepairDatabase("pve02", REPAIR_ID), with_damaged_database, "replace/"),
-    Change(RestoreNode("pve02"), with_held_guest, "release/"),
+    Change(RestoreNode("pve02"), stage_with_held_guest, "release/"),
     Change(SetUpQdevice(HOST), clusters.without_device, "qdevice/setup"),
     Change(RemoveQdevice(HOST), clusters.with_device, "qdevice/remove"),
     Change(SetExpectedVotes(1, _OFF), clusters.one_left, "expect/"),
     Change(RestoreExpectedVotes(), clusters.votes_forced, "restore-expected"),
     Change(Failover(FailoverOptions("pve02"), _OFF[:1]), clusters.dead, "take"),
-    Change(Failback("pve02", "101"), returned, "move/"),
-    Change(Migrate("pve01", "101"), returned, "move/"),
-    Change(Switchover("pve02", "101"), returned, "move/"),
-    Change(StartGuests("100,102"), power_stage.stopped_guests, "start/"),
-    Change(ShutDownGuests("100,102"), power_stage.guests, "shutdown/"),
-    Change(StopGuests("100,102"), power_stage.guests, "stop/"),
-    Change(RebootGuests("100,102"), power_stage.guests, "reboot/"),
-    Change(ResumeGuests("100"), power_stage.paused_vm, "resume/"),
-    Change(restore_stage.damaged_world().restore("100,101"), restore_stage.staged, "aside/"),
-    Change(trial_stage.trial_of(trial_stage.backed_up_world(), "100"), trial_stage.staged, "test/"),
-    Change(Salvage("pve02"), returned, "aside/"),
+    Change(Failback("pve02", "101"), make_failback_stage, "move/"),
+    Change(Migrate("pve01", "101"), make_failback_stage, "move/"),
+    Change(Switchover("pve02", "101"), make_failback_stage, "move/"),
+    Change(StartGuests("100,102"), power_stage.stage_with_stopped_guests, "start/"),
+    Change(ShutDownGuests("100,102"), power_stage.make_power_stage, "shutdown/"),
+    Change(StopGuests("100,102"), power_stage.make_power_stage, "stop/"),
+    Change(RebootGuests("100,102"), power_stage.make_power_stage, "reboot/"),
+    Change(ResumeGuests("100"), power_stage.stage_with_paused_vm, "resume/"),
+    Change(restore_stage.damaged_world().restore("100,101"), restore_stage.make_restore_stage, "aside/"),
+    Change(trial_stage.make_restore_test(trial_stage.backed_up_world(), "100"), trial_stage.make_trial_stage, "test/"),
+    Change(Salvage("pve02"), make_failback_stage, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
     Change(Reboot(("pve02",)), inhabited, "reboot/"),
     Change(Update(("pve02",)), with_upgrades, "upgrade/"),
     Change(Shutdown("pve02"), inhabited, "off/"),
-    Change(ShutdownCluster(nodes=("pve01", "pve02", "pve03")), site, "down/2"),
-    Change(StartCluster(), site_back, "up/"),
+    Change(ShutdownCluster(nodes=("pve01", "pve02", "pve03")), make_site_stage, "down/2"),
+    Change(StartCluster(), site_after_power_on, "up/"),
     Change(MigrateGuest("100", "pve03"), managed, "migrate/"),
     Change(RelocateGuest("100", "pve03"), managed, "relocate/"),
-    Change(RecoverGuest("100", "keep"), given_up, "recover/back"),
+    Change(RecoverGuest("100", "keep"), stage_with_ha_error, "recover/back"),
     Change(ApplyJobs(_JOBS), clusters.replicated, "update/"),
     Change(CreateJob(100, "pve03", JobSettings("*/15", 10.0, "second copy")), clusters.replicated, "create/"),
     Change(UpdateJob("100-0", rate=50.0), clusters.replicated, "update/"),
@@ -190,7 +190,7 @@ _TABLE = (
     Change(UnlockGuest("100"), clusters.locked, "unlock/"),
     Change(RemoveLock("100"), clusters.locked, "unlock/"),
     Change(DisarmHa(), with_ha, "ha/disarm"),
-    Change(ArmHa(), disarmed, "ha/arm"),
+    Change(ArmHa(), stage_with_disarmed_ha, "ha/arm"),
     Change(AddGuests("102", "started", (("max_restart", "3"),)), clusters.under_ha, "ha.add"),
     Change(SetGuests("101", options=(("comment", "the shop"),)), clusters.under_ha, "ha.set"),
     Change(DisableGuests("101"), clusters.under_ha, "ha.disable"),

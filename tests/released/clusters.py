@@ -12,18 +12,18 @@ from cryptography.x509.oid import NameOID
 
 from tests.support import certificate_stage, failover_stage, ha_stage, join_stage, qdevice_stage, replication_stage
 from tests.support.certificate_stage import CertificateStage
-from tests.support.certificates import CUSTOM
+from tests.support.certificates import CUSTOM_CERTIFICATE
 from tests.support.conf_stage import ConfStage
-from tests.support.failover_stage import FailoverStage, proof
+from tests.support.failover_stage import FailoverStage, make_proof
 from tests.support.failover_world import FailoverWorld
 from tests.support.ha_stage import HaCluster
 from tests.support.member_stage import MemberStage
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import ReplicationWorld
-from tests.support.scenarios.evidence_expected_votes import votequorum
-from tests.support.scenarios.joining_remove_node import powers_off
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
-from tests.support.stage import Stage, restarts
+from tests.support.scenarios.evidence_expected_votes import apply_votequorum_command
+from tests.support.scenarios.joining_remove_node import apply_poweroff
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
+from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.world import NOW, World
 
 _SYSTEMD_RUN = """\
@@ -49,32 +49,32 @@ def two_links(directory: Path) -> Stage:
 
 def members(directory: Path) -> Stage:
     """Return three nodes on which corosync can be restarted."""
-    return Stage(directory, World(3), restarts)
+    return Stage(directory, World(3), apply_corosync_restart)
 
 
 def leaving(directory: Path) -> Stage:
     """Return four nodes that can be shut down and removed."""
-    return MemberStage(directory, World(4), powers_off)
+    return MemberStage(directory, World(4), apply_poweroff)
 
 
 def joining(directory: Path) -> Stage:
     """Return a two-node cluster and the standalone node pve03, which can join it."""
-    return join_stage.staged(directory, 2, "pve03")
+    return join_stage.make_join_stage(directory, 2, "pve03")
 
 
 def without_device(directory: Path) -> Stage:
     """Return a two-node cluster without a QDevice, and a host with a QNetd server."""
-    return qdevice_stage.staged(directory)
+    return qdevice_stage.make_qdevice_stage(directory)
 
 
 def with_device(directory: Path) -> Stage:
     """Return a two-node cluster with a working QDevice."""
-    return qdevice_stage.staged(directory, device=True)
+    return qdevice_stage.make_qdevice_stage(directory, device=True)
 
 
 def one_left(directory: Path) -> Stage:
     """Return a three-node cluster in which only pve01 is running, without quorum."""
-    stage = Stage(directory, World(3), votequorum, proofs=(proof("pve02"), proof("pve03")))
+    stage = Stage(directory, World(3), apply_votequorum_command, proofs=(make_proof("pve02"), make_proof("pve03")))
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     return stage
@@ -82,7 +82,7 @@ def one_left(directory: Path) -> Stage:
 
 def votes_forced(directory: Path) -> Stage:
     """Return a three-node cluster in which all nodes are online again, but expected votes are still 1."""
-    stage = Stage(directory, World(3), votequorum)
+    stage = Stage(directory, World(3), apply_votequorum_command)
     stage.world.expected = 1
     return stage
 
@@ -96,7 +96,7 @@ def dead(directory: Path) -> Stage:
     world.guest(100, {"pve03": 120}, disks=2)
     world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
     world.guest(102, {})
-    return FailoverStage(directory, world, failover_stage.does)
+    return FailoverStage(directory, world, failover_stage.apply_failover_command)
 
 
 def replicated(directory: Path) -> Stage:
@@ -109,8 +109,8 @@ def replicated(directory: Path) -> Stage:
     world.job("101-0", "pve02", disable=True)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     for vmid, nodes in {100: ("pve01", "pve02"), 101: ("pve01", "pve02"), 102: ("pve01",)}.items():
-        copied(world, vmid, *nodes)
-    return replication_stage.cluster(directory, world)
+        add_replicas(world, vmid, *nodes)
+    return replication_stage.make_replication_stage(directory, world)
 
 
 def snapshots(directory: Path, *, lock: str = "") -> SnapshotStage:
@@ -128,7 +128,7 @@ def snapshots(directory: Path, *, lock: str = "") -> SnapshotStage:
             conf.options["parent"] = name
             world.pools.snapshot(f"vm-{vmid}-disk-0", name, age, node)
         world.write(vmid, conf)
-    return staged(directory, world)
+    return make_snapshot_stage(directory, world)
 
 
 def locked(directory: Path) -> Stage:
@@ -143,7 +143,7 @@ def under_ha(directory: Path) -> Stage:
     """
     world = _add_guests(HaCluster(3))
     world.node_affinity("web", "vm:100,vm:101", "pve01,pve02")
-    return ha_stage.staged(directory, world)
+    return ha_stage.make_ha_stage(directory, world)
 
 
 def with_groups(directory: Path) -> Stage:
@@ -152,7 +152,7 @@ def with_groups(directory: Path) -> Stage:
     for node in world.nodes.values():
         node.version = "8.4.14"
     world.group("web", "pve01")
-    return ha_stage.staged(directory, world)
+    return ha_stage.make_ha_stage(directory, world)
 
 
 def _add_guests(world: HaCluster) -> HaCluster:
@@ -165,8 +165,8 @@ def _add_guests(world: HaCluster) -> HaCluster:
 
 def with_own_certificate(directory: Path) -> Stage:
     """Return a cluster in which pve02 has a custom certificate."""
-    stage = certificate_stage.staged(directory)
-    stage.file("pve02", CUSTOM).write_text(certificate()[0])
+    stage = certificate_stage.make_certificate_stage(directory)
+    stage.file("pve02", CUSTOM_CERTIFICATE).write_text(certificate()[0])
     stage.reload("pve02")
     stage.update_world()
     return stage
@@ -201,7 +201,7 @@ def _emulate_acme_order(stage: Stage, name: str, argv: list[str]) -> None:
         )
 
         def issue_certificate() -> None:
-            stage.file(name, CUSTOM).write_text("FE")
+            stage.file(name, CUSTOM_CERTIFICATE).write_text("FE")
             stage.reload(name)
             stage.world[name].overrides["detached-tasks"] = (
                 0,
@@ -211,7 +211,7 @@ def _emulate_acme_order(stage: Stage, name: str, argv: list[str]) -> None:
             stage.update_world()
 
         stage.call_later(5.0, issue_certificate)
-    certificate_stage.effects(stage, name, argv)
+    certificate_stage.apply_certificate_command(stage, name, argv)
 
 
 def certificate() -> tuple[str, str]:

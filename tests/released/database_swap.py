@@ -17,7 +17,7 @@ SWAP = "database-swap"
 
 def repair(host: Host) -> None:
     kinds = tuple(defect.kind for defect in check_node(host.root, read_files(host.database)).defects)
-    host.carry_out(SwapOrder(REPAIR_ID, "copy", NODE, kinds, "", 0))
+    host.execute_order(SwapOrder(REPAIR_ID, "copy", NODE, kinds, "", 0))
 
 
 def write_swap(release: Path, root: Path) -> None:

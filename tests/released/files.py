@@ -31,18 +31,18 @@ from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.command import read_answers
 from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "tests/fixtures/released"
-KEPT = sorted(RELEASES.iterdir())
+RELEASE_DIRECTORIES = sorted(RELEASES.iterdir())
 """The fixture directory of each release."""
 REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
 
 
 def releases_with(name: str) -> pytest.MarkDecorator:
-    releases = [release for release in KEPT if (release / name).exists()]
+    releases = [release for release in RELEASE_DIRECTORIES if (release / name).exists()]
     assert releases
     return pytest.mark.parametrize("release", releases, ids=lambda release: release.name)
 
@@ -111,7 +111,9 @@ def state_in(directory: Path) -> Any:
 def _replayed(*task: str) -> Callable[[Path], Any]:
     def read(path: Path) -> Any:
         fab = Path(sys.executable).with_name("fab")
-        result = subprocess.run([fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=HANGS)
+        result = subprocess.run(
+            [fab, *task, "--replay", path, "--json"], cwd=ROOT, capture_output=True, timeout=HANG_TIMEOUT_SECONDS
+        )
         document = json.loads(result.stdout or "{}")
         # Findings are not compared, because later versions may improve them.
         document.pop("findings", None)
@@ -136,7 +138,7 @@ READERS: dict[str, Callable[[Path], Any]] = {
 """The reader for each file, keyed by the file's name in the fixture directory of a release."""
 
 
-def meaning(path: Path) -> Any:
+def parsed_content(path: Path) -> Any:
     """Return the parsed file as plain data that does not depend on the file's location or on the home directory."""
     text = json.dumps(READERS[path.name](path), default=str)
     return json.loads(text.replace(str(path.parent.absolute()), "HERE").replace(str(Path.home() / ".ssh"), "~/.ssh"))

@@ -23,7 +23,7 @@ RUN = "20261121-032104-0001"
 
 
 @dataclass(frozen=True)
-class Left:
+class InterruptedRun:
     """The files that a killed run has left on its nodes.
 
     Attributes:
@@ -35,7 +35,7 @@ class Left:
     nodes: dict[str, dict[str, str]]
 
     @classmethod
-    def read(cls, path: Path) -> Left:
+    def read(cls, path: Path) -> InterruptedRun:
         """Load an interrupted run from a file that contains its :attr:`text`."""
         return cls(**json.loads(path.read_text()))
 
@@ -57,7 +57,7 @@ class Left:
         return replace(CHANGES[header.procedure], procedure=procedure, at=self.step)
 
 
-def begin(process: Process, change: Change) -> RunReport:
+def plan_and_run(process: Process, change: Change) -> RunReport:
     """Plan a change, accept the risks that block it, and run it."""
     site = replace(process.run_context(), read_secret=lambda _name: change.typed.encode())
     facts = site.observe(change.procedure.reads)
@@ -74,7 +74,7 @@ def begin(process: Process, change: Change) -> RunReport:
     return runs.start(plan, site, RUN, confirmed=plan.report.confirmation)
 
 
-def killed(stage: Stage, change: Change) -> Left:
+def run_until_killed(stage: Stage, change: Change) -> InterruptedRun:
     """Start a change, kill its process as soon as the step ``change.at`` has acted, and return the files it left."""
     started: list[str] = []
 
@@ -87,9 +87,9 @@ def killed(stage: Stage, change: Change) -> Left:
         if started:
             process.die()
 
-    process = stage.process("one", at_moment=kill_if_step_acted)
+    process = stage.process("one", on_kill_point=kill_if_step_acted)
     with suppress(Killed):
-        begin(process, change)
+        plan_and_run(process, change)
     assert started, f"no step {change.at} has started to act"
     nodes = {}
     for directory in sorted(stage.root.glob("nodes/*/pvefleet")):
@@ -97,10 +97,10 @@ def killed(stage: Stage, change: Change) -> Left:
         nodes[directory.parent.name] = {
             str(file.relative_to(directory)): file.read_text() for file in files if file.is_file()
         }
-    return Left(started[0], nodes)
+    return InterruptedRun(started[0], nodes)
 
 
-def put(stage: Stage, interrupted: Left) -> None:
+def install_run_files(stage: Stage, interrupted: InterruptedRun) -> None:
     """Replace the leases and run directories on the nodes with those of *interrupted*."""
     for directory in stage.root.glob("nodes/*/pvefleet"):
         shutil.rmtree(directory / "runs", ignore_errors=True)
@@ -112,13 +112,13 @@ def put(stage: Stage, interrupted: Left) -> None:
             path.write_text(text)
 
 
-def commands(stage: Stage) -> Counter[str]:
+def command_counts(stage: Stage) -> Counter[str]:
     """Count the native commands that were run. Ignore --with-conntrack-state, which older releases did not pass."""
     lines = (f"{node}: {line}".removesuffix(" --with-conntrack-state 1") for node, line in stage.commands_run)
     return Counter(_normalize(stage, line) for line in lines)
 
 
-def world(stage: Stage) -> str:
+def cluster_state(stage: Stage) -> str:
     """Return the current state of the cluster model as comparable text."""
     return _normalize(stage, stage.world.fingerprint)
 

@@ -18,10 +18,10 @@ from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
 from pvefleet.status.metrics_command import alert_rules
-from tests.support.backup_world import backed_up
-from tests.support.device import Device
-from tests.support.scenarios.status_replay import Cluster
-from tests.support.waiting import HANGS
+from tests.support.backup_world import make_backed_up_world
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.scenarios.status_reports import ReplicationHaWorld
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import NOW, World
 
 _PROSE = ("title", "message", "text", "content", "fix")
@@ -29,15 +29,15 @@ _PROSE = ("title", "message", "text", "content", "fix")
 
 def metrics() -> Iterator[str]:
     """Yield each metric with its type and its exact label names, and the name of each alert rule."""
-    cluster = Cluster(3)
+    cluster = ReplicationHaWorld(3)
     cluster.add("vm:100", "pve01")
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
     cluster.job("100-0", "pve02", synced=60)
     cluster.kill("pve03")
     two_nodes = World(2)
-    two_nodes.device = Device()
+    two_nodes.device = QDeviceModel()
     waivers = (Waiver("NOD-E-0001", "pve03", "ops", "repair", "2099-01-01"),)
-    polls = (world.facts(*checked_sections()) for world in (cluster, backed_up(2), two_nodes))
+    polls = (world.facts(*checked_sections()) for world in (cluster, make_backed_up_world(2), two_nodes))
     text = "".join(metrics_text(facts, check_report(facts, waivers=waivers)) for facts in polls)
     types = dict(re.findall(r"^# TYPE (\w+) (\w+)$", text, re.MULTILINE))
     assert set(types) == {f"pvefleet_{name}" for name in METRICS}, "these clusters must export every metric"
@@ -54,7 +54,7 @@ def alert_fields() -> Iterator[str]:
         document = event_document(AlertEvent(state, "prod", "pve01", NOW, finding, NOW - 60, related))
         yield from _values(document, f"{state} body")
         with tempfile.TemporaryDirectory() as directory:
-            hook = Hook(("/bin/sh", "-c", 'env -0 >"$0/env" && cat >"$0/stdin"', directory), HANGS)
+            hook = Hook(("/bin/sh", "-c", 'env -0 >"$0/env" && cat >"$0/stdin"', directory), HANG_TIMEOUT_SECONDS)
             assert not run_hook(hook, document).error
             assert json.loads(Path(directory, "stdin").read_text()) == document
             variables = re.findall(r"(PVEFLEET_\w+)=([^\0]*)", Path(directory, "env").read_text())

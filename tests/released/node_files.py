@@ -30,8 +30,8 @@ from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
 from pvefleet.guests import hold_program
 from pvefleet.recovery.guest_restore.trial_host_program import Host
 from pvefleet.status.waivers_command import load_waivers
-from tests.support import sources
-from tests.support.waiting import HANGS
+from tests.support import local_sources
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _DIRECTORIES = ("/var/lib/pvefleet", "/etc/pve", "/run/pvefleet")
 
@@ -47,8 +47,10 @@ def _poll(root: Path, section: ParsedSection[Any], *omitted: str) -> Any:
         shell = source.shell.replace("systemctl is-active", "echo active; :")
         for directory in _DIRECTORIES:
             shell = shell.replace(directory, f"{root}{directory}")
-        rebased.append(replace(source, shell=shell, seconds=HANGS))
-    parsed = section.parse(PollAnswers.from_answers(sources.run(*rebased), frozenset({section}), ParseCache()))
+        rebased.append(replace(source, shell=shell, seconds=HANG_TIMEOUT_SECONDS))
+    parsed = section.parse(
+        PollAnswers.from_answers(local_sources.run_sources(*rebased), frozenset({section}), ParseCache())
+    )
     assert parsed.value, parsed
     return {key: value for key, value in encode(parsed.value).items() if key not in omitted}
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.files import KEPT, READERS, meaning
-from tests.support.scenarios.released_files import lost
+from tests.released.files import READERS, RELEASE_DIRECTORIES, parsed_content
+from tests.support.scenarios.json_differences import removed_or_changed_values
 
-STORED = [(release, name) for release in KEPT for name in READERS if (release / name).exists()]
+STORED = [(release, name) for release in RELEASE_DIRECTORIES for name in READERS if (release / name).exists()]
 
 
 def test_every_operator_file_format_has_a_fixture_from_a_release() -> None:
@@ -22,4 +22,4 @@ def test_every_operator_file_format_has_a_fixture_from_a_release() -> None:
 def test_operator_file_from_an_earlier_release_is_parsed_to_the_same_values(release: Path, name: str) -> None:
     before = json.loads((release / f"{name}.json").read_text())
 
-    assert list(lost(before, meaning(release / name))) == []
+    assert list(removed_or_changed_values(before, parsed_content(release / name))) == []

@@ -18,12 +18,14 @@ from pvefleet.facts.database_check_program import node_report, read_files
 from pvefleet.recovery.backup.retention import INDEX, read_index
 from pvefleet.recovery.backup.store_command import remove_expired
 from tests.released.database_swap import SWAP, load_swap, repair
-from tests.released.files import KEPT, releases_with
+from tests.released.files import RELEASE_DIRECTORIES, releases_with
 from tests.released.node_files import NODE_READERS, below, copy_node, node_meaning
 from tests.support.database_stage import FILES, REPAIR_ID, files_in, plain_files
-from tests.support.scenarios.released_files import lost
+from tests.support.scenarios.json_differences import removed_or_changed_values
 
-STORED = [(release, path.stem) for release in KEPT for path in sorted(release.glob("node-meanings/*.json"))]
+STORED = [
+    (release, path.stem) for release in RELEASE_DIRECTORIES for path in sorted(release.glob("node-meanings/*.json"))
+]
 
 
 def test_every_node_file_reader_has_a_fixture_from_a_release() -> None:
@@ -37,7 +39,7 @@ def test_node_file_from_an_earlier_release_is_parsed_to_the_same_values(
     before = json.loads((release / f"node-meanings/{name}.json").read_text())
 
     assert before
-    assert list(lost(before, node_meaning(release, name, tmp_path))) == []
+    assert list(removed_or_changed_values(before, node_meaning(release, name, tmp_path))) == []
 
 
 @releases_with("node")

@@ -8,12 +8,15 @@ from pathlib import Path
 import pytest
 
 from tests.released import offered
-from tests.released.files import KEPT
+from tests.released.files import RELEASE_DIRECTORIES
 from tests.released.python_api import signature_lines
 
 NOT_YET_OFFERED = dict.fromkeys(("3c29f6f", "82c1e515"), ("python", "metrics", "webhook"))
 LISTS = [
-    (release, name) for release in KEPT for name in offered.LINES if name not in NOT_YET_OFFERED.get(release.name, ())
+    (release, name)
+    for release in RELEASE_DIRECTORIES
+    for name in offered.LINES
+    if name not in NOT_YET_OFFERED.get(release.name, ())
 ]
 
 
@@ -29,7 +32,7 @@ def test_no_task_option_name_or_key_of_an_earlier_release_is_removed(release: Pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
+@pytest.mark.parametrize("release", RELEASE_DIRECTORIES, ids=lambda path: path.name)
 def test_json_schemas_keep_all_keys_types_and_values_of_earlier_releases(release: Path) -> None:
     now = offered.schemas()
     before = {path.stem: path.read_text() for path in (release / "schemas").iterdir()}

@@ -14,12 +14,14 @@ from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.runbooks.execution import RunbookExecutor
 from pvefleet.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
-from tests.released.files import KEPT, releases_with
+from tests.released.files import RELEASE_DIRECTORIES, releases_with
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
-from tests.support.scenarios.released_files import lost
-from tests.support.scenarios.runbooks_following import Room
+from tests.support.scenarios.json_differences import removed_or_changed_values
+from tests.support.scenarios.runbook_environment import FakeRunbookEnvironment
 
-RECORDED = [(release, name) for release in KEPT for name in recorded_reports(release) if name != OWN_RUNBOOK]
+RECORDED = [
+    (release, name) for release in RELEASE_DIRECTORIES for name in recorded_reports(release) if name != OWN_RUNBOOK
+]
 SHIPPED_RUNBOOKS = ("runbook.list", "runbook.print", "runbook.show")
 """These reports contain the shipped runbooks, whose steps may change."""
 VERDICT_KEYS = ("findings", "exit_code", "status")
@@ -39,7 +41,7 @@ def is_prose(value: Any) -> bool:
 def assert_same_content(before: Result, now: Result) -> None:
     """Assert that all facts and finding codes of *before* remain. A later version may add keys and findings."""
     facts = {key: value for key, value in without_prose(before.document).items() if key not in VERDICT_KEYS}
-    assert list(lost(facts, without_prose(now.document))) == []
+    assert list(removed_or_changed_values(facts, without_prose(now.document))) == []
     codes_before, codes_now = (
         {finding["code"] for finding in result.document.get("findings", ())} for result in (before, now)
     )
@@ -47,7 +49,7 @@ def assert_same_content(before: Result, now: Result) -> None:
     assert now.exit_code == before.exit_code or (codes_now > codes_before and now.exit_code == ExitCode.WARNING)
 
 
-@pytest.mark.parametrize("release", KEPT, ids=lambda release: release.name)
+@pytest.mark.parametrize("release", RELEASE_DIRECTORIES, ids=lambda release: release.name)
 def test_every_recordable_task_of_a_release_has_a_stored_recording(release: Path) -> None:
     tasks = (release / "tasks.txt").read_text().splitlines()
 
@@ -78,7 +80,12 @@ def test_every_runbook_template_value_renders_as_it_did_in_earlier_releases(rele
 
     assert now.exit_code == ExitCode.OK
     assert now.document["runbook"]["intro"] == before.document["runbook"]["intro"]
-    assert list(lost(without_prose(before.document["runbook"]), without_prose(now.document["runbook"]))) == []
+    assert (
+        list(
+            removed_or_changed_values(without_prose(before.document["runbook"]), without_prose(now.document["runbook"]))
+        )
+        == []
+    )
     assert native_commands(now) == native_commands(before) != []
 
 
@@ -99,7 +106,7 @@ def test_runbook_paused_by_an_earlier_release_resumes_after_its_completed_steps(
     header = read_header((release / "runbook-run/header").read_text())
     entries = read_entries((release / "runbook-run/journal").read_text())
     (confirmation,) = filter(None, map(awaited_confirmation, run_report(KnownRun(header, tuple(entries))).steps))
-    environment = Room(person=False)
+    environment = FakeRunbookEnvironment(person=False)
 
     state = RunbookExecutor(journaled_runbook(header).steps, entries, environment, confirmation).execute()
 

@@ -16,27 +16,35 @@ from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
 from pvefleet.engine.codec import encode
 from tests.released.changes import CHAIN, CHANGES, Change
-from tests.released.files import KEPT
-from tests.released.journals import RUN, Left, begin, commands, killed, put, world
+from tests.released.files import RELEASE_DIRECTORIES
+from tests.released.journals import (
+    RUN,
+    InterruptedRun,
+    cluster_state,
+    command_counts,
+    install_run_files,
+    plan_and_run,
+    run_until_killed,
+)
 from tests.released.offered import PROCEDURES
 from tests.released.write import LOCAL
 from tests.support.certificate_stage import CertificateStage, fingerprint
-from tests.support.disk import fill
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.node_files import populate_node_root
 from tests.support.stage import Stage
-from tests.support.takeover import take_up
 
 INTERRUPTED_RUN_FILES = sorted(
-    (path for release in KEPT for path in (release / "runs").iterdir()), key=lambda path: path.name
+    (path for release in RELEASE_DIRECTORIES for path in (release / "runs").iterdir()), key=lambda path: path.name
 )
 _UNINTERRUPTED: dict[tuple[str, str], tuple[str, Counter[str]]] = {}
-for_each_release = pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
+for_each_release = pytest.mark.parametrize("release", RELEASE_DIRECTORIES, ids=lambda path: path.name)
 
 
-def cluster_with_interrupted_run(directory: Path, interrupted: Left) -> Stage:
+def cluster_with_interrupted_run(directory: Path, interrupted: InterruptedRun) -> Stage:
     """Return a cluster in the state in which the run was killed, with the files that the release had written."""
     stage = interrupted.change.stage(directory)
-    killed(stage, interrupted.change)
-    put(stage, interrupted)
+    run_until_killed(stage, interrupted.change)
+    install_run_files(stage, interrupted)
     return stage
 
 
@@ -45,9 +53,9 @@ def uninterrupted_result(directory: Path, change: Change) -> tuple[str, Counter[
     key = (change.procedure.name, json.dumps(encode(change.procedure)))
     if key not in _UNINTERRUPTED:
         stage = change.stage(directory)
-        begin(stage.process("one"), change)
+        plan_and_run(stage.process("one"), change)
         stage.process("idle").pause(60)
-        _UNINTERRUPTED[key] = world(stage), commands(stage)
+        _UNINTERRUPTED[key] = cluster_state(stage), command_counts(stage)
     return _UNINTERRUPTED[key]
 
 
@@ -61,19 +69,19 @@ def test_every_procedure_has_a_scenario_in_the_release_compatibility_table() -> 
 def test_resuming_a_run_of_an_earlier_release_gives_the_same_state_as_an_uninterrupted_run(
     path: Path, tmp_path: Path
 ) -> None:
-    interrupted = Left.read(path)
+    interrupted = InterruptedRun.read(path)
     expected_world, expected_commands = uninterrupted_result(tmp_path / "calm", interrupted.change)
     stage = cluster_with_interrupted_run(tmp_path / "killed", interrupted)
 
-    report = take_up(stage.process("two"), type(interrupted.change.procedure))
+    report = resume_open_run(stage.process("two"), type(interrupted.change.procedure))
 
     assert report is not None
     assert (report.id, report.procedure, report.state) == (RUN, path.stem, RunState.DONE), report.steps
     assert [asdict(accepted) for accepted in report.accepted] == json.loads(interrupted.header)["accepted"]
     # A run of an older release has no step that waits for HA to finish moving guests.
     stage.process("idle").pause(60)
-    assert world(stage) == expected_world
-    assert commands(stage) <= expected_commands, "the resumed run must not repeat a command"
+    assert cluster_state(stage) == expected_world
+    assert command_counts(stage) <= expected_commands, "the resumed run must not repeat a command"
     assert not journal_copies.read_runs(stage.process("three").run_context()).leases
 
 
@@ -82,14 +90,14 @@ def test_resuming_a_run_of_an_earlier_release_gives_the_same_state_as_an_uninter
 def test_run_of_an_earlier_release_resumes_from_the_workstation_journal_if_nodes_have_none(
     release: Path, tmp_path: Path
 ) -> None:
-    interrupted = Left.read(release / f"runs/{LOCAL}.json")
+    interrupted = InterruptedRun.read(release / f"runs/{LOCAL}.json")
     leases = {node: {"lease": files["lease"]} for node, files in interrupted.nodes.items()}
     stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
-    put(stage, Left(interrupted.step, leases))
+    install_run_files(stage, InterruptedRun(interrupted.step, leases))
     process = stage.process("two")
     shutil.copytree(release / "machine", process.runs_directory)
 
-    report = take_up(process, type(interrupted.change.procedure))
+    report = resume_open_run(process, type(interrupted.change.procedure))
 
     assert report is not None
     assert (report.id, report.state) == (RUN, RunState.DONE), report.steps
@@ -100,7 +108,7 @@ def test_run_of_an_earlier_release_resumes_from_the_workstation_journal_if_nodes
 def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_release(
     release: Path, tmp_path: Path
 ) -> None:
-    interrupted = Left.read(release / "runs/cluster.cert-delete.json")
+    interrupted = InterruptedRun.read(release / "runs/cluster.cert-delete.json")
     stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
     assert isinstance(stage, CertificateStage)
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}"
@@ -108,7 +116,7 @@ def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_relea
     # The restore script uses the node's hostname, which in this test is the hostname of the test host.
     (backup / "etc/pve/nodes/pve02").rename(backup / "etc/pve/nodes" / os.uname().nodename)
 
-    report = take_up(stage.process("two"), type(interrupted.change.procedure), runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), type(interrupted.change.procedure), runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
@@ -119,7 +127,7 @@ def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_relea
 def test_backup_that_an_earlier_release_made_before_a_node_removal_survives_backup_rotation(
     release: Path, tmp_path: Path
 ) -> None:
-    store = fill(tmp_path)
+    store = populate_node_root(tmp_path)
     backups = tmp_path / "var/lib/pvefleet/backups"
     shutil.copytree(release / "backup", backups / RUN)
 

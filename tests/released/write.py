@@ -29,8 +29,8 @@ from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
 from tests.released.database_swap import write_swap
-from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, meaning, state_in
-from tests.released.journals import RUN, killed
+from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, parsed_content, state_in
+from tests.released.journals import RUN, run_until_killed
 from tests.support.scenarios import logs as journals_of_nodes
 
 LOCAL = "cluster.restart-corosync"
@@ -51,13 +51,13 @@ def write(directory: Path) -> None:
     _write(directory / "suspended-rules", "".join(f"{rule.marked_comment('pve02')}\n" for rule in rules))
     # The download is written on the lab.
     for name in READERS.keys() - {"downloads"}:
-        _write(directory / f"{name}.json", json.dumps(meaning(directory / name), indent=1) + "\n")
+        _write(directory / f"{name}.json", json.dumps(parsed_content(directory / name), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as scratch:
         _back_up(Path(scratch) / "node", directory / "backup")
         write_swap(directory, Path(scratch) / "swap")
         for name, change in CHANGES.items():
             stage = change.stage(Path(scratch) / name.replace(" ", ""))
-            _write(directory / f"runs/{name}.json", killed(stage, change).text)
+            _write(directory / f"runs/{name}.json", run_until_killed(stage, change).text)
             if name == LOCAL:
                 shutil.copytree(stage.root / "machine-one", directory / "machine")
 
@@ -73,12 +73,12 @@ def _record(directory: Path) -> None:
     recording.save(recording.load(source, frozenset({GUESTS})), directory / "recording")
     now = journals_of_nodes.NOW
     nodes = (
-        journals_of_nodes.Journal("pve01", 0.0, [(now - 30, "first"), (now - 10, "third")]),
-        journals_of_nodes.Journal("pve02", 300.0, [(now - 20, "second")]),
-        journals_of_nodes.Journal("pve03", dead=True),
+        journals_of_nodes.JournalNode("pve01", 0.0, [(now - 30, "first"), (now - 10, "third")]),
+        journals_of_nodes.JournalNode("pve02", 300.0, [(now - 20, "second")]),
+        journals_of_nodes.JournalNode("pve03", dead=True),
     )
     query = logs.parse_query(unit="", since="1h", grep="", lines="500")
-    logs.read_logs(replace(journals_of_nodes.fleet(*nodes), record=directory / "recorded-logs"), query)
+    logs.read_logs(replace(journals_of_nodes.make_log_fleet(*nodes), record=directory / "recorded-logs"), query)
 
 
 def _back_up(node: Path, destination: Path) -> None:

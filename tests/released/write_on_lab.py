@@ -15,7 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from lab.client import Lab
-from tests.released.files import RELEASES, meaning
+from tests.released.files import RELEASES, parsed_content
 from tests.released.node_files import NODE_READERS, node_meaning
 from tests.released.reports import ARCHIVE, OWN_RUNBOOK, replay, run_fab
 from tests.released.write_node_files import SCENARIOS, Writer, run_restore_test
@@ -56,7 +56,7 @@ def write(release: Path, checkout: Path) -> None:
 
 
 def _write_meanings(release: Path) -> None:
-    (release / "downloads.json").write_text(json.dumps(meaning(release / "downloads"), indent=1) + "\n")
+    (release / "downloads.json").write_text(json.dumps(parsed_content(release / "downloads"), indent=1) + "\n")
     (release / "node-meanings").mkdir(exist_ok=True)
     for name in NODE_READERS:
         with tempfile.TemporaryDirectory() as directory:

@@ -9,8 +9,8 @@ from pvefleet.ha.status_command import ha_status
 from pvefleet.replication.status_and_list import replication_report
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of
-from tests.support.reinstalled import ClusterWithHa
-from tests.support.replication_stage import copied
+from tests.support.reinstalled_node import ClusterWithHa
+from tests.support.replication_stage import add_replicas
 
 DISABLE = f"{PROGRAM} replication.disable 105-0"
 LOST_NODE = f"{PROGRAM} runbook.run lost-node --set node=pve03"
@@ -23,7 +23,7 @@ def cluster_after_recovery(*, jobs_reversed: bool) -> ClusterWithHa:
     """
     world = ClusterWithHa(3)
     world.vm(105, "pve01", "scsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
-    copied(world, 105, "pve01", "pve02", "pve03")
+    add_replicas(world, 105, "pve01", "pve02", "pve03")
     source, target = ("pve01", "pve03") if jobs_reversed else ("pve03", "pve01")
     world.job("105-0", target, source=source, synced=None)
     world.job("105-1", "pve02", source=source, synced=None)

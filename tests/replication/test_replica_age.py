@@ -6,8 +6,8 @@ import pytest
 
 from pvefleet.cluster.replication_report import JobRow, JobState
 from pvefleet.replication.status_and_list import replication_report
-from tests.support.replication_reading import codes, report_of
-from tests.support.replication_stage import copied
+from tests.support.replication_reports import codes_and_subjects, make_replication_report
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import HOUR, MINUTE, ReplicationWorld
 
 
@@ -18,14 +18,14 @@ def world() -> ReplicationWorld:
     world.job("100-0", "pve02", synced=7 * MINUTE)
     world.shared.confs[("pve01", "qemu", 100)] += "scsi1: local-zfs:vm-100-disk-1,size=4G\n"
     for age in (22 * MINUTE, 7 * MINUTE):
-        copied(world, 100, "pve01", "pve02", age=age)
-        copied(world, 100, "pve01", "pve02", age=age, disk=1)
+        add_replicas(world, 100, "pve01", "pve02", age=age)
+        add_replicas(world, 100, "pve01", "pve02", age=age, disk=1)
     world.kill("pve01")
     return world
 
 
 def job_row(world: ReplicationWorld) -> JobRow:
-    return report_of(world).jobs[0]
+    return make_replication_report(world).jobs[0]
 
 
 def test_replica_age_comes_from_the_target_snapshots_when_the_source_is_dead(world: ReplicationWorld) -> None:
@@ -33,12 +33,12 @@ def test_replica_age_comes_from_the_target_snapshots_when_the_source_is_dead(wor
 
     assert (row.state, row.lag_seconds) == (JobState.NOT_SEEN, 7 * MINUTE)
     assert row.note == "pve01 could not be read; age taken from the snapshots on pve02"
-    (hidden,) = [finding for finding in report_of(world).findings if finding.code == "REP-I-0015"]
+    (hidden,) = [finding for finding in make_replication_report(world).findings if finding.code == "REP-I-0015"]
     assert hidden.evidence == ("100-0 to pve02: the replica is 7m old",)
 
 
 def test_replica_age_after_an_interrupted_run_uses_the_last_snapshot_on_all_disks(world: ReplicationWorld) -> None:
-    copied(world, 100, "pve02", age=1 * MINUTE)
+    add_replicas(world, 100, "pve02", age=1 * MINUTE)
 
     assert job_row(world).lag_seconds == 7 * MINUTE
 
@@ -60,8 +60,8 @@ def test_replica_age_is_unknown_when_source_and_target_are_both_dead(world: Repl
 def test_the_rpo_limit_applies_to_a_replica_whose_source_node_is_dead(world: ReplicationWorld) -> None:
     facts = world.replication()
 
-    assert ("REP-W-0012", "100-0") in codes(replication_report(facts, rpo_seconds=5 * MINUTE))
-    assert ("REP-W-0012", "100-0") not in codes(replication_report(facts, rpo_seconds=HOUR))
+    assert ("REP-W-0012", "100-0") in codes_and_subjects(replication_report(facts, rpo_seconds=5 * MINUTE))
+    assert ("REP-W-0012", "100-0") not in codes_and_subjects(replication_report(facts, rpo_seconds=HOUR))
 
 
 def test_replication_status_reports_no_finding_for_an_unused_node_without_zfs() -> None:
@@ -69,4 +69,4 @@ def test_replication_status_reports_no_finding_for_an_unused_node_without_zfs() 
     world.job("100-0", "pve02")
     world.pools.without.add("pve03")
 
-    assert report_of(world).findings == ()
+    assert make_replication_report(world).findings == ()

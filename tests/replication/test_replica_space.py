@@ -22,7 +22,7 @@ from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
 from pvefleet.replication.update import EnableJob
 from tests.support.pools import GIB
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import ReplicationWorld
 
 SETTINGS = JobSettings("*/15")
@@ -37,7 +37,7 @@ def cluster(free_gib: float) -> ReplicationWorld:
     """Return a cluster in which VM 100 has a disk of 4 GiB on pve01, and pve03 has a pool of 100 GiB."""
     world = ReplicationWorld(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n")
-    copied(world, 100, "pve01")
+    add_replicas(world, 100, "pve01")
     free = world.pools.free["pve03"] = int(free_gib * GIB)
     _, listing, _ = world.answer("pve03", "zfs-datasets")
     used = str(listing).replace("\tfilesystem\t96\t", f"\tfilesystem\t{100 * GIB - free}\t")

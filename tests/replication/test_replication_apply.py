@@ -14,12 +14,12 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.declared_jobs import Declaration
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.operations import count_operations
-from tests.support.replication_stage import cluster, commands, copied, jobs
+from tests.support.operation_count import count_operations
+from tests.support.replication_stage import add_replicas, configured_jobs, make_replication_stage, native_commands
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 BOTH = ("pve01", "pve02")
@@ -42,10 +42,10 @@ def make_stage(directory: Path) -> Stage:
     world.job("102-0", "pve01", on="pve02", comment="shop")
     world.job("102-1", "pve03", on="pve02")
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0,size=4G\ntags: db\n")
-    copied(world, 100, "pve01", "pve02")
-    copied(world, 101, "pve01")
-    copied(world, 102, "pve01", "pve02", "pve03")
-    return cluster(directory, world)
+    add_replicas(world, 100, "pve01", "pve02")
+    add_replicas(world, 101, "pve01")
+    add_replicas(world, 102, "pve01", "pve02", "pve03")
+    return make_replication_stage(directory, world)
 
 
 @pytest.fixture
@@ -74,13 +74,13 @@ def test_replication_apply_changes_only_differing_jobs_and_is_idempotent(stage: 
     assert step_ids(planned.report) == ["create/101-0", "update/100-0", "update/102-0"]
     assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
 
-    assert {job.id: (job.target, job.schedule) for job in jobs(stage).values()} == {
+    assert {job.id: (job.target, job.schedule) for job in configured_jobs(stage).values()} == {
         "100-0": ("pve02", "*/5"),
         "101-0": ("pve02", "*/5"),
         "102-0": ("pve01", "*/5"),
         "102-1": ("pve03", "*/15"),
     }
-    assert jobs(stage)["102-0"].options["comment"] == "shop"
+    assert configured_jobs(stage)["102-0"].options["comment"] == "shop"
     assert step_ids(plan(stage, *declarations)) == []
 
 
@@ -119,8 +119,8 @@ def test_prune_deletes_undeclared_jobs_and_forces_deletion_of_jobs_without_a_gue
     report = runs.start(make_plan(process, ApplyJobs((entry("100", *BOTH),), True)), process.run_context(), RUN)
 
     assert report.state is RunState.DONE
-    assert commands(stage) == ["pvesr delete 102-0", "pvesr delete 102-1", "pvesr delete 900-0 --force 1"]
-    assert set(jobs(stage)) == {"100-0"}
+    assert native_commands(stage) == ["pvesr delete 102-0", "pvesr delete 102-1", "pvesr delete 900-0 --force 1"]
+    assert set(configured_jobs(stage)) == {"100-0"}
 
 
 def test_a_replication_declaration_can_select_guests_by_tag(stage: Stage) -> None:
@@ -170,11 +170,11 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
         if (stage.root / "nodes/pve03/pvefleet/runs" / RUN / "header").exists():
             world.pools.volume("pve02", "vm-100-disk-0", written=1)
 
-    process.at_moment = write
+    process.on_kill_point = write
     report = runs.start(planned, process.run_context(), RUN)
 
     assert report.state is not RunState.DONE
-    assert jobs(stage)["100-0"].is_disabled
+    assert configured_jobs(stage)["100-0"].is_disabled
 
 
 def test_replication_apply_refuses_a_tag_selector_when_a_guest_config_is_unreadable(stage: Stage) -> None:
@@ -202,7 +202,7 @@ def test_replication_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -
         stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))
-        report = take_up(stage.process("two"), ApplyJobs)
+        report = resume_open_run(stage.process("two"), ApplyJobs)
         if report is not None:
             assert report.state is RunState.DONE, kill_point
             assert step_ids(plan(stage, *declarations)) == [], kill_point
@@ -213,7 +213,7 @@ def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries(
         world = ReplicationWorld(3)
         for vmid in range(100, 100 + count):
             world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n")
-            copied(world, vmid, "pve01", "pve02")
+            add_replicas(world, vmid, "pve01", "pve02")
             if vmid % 2:
                 world.job(f"{vmid}-0", "pve02")
         procedure = ApplyJobs(tuple(entry(str(vmid), *BOTH, schedule="*/5") for vmid in range(100, 100 + count)))

@@ -7,7 +7,7 @@ import pytest
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
 from pvefleet.replication.status_and_list import replication_report
-from tests.support.replication_reading import codes, report_of
+from tests.support.replication_reports import codes_and_subjects, make_replication_report
 from tests.support.replication_world import HOUR, ReplicationWorld
 from tests.support.world import NOW
 
@@ -25,11 +25,11 @@ def test_a_replication_job_with_an_invalid_target_or_schedule_is_critical(option
     world = ReplicationWorld(3)
     world.job("100-0", options.pop("target", "pve02"), **options)  # type: ignore[arg-type]
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     row = report.jobs[0]
     assert (row.state, row.next, row.note) == (JobState.CANNOT_RUN, NextRun.NEVER, why)
-    assert codes(report) == [("REP-E-0007", "100-0")]
+    assert codes_and_subjects(report) == [("REP-E-0007", "100-0")]
     assert report.exit_code is ExitCode.CRITICAL
 
 
@@ -37,28 +37,30 @@ def test_a_replication_job_whose_guest_does_not_exist_is_reported_as_an_orphan()
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", exists=False)
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     row = report.jobs[0]
     assert (row.state, row.source, row.type, row.next) == (JobState.ORPHAN, None, None, NextRun.NEVER)
-    assert codes(report) == [("REP-W-0008", "100-0")]
+    assert codes_and_subjects(report) == [("REP-W-0008", "100-0")]
 
 
 def test_replication_status_warns_when_a_guest_was_moved_manually_to_its_target() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", on="pve02", source="pve01", synced=None)
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
-    assert ("REP-W-0009", "100-0") in codes(report)
-    assert "REP-E-0007" not in {code for code, _ in codes(report)}, "the scheduler reverses the job within a minute"
+    assert ("REP-W-0009", "100-0") in codes_and_subjects(report)
+    assert "REP-E-0007" not in {code for code, _ in codes_and_subjects(report)}, (
+        "the scheduler reverses the job within a minute"
+    )
 
 
 def test_replication_status_warns_about_a_job_without_a_source_property() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", source=None)
 
-    assert codes(report_of(world)) == [("REP-W-0010", "100-0")]
+    assert codes_and_subjects(make_replication_report(world)) == [("REP-W-0010", "100-0")]
 
 
 def test_jobs_with_the_same_misleading_schedule_share_one_info_finding() -> None:
@@ -66,9 +68,9 @@ def test_jobs_with_the_same_misleading_schedule_share_one_info_finding() -> None
     world.job("100-0", "pve02", schedule="mon..fri 22")
     world.job("101-0", "pve02", schedule="mon..fri 22")
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
-    assert codes(report) == [("REP-I-0016", "100-0")]
+    assert codes_and_subjects(report) == [("REP-I-0016", "100-0")]
     assert (
         report.findings[0].message
         == "the schedule mon..fri 22 of replication job 100-0 and 1 more may not run when you expect"
@@ -80,9 +82,9 @@ def test_replication_status_warns_when_the_last_sync_time_is_in_the_future() -> 
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=-HOUR)
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
-    assert codes(report) == [("REP-W-0021", "100-0")]
+    assert codes_and_subjects(report) == [("REP-W-0021", "100-0")]
     assert report.jobs[0].lag_seconds == -HOUR
 
 
@@ -90,7 +92,7 @@ def test_replication_status_shows_an_out_of_range_sync_time_as_a_raw_timestamp()
     world = ReplicationWorld(3)
     world.job("100-0", "pve02", synced=-(10**15))
 
-    row = report_of(world).jobs[0]
+    row = make_replication_report(world).jobs[0]
 
     assert row.last_sync == f"@{int(NOW) + 10**15}"
     assert row.next is NextRun.NEVER

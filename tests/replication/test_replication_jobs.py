@@ -23,13 +23,19 @@ from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.steps import RemovalMode
 from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
 from tests.support.pools import GIB
-from tests.support.replication_stage import cluster, commands, copied, jobs, options
+from tests.support.replication_stage import (
+    add_replicas,
+    configured_jobs,
+    job_options,
+    make_replication_stage,
+    native_commands,
+)
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 CREATE = CreateJob(100, "pve03", JobSettings("*/15"))
@@ -38,7 +44,7 @@ ACCEPT_DATA_LOSS = Accept("JOB-E-0005", "100-0", "its disk was saved")
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return cluster(tmp_path / "stage")
+    return make_replication_stage(tmp_path / "stage")
 
 
 def make_plan(process: Process, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
@@ -87,7 +93,7 @@ def test_replication_create_uses_the_next_free_job_number_and_runs_on_the_guests
     assert stage.commands_run == [
         ("pve01", "pvesr create-local-job 100-1 pve03 --schedule 'mon..fri 22:30' --rate 10 --comment 'second copy'")
     ]
-    assert options(stage, "100-1")["target"] == "pve03"
+    assert job_options(stage, "100-1")["target"] == "pve03"
 
 
 def test_the_replication_create_plan_lists_the_next_runs_in_the_source_time_zone(stage: Stage) -> None:
@@ -149,27 +155,27 @@ def process_killed_after_job_creation(stage: Stage) -> Process:
     process = stage.process("one")
 
     def kill_after_creation(kill_point: int) -> None:
-        if "100-1" in jobs(stage):
+        if "100-1" in configured_jobs(stage):
             process.kill_at = kill_point + 1
 
-    process.at_moment = kill_after_creation
+    process.on_kill_point = kill_after_creation
     return process
 
 
 def test_undoing_replication_create_deletes_a_new_replica_but_keeps_a_preexisting_one(tmp_path: Path) -> None:
     for replica_existed, last_command in ((False, "pvesr delete 100-1"), (True, "pvesr delete 100-1 --keep 1")):
-        stage = cluster(tmp_path / str(replica_existed))
+        stage = make_replication_stage(tmp_path / str(replica_existed))
         if replica_existed:
-            copied(world_of(stage), 100, "pve03")
+            add_replicas(world_of(stage), 100, "pve03")
         with pytest.raises(Killed):
             start(process_killed_after_job_creation(stage), CREATE)
 
-        report = take_up(stage.process("two"), CreateJob, runs.undo, sweep="undone")
+        report = resume_open_run(stage.process("two"), CreateJob, runs.undo, sweep="undone")
 
         assert report is not None
         assert report.state is RunState.UNDONE
-        assert commands(stage)[-1] == last_command
-        assert set(jobs(stage)) == {"100-0"}
+        assert native_commands(stage)[-1] == last_command
+        assert set(configured_jobs(stage)) == {"100-0"}
 
 
 # -- update, enable, disable ------------------------------------------------------------------------------------------
@@ -180,12 +186,12 @@ def test_replication_update_changes_only_the_given_settings(stage: Stage) -> Non
     start(stage.process("two"), UpdateJob("100-0", schedule="*/5", comment="shop"))
     start(stage.process("three"), UpdateJob("100-0", rate=0.0, comment=""))
 
-    assert commands(stage) == [
+    assert native_commands(stage) == [
         "pvesr update 100-0 --rate 50",
         "pvesr update 100-0 --schedule */5 --comment shop",
         "pvesr update 100-0 --delete rate,comment",
     ]
-    assert options(stage, "100-0") == {"target": "pve02", "source": "pve01", "schedule": "*/5"}
+    assert job_options(stage, "100-0") == {"target": "pve02", "source": "pve01", "schedule": "*/5"}
 
 
 def test_updating_or_enabling_a_job_plans_no_steps_if_nothing_would_change(stage: Stage) -> None:
@@ -209,7 +215,7 @@ def test_a_disabled_job_can_be_enabled_if_its_replica_has_no_unreplicated_data(s
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), EnableJob("100-0"))
 
-    assert commands(stage) == ["pvesr disable 100-0", "pvesr enable 100-0"]
+    assert native_commands(stage) == ["pvesr disable 100-0", "pvesr enable 100-0"]
 
 
 @pytest.mark.parametrize("written", ["target pve01\n\tsource pve02", "target pve02\n\tsource pve01"])
@@ -241,14 +247,14 @@ def test_a_write_to_the_replica_after_planning_keeps_the_job_disabled(stage: Sta
     def write(_moment: int) -> None:
         if not replica.written and (stage.root / "nodes/pve03/pvefleet/runs" / run / "header").exists():
             replica.written = 1
-            stage.pass_time(3)
+            stage.advance_time(3)
 
     planned = make_plan(process, EnableJob("100-0"))
-    process.at_moment = write
+    process.on_kill_point = write
     report = runs.start(planned, process.run_context(), run)
 
     assert report.state is RunState.REFUSED
-    assert "disable" in options(stage, "100-0")
+    assert "disable" in job_options(stage, "100-0")
 
 
 def test_replication_disable_raises_a_usage_error_for_an_unknown_job(stage: Stage) -> None:
@@ -265,7 +271,7 @@ def test_replication_delete_waits_until_the_scheduler_has_removed_the_job(stage:
     report = start(stage.process("one"), DeleteJob("100-0"))
 
     assert report.state is RunState.DONE
-    assert jobs(stage) == {}
+    assert configured_jobs(stage) == {}
     assert stage.now - began > 50
 
 
@@ -297,7 +303,7 @@ def test_deleting_a_disabled_job_enables_it_so_that_older_schedulers_remove_it(s
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), DeleteJob("100-0", RemovalMode.KEEP))
 
-    assert commands(stage)[1:] == ["pvesr delete 100-0 --keep 1", "pvesr enable 100-0"]
+    assert native_commands(stage)[1:] == ["pvesr delete 100-0 --keep 1", "pvesr enable 100-0"]
 
 
 @pytest.mark.parametrize(
@@ -330,8 +336,8 @@ def test_a_replication_job_stuck_in_removal_can_be_force_deleted_with_forget(sta
 
     start(stage.process("one"), DeleteJob("100-0", RemovalMode.FORGET))
 
-    assert commands(stage) == ["pvesr delete 100-0 --force 1"]
-    assert jobs(stage) == {}
+    assert native_commands(stage) == ["pvesr delete 100-0 --force 1"]
+    assert configured_jobs(stage) == {}
 
 
 # -- the engine -------------------------------------------------------------------------------------------------------
@@ -339,17 +345,17 @@ def test_a_replication_job_stuck_in_removal_can_be_force_deleted_with_forget(sta
 
 @pytest.mark.sweep
 def test_replication_create_resumed_after_a_kill_creates_the_job_at_most_once(tmp_path: Path) -> None:
-    points = KillPoints(cluster(tmp_path / "calm"))
+    points = KillPoints(make_replication_stage(tmp_path / "calm"))
     start(points.process, CREATE)
 
     for kill_point in points.each(points.process.kill_points_passed // 5):
-        stage = cluster(tmp_path / str(kill_point))
+        stage = make_replication_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point), CREATE)
-        report = take_up(stage.process("two"), CreateJob)
+        report = resume_open_run(stage.process("two"), CreateJob)
         assert report is None or report.state is RunState.DONE, kill_point
-        create_count = sum("create" in line for line in commands(stage))
-        assert (create_count, "100-1" in jobs(stage)) in ((0, False), (1, True)), kill_point
+        create_count = sum("create" in line for line in native_commands(stage))
+        assert (create_count, "100-1" in configured_jobs(stage)) in ((0, False), (1, True)), kill_point
 
 
 @pytest.mark.parametrize(
@@ -368,7 +374,7 @@ def test_replication_job_commands_are_refused_if_etc_pve_is_read_only_on_the_sou
     stage: Stage, procedure: Procedure[Any]
 ) -> None:
     world_of(stage).job("101-0", "pve02", disable=True)
-    copied(world_of(stage), 101, "pve01", "pve02")
+    add_replicas(world_of(stage), 101, "pve01", "pve02")
     assert plan(stage, procedure).refusals == ()
 
     stage.world["pve01"].pmxcfs = "read-only"

@@ -12,7 +12,13 @@ from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.engine import planning, runs
 from pvefleet.replication.run import RunJob
-from tests.support.replication_stage import PASS, TAKES, cluster, options, run
+from tests.support.replication_stage import (
+    REPLICATION_SECONDS,
+    SCHEDULER_INTERVAL_SECONDS,
+    job_options,
+    make_replication_stage,
+    run_replication_job,
+)
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Process, Stage
 
@@ -21,7 +27,7 @@ SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return cluster(tmp_path / "stage")
+    return make_replication_stage(tmp_path / "stage")
 
 
 def make_plan(process: Process) -> planning.Planned:
@@ -46,11 +52,15 @@ def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completio
 
     assert report.state is RunState.DONE
     assert stage.commands_run == [SCHEDULE_NOW_ON_OWNER]
-    assert PASS + TAKES < stage.now - began < PASS + TAKES + 10
+    assert (
+        SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS
+        < stage.now - began
+        < SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS + 10
+    )
 
 
 def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(stage: Stage) -> None:
-    run(stage, "100-0")
+    run_replication_job(stage, "100-0")
 
     report = start(stage.process("one"))
 
@@ -60,7 +70,7 @@ def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(s
 
 def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
     stage.world.job("100-1", "pve03")
-    run(stage, "100-1")
+    run_replication_job(stage, "100-1")
 
     report = start(stage.process("one"))
 
@@ -69,7 +79,9 @@ def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -
 
 
 def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_runs(stage: Stage) -> None:
-    stage.call_later(5, partial(run, stage, "100-0", error="No common base snapshot on volume(s) x\nand more"))
+    stage.call_later(
+        5, partial(run_replication_job, stage, "100-0", error="No common base snapshot on volume(s) x\nand more")
+    )
     began = stage.now
 
     report = start(stage.process("one"))
@@ -89,7 +101,7 @@ def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: 
 
     with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
         runs.start(make_plan(process), replace(process.run_context(), on_event=interrupt), "20261121-032104-0001")
-    stage.pass_time(PASS + TAKES)
+    stage.advance_time(SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS)
 
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
@@ -97,8 +109,8 @@ def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: 
 def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(stage: Stage) -> None:
     process = stage.process("one")
     planned = make_plan(process)
-    run(stage, "100-0")
-    stage.pass_time(TAKES + 1)
+    run_replication_job(stage, "100-0")
+    stage.advance_time(REPLICATION_SECONDS + 1)
 
     report = runs.start(planned, process.run_context(), "20261121-032104-0001")
 
@@ -131,4 +143,4 @@ def test_replication_run_refuses_a_job_that_the_scheduler_would_skip_and_says_wh
         "replication job 100-0 cannot run: target node pve02 is offline",
     ]
     assert plan(stage).refusals == ("JOB-E-0010:100-0",)
-    assert options(stage, "100-0")["target"] == "pve02"
+    assert job_options(stage, "100-0")["target"] == "pve02"

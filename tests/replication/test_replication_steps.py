@@ -18,11 +18,11 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_jobs import job_is_disabled, job_is_enabled
 from pvefleet.replication.steps import READS, disable_step, enable_step
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import pvesr
+from tests.support.replication_stage import apply_pvesr
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 OFF, ON = "pvesr disable 100-0", "pvesr enable 100-0"
@@ -61,7 +61,7 @@ class Pause(Procedure[Premise]):
 def make_stage(directory: Path) -> Stage:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
-    return Stage(directory, world, pvesr)
+    return Stage(directory, world, apply_pvesr)
 
 
 def start(process: Process) -> RunReport:
@@ -96,7 +96,7 @@ def test_a_temporarily_disabled_job_is_enabled_by_resume_undo_or_clean_after_a_k
         stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))
-        take_up(stage.process("two"), Pause, how, sweep="taken up")  # type: ignore[arg-type]
+        resume_open_run(stage.process("two"), Pause, how, sweep="taken up")  # type: ignore[arg-type]
         assert job_is_enabled(facts(stage), job="100-0").met, kill_point
 
 

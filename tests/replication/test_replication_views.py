@@ -16,7 +16,7 @@ from pvefleet.replication.status_and_list import (
     replication_report,
     replication_summary,
 )
-from tests.support.replication_reading import codes, report_of
+from tests.support.replication_reports import codes_and_subjects, make_replication_report
 from tests.support.replication_world import ABSENT, HOUR, ReplicationWorld
 
 
@@ -27,12 +27,12 @@ def test_without_quorum_replica_ages_are_reported_and_the_next_run_waits_for_quo
     world.kill("pve02")
     world.kill("pve03")
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert {(row.state, row.lag_seconds, row.next) for row in report.jobs} == {
         (JobState.LATE, 2 * HOUR, NextRun.QUORATE)
     }
-    assert not [code for code, _ in codes(report) if code.startswith("REP")], "lost quorum is the finding"
+    assert not [code for code, _ in codes_and_subjects(report) if code.startswith("REP")], "lost quorum is the finding"
     assert report.exit_code is ExitCode.CRITICAL
 
 
@@ -42,10 +42,10 @@ def test_replication_status_uses_the_job_config_of_a_quorate_node_in_a_split_clu
     world.job("100-0", "pve03", on="pve02")
     world.cfgs["pve01"] = ""
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert (report.summary.seen_by, report.summary.jobs) == ("pve02", 1)
-    assert "REP-W-0011" not in {code for code, _ in codes(report)}, "a split explains the difference"
+    assert "REP-W-0011" not in {code for code, _ in codes_and_subjects(report)}, "a split explains the difference"
 
 
 def test_replication_status_warns_if_replication_cfg_differs_within_one_partition() -> None:
@@ -53,9 +53,9 @@ def test_replication_status_warns_if_replication_cfg_differs_within_one_partitio
     world.job("100-0", "pve02")
     world.cfgs["pve03"] = ""
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
-    assert codes(report) == [("REP-W-0011", "lab")]
+    assert codes_and_subjects(report) == [("REP-W-0011", "lab")]
     assert report.findings[0].evidence == (
         "identical on pve01 (1 job), pve02 (1 job)",
         "identical on pve03 (0 jobs)",
@@ -69,13 +69,13 @@ def test_replica_ages_come_from_the_state_files_when_pmxcfs_is_stopped_on_all_no
     for name in world.nodes:
         world[name].pmxcfs = "stopped"
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert [(row.job, row.guest, row.source, row.target, row.state, row.lag_seconds) for row in report.jobs] == [
         ("", 100, "pve01", "pve02", JobState.NOT_SEEN, HOUR),
         ("", 101, "pve02", "pve01", JobState.FAILING, HOUR),
     ]
-    assert ("REP-W-0022", "lab") in codes(report)
+    assert ("REP-W-0022", "lab") in codes_and_subjects(report)
     assert report.summary.jobs is None
 
 
@@ -85,7 +85,7 @@ def test_replication_status_exits_with_no_node_read_when_all_nodes_are_dead() ->
     for name in world.nodes:
         world.kill(name)
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert report.exit_code is ExitCode.NO_NODE_READ
     assert (report.jobs, report.summary.jobs) == ((), None)
@@ -305,10 +305,10 @@ def test_a_read_error_on_replication_cfg_is_not_treated_as_an_empty_configuratio
     for name in world.nodes:
         world[name].overrides["replication-cfg"] = (1, "", "ls: cannot open directory '/etc/pve': Input/output error")
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert report.summary.jobs is None
-    assert "REP-W-0022" in {code for code, _ in codes(report)}
+    assert "REP-W-0022" in {code for code, _ in codes_and_subjects(report)}
     assert ABSENT != 1
 
 
@@ -317,7 +317,7 @@ def test_jobs_of_a_cluster_member_unreachable_over_ssh_are_reported_as_not_seen(
     world.job("100-0", "pve02", on="pve03")
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
-    report = report_of(world)
+    report = make_replication_report(world)
 
     assert report.jobs[0].state is JobState.NOT_SEEN
-    assert codes(report)[0] == ("NOD-W-0002", "pve03")
+    assert codes_and_subjects(report)[0] == ("NOD-W-0002", "pve03")

@@ -13,7 +13,7 @@ import pytest
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.environment import Environment
 from pvefleet.replication.explain_schedule_command import explain, local_zone, named_zone
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -26,7 +26,7 @@ def run(tool: str, *argv: str) -> subprocess.CompletedProcess[str]:
         env=environment | {"PVEFLEET_HOSTS": "/nowhere/hosts.toml", "TZ": "Europe/Berlin"},
         capture_output=True,
         text=True,
-        timeout=HANGS,
+        timeout=HANG_TIMEOUT_SECONDS,
         check=False,
     )
 

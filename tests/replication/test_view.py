@@ -26,9 +26,9 @@ from pvefleet.replication.status_and_list import (
     replication_summary,
 )
 from pvefleet.replication.view import summary_line
-from tests.support.operations import count_operations
-from tests.support.presented import fitting, present
-from tests.support.replication_world import DAY, HOUR, PREFIX, ReplicationWorld
+from tests.support.operation_count import count_operations
+from tests.support.replication_world import DAY, HOUR, SSH_ERROR_PREFIX, ReplicationWorld
+from tests.support.report_output import lines_that_must_fit, present
 
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs" / "schemas"
 NOW = int(datetime(2026, 3, 28, 12, tzinfo=UTC).timestamp())
@@ -43,7 +43,7 @@ def render(report: Any, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str
 
 def cluster_with_every_job_state() -> ReplicationWorld:
     world = ReplicationWorld(4)
-    error = f"{PREFIX} 101-0 local-zfs:vm-101-disk-0 --last_sync 0' failed: exit code 255"
+    error = f"{SSH_ERROR_PREFIX} 101-0 local-zfs:vm-101-disk-0 --last_sync 0' failed: exit code 255"
     ssh_error = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
     log = f"start replication job\n{ssh_error}\nend replication job with error: {error}"
     world.job("100-0", "pve02", rate=50, comment="Daten\x1b[2J")
@@ -103,7 +103,7 @@ def test_replication_output_fits_the_terminal_without_trailing_blanks_or_escape_
     report = build(cluster_with_every_job_state().replication())
     # A command is never wrapped, so that it can be pasted.
     commands = {command for finding in report.findings for command in finding.commands}
-    lines = [line for line in fitting(render(report, monkeypatch, width)) if line.lstrip() not in commands]
+    lines = [line for line in lines_that_must_fit(render(report, monkeypatch, width)) if line.lstrip() not in commands]
 
     if command != "replication.log":
         assert max(len(line) for line in lines) <= width, command

@@ -16,9 +16,9 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from pvefleet.runbooks.print_view import paper_markdown
 from pvefleet.runbooks.values import NodeValue
-from tests.support.drain_stage import DrainWorld, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world
 from tests.support.fleets import fleet_of
-from tests.support.recorded_ceph import recorded, without_quorum
+from tests.support.recorded_ceph import without_quorum, world_from_recording
 
 UNKNOWN = 125
 DISK = ("osd=2", "device=/dev/sdx")
@@ -129,7 +129,9 @@ def test_ceph_dead_disk_runbook_waits_until_all_osds_are_up_and_all_pgs_are_clea
 ) -> None:
     ceph.answer({"pg stat": pg_stat(states), "osd tree down": tree, "health detail": "HEALTH_WARN"})
 
-    assert ceph.meets(steps(with_ceph(), "ceph-dead-disk", *DISK)["Wait for Ceph to recover"].after) is has_recovered
+    assert (
+        ceph.meets(steps(make_ceph_world(), "ceph-dead-disk", *DISK)["Wait for Ceph to recover"].after) is has_recovered
+    )
 
 
 @pytest.mark.parametrize(("states", "has_recovered"), [("32 active+clean", True), ("32 stale+active+clean", False)])
@@ -138,14 +140,14 @@ def test_ceph_dead_host_runbook_waits_until_all_placement_groups_are_clean(
 ) -> None:
     ceph.answer({"pg stat": pg_stat(states), "health detail": "HEALTH_WARN"})
 
-    step = steps(with_ceph(), "ceph-dead-host", "node=pve03")["Clear the flag and wait for recovery"]
+    step = steps(make_ceph_world(), "ceph-dead-host", "node=pve03")["Clear the flag and wait for recovery"]
 
     assert ceph.meets(step.after) is has_recovered
 
 
 def test_ceph_dead_disk_runbook_skips_safe_to_destroy_on_three_nodes_with_one_osd_each() -> None:
-    assert "safe-to-destroy" not in repr(steps(recorded("osd-down"), "ceph-dead-disk", *DISK))
-    assert "safe-to-destroy" in repr(steps(with_ceph(), "ceph-dead-disk", *DISK))
+    assert "safe-to-destroy" not in repr(steps(world_from_recording("osd-down"), "ceph-dead-disk", *DISK))
+    assert "safe-to-destroy" in repr(steps(make_ceph_world(), "ceph-dead-disk", *DISK))
 
 
 @pytest.mark.parametrize(("answer", "flag"), [("OSD(s) 2 are safe to destroy", []), (11, ["osd set nobackfill"])])
@@ -153,7 +155,7 @@ def test_ceph_dead_disk_runbook_pauses_backfill_until_the_end_if_the_osd_is_not_
     ceph: Ceph, answer: str | int, flag: list[str]
 ) -> None:
     ceph.answer({"osd safe-to-destroy 2": answer})
-    filled = steps(with_ceph(), "ceph-dead-disk", *DISK)
+    filled = steps(make_ceph_world(), "ceph-dead-disk", *DISK)
 
     assert ceph.calls(filled["Pause the rebuild"], filled["Wait for Ceph to recover"]) == [
         *flag,
@@ -165,7 +167,7 @@ def test_ceph_dead_disk_runbook_pauses_backfill_until_the_end_if_the_osd_is_not_
 def test_ceph_dead_host_runbook_waits_for_clean_pgs_only_if_enough_nodes_remain_to_recover(
     nodes: int, awaited: str
 ) -> None:
-    (condition,) = steps(with_ceph(nodes), "ceph-dead-host", "node=pve03")["Mark its OSDs out"].after
+    (condition,) = steps(make_ceph_world(nodes), "ceph-dead-host", "node=pve03")["Mark its OSDs out"].after
 
     assert condition.words == f"all Ceph placement groups are {awaited}"
 
@@ -182,8 +184,8 @@ def test_ceph_runbooks_do_not_destroy_an_osd_that_may_hold_the_last_replica(
     ceph: Ceph, answer: str | int, *, is_safe: bool
 ) -> None:
     ceph.answer({"pg stat": answer, "osd ls-tree pve03": "4\n5"})
-    disk = steps(with_ceph(), "ceph-dead-disk", *DISK)["Destroy the OSD"]
-    host = steps(with_ceph(), "ceph-dead-host", "node=pve03")["Remove its OSDs, its monitor and its manager"]
+    disk = steps(make_ceph_world(), "ceph-dead-disk", *DISK)["Destroy the OSD"]
+    host = steps(make_ceph_world(), "ceph-dead-host", "node=pve03")["Remove its OSDs, its monitor and its manager"]
 
     destroyed = [call for call in ceph.calls(disk, host) if re.match("osd (destroy|purge)", call)]
 
@@ -196,7 +198,7 @@ def test_ceph_dead_disk_runbook_creates_the_new_osd_with_the_same_encryption_and
     ceph: Ceph, keys: str, encrypted: str
 ) -> None:
     ceph.answer({"config-key ls": keys})
-    filled = steps(with_ceph(), "ceph-dead-disk", *DISK, "options=--db_dev /dev/sdy")
+    filled = steps(make_ceph_world(), "ceph-dead-disk", *DISK, "options=--db_dev /dev/sdy")
 
     calls = ceph.calls(filled["Create an encrypted OSD"], filled["Create an unencrypted OSD"])
 
@@ -209,7 +211,10 @@ def test_ceph_dead_disk_runbook_stops_for_an_osd_with_a_separate_db_or_custom_de
 ) -> None:
     ceph.answer({"osd metadata 2": f'"bluefs_dedicated_db": "{dedicated}",', "osd crush get-device-class osd.2": kind})
 
-    assert ceph.meets(steps(with_ceph(), "ceph-dead-disk", *DISK)["Check the layout of the OSD"].before) is is_default
+    assert (
+        ceph.meets(steps(make_ceph_world(), "ceph-dead-disk", *DISK)["Check the layout of the OSD"].before)
+        is is_default
+    )
 
 
 @pytest.mark.parametrize(
@@ -226,7 +231,7 @@ def test_ceph_full_runbook_raises_the_full_ratio_only_for_a_full_osd_and_below_t
     ceph.answer(
         {"health detail": health, "osd dump": f"full_ratio {ratio}\nbackfillfull_ratio 0.9", "config-key ls": "[]"}
     )
-    _, *filled = steps(with_ceph(), "ceph-full").values()
+    _, *filled = steps(make_ceph_world(), "ceph-full").values()
 
     assert ceph.calls(*filled) == expected
     assert ceph.meets(filled[1].when) is (health == QUOTA)
@@ -235,7 +240,7 @@ def test_ceph_full_runbook_raises_the_full_ratio_only_for_a_full_osd_and_below_t
 def test_second_run_of_ceph_full_restores_the_saved_full_ratio_without_overwriting_it(ceph: Ceph) -> None:
     saved = {"config-key ls": '["pvefleet/full-ratio"]', "config-key get pvefleet/full-ratio": "0.9"}
     ceph.answer({"health detail": FULL, "osd dump": "full_ratio 0.96", **saved})
-    _, *filled = steps(with_ceph(), "ceph-full").values()
+    _, *filled = steps(make_ceph_world(), "ceph-full").values()
 
     assert ceph.calls(*filled) == ["osd set-full-ratio 0.9"]
 
@@ -255,14 +260,14 @@ def test_second_run_of_ceph_full_restores_the_saved_full_ratio_without_overwriti
     ],
 )
 def test_runbook_list_suggests_exactly_the_matching_runbook_for_each_ceph_fault(state: str, name: str) -> None:
-    world = without_quorum() if state == "no-quorum" else recorded(state)
+    world = without_quorum() if state == "no-quorum" else world_from_recording(state)
 
     assert [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits] == [name]
 
 
 @pytest.mark.parametrize("name", ["ceph-full", "ceph-no-quorum", "ceph-inactive-pgs", "ceph-inconsistent-pgs"])
 def test_ceph_runbooks_run_ceph_commands_only_on_a_node_with_ceph_daemons(name: str) -> None:
-    world = with_ceph(4)
+    world = make_ceph_world(4)
     world["pve01"].overrides["ceph-daemons"] = (0, "", "")
 
     page = paper_markdown(printable_runbook(fleet_of(world), name, settings=(), language="en"))

@@ -12,10 +12,10 @@ from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, RUNBOOK, Header
 from pvefleet.engine.logbook import Logbook
 from pvefleet.runbooks.list_show_print_command import printable_runbook
-from tests.support.drain_stage import inhabited
+from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.runbook_shell import Shell
-from tests.support.stage import Stage, restarts
+from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.world import World
 
 NODES = ("pve01", "pve02", "pve03")
@@ -34,7 +34,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
 def test_run_of_a_rebuild_runbook_belongs_to_the_cluster_whose_nodes_have_its_journal(
     tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
 ) -> None:
-    context = Stage(tmp_path, World(3), restarts).process("one").run_context()
+    context = Stage(tmp_path, World(3), apply_corosync_restart).process("one").run_context()
     options, started = json.dumps({"rebuilds": rebuilds}), "2026-11-21T03:21:04Z"
     header = Header(
         FORMAT,
@@ -57,7 +57,7 @@ def test_run_of_a_rebuild_runbook_belongs_to_the_cluster_whose_nodes_have_its_jo
 
 
 def test_printed_cluster_lost_runbook_does_not_touch_config_db_while_corosync_is_active(tmp_path: Path) -> None:
-    (page,) = printable_runbook(fleet_of(inhabited()), "cluster-lost", settings=(), language="en").copies
+    (page,) = printable_runbook(fleet_of(make_drain_world()), "cluster-lost", settings=(), language="en").copies
     lines = [command.line for step in page.steps for command in step.native if "config.db" in command.line]
     shell = Shell(tmp_path)
     shell.program("systemctl", 'echo "$@"')

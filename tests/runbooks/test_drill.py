@@ -12,11 +12,11 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks import recovery_history_command
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, PastRecovery, predict_recovery
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
-from tests.support.failover_world import DEAD_FOR, FailoverWorld
-from tests.support.fixes import objection
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
+from tests.support.fixes import fix_problem
 from tests.support.runbooks import with_a_dead_node
 
-AGE = DEAD_FOR + 60
+AGE = SECONDS_SINCE_FAILURE + 60
 BACKUP_LIST_HEADER = "Volid Format Type Size VMID\n"
 
 
@@ -26,7 +26,7 @@ def drill_report(
     report = predict_recovery(
         world.facts(*DRILL_SECTIONS), "pve02", Objectives(rpo, rto), dict.fromkeys([200], *proofs.values())
     )
-    assert not any(objection(finding) for finding in report.findings)
+    assert not any(fix_problem(finding) for finding in report.findings)
     return report
 
 

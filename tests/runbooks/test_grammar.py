@@ -17,7 +17,7 @@ from pvefleet.runbooks.conditions import CONDITION_NAMES
 from pvefleet.runbooks.filled import Check
 from pvefleet.runbooks.runbook import RunbookError
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
-from tests.support.runbooks import FRONT, filled, written
+from tests.support.runbooks import FRONT_MATTER, fill_test_runbook, parse_test_runbook
 
 PAGE = (Path(__file__).parents[2] / "docs/runbooks.md").read_text()
 NODE = '[parameters.node]\nis = "node"\nabout = "which"\n'
@@ -27,7 +27,7 @@ WORD = '[parameters.word]\nabout = "anything"\n'
 def test_example_runbook_in_the_manual_renders_the_expected_steps() -> None:
     text = PAGE.partition("````markdown\n")[2].partition("````")[0]
 
-    read_logs, restart, announce = filled(
+    read_logs, restart, announce = fill_test_runbook(
         grammar.parse_runbook(text, name="a", language="en", file="a.md"), {"node": "pve03"}
     ).steps
 
@@ -78,7 +78,7 @@ def test_manual_documents_every_runbook_condition_and_template_value() -> None:
 )
 def test_error_in_a_runbook_body_is_reported_with_its_file_and_line(body: str, message: str) -> None:
     with pytest.raises(RunbookError) as raised:
-        filled(written(body))
+        fill_test_runbook(parse_test_runbook(body))
 
     assert raised.value.message.startswith("own.md")
     assert message in raised.value.message
@@ -96,7 +96,7 @@ def test_error_in_a_runbook_body_is_reported_with_its_file_and_line(body: str, m
 )
 def test_error_in_the_runbook_front_matter_is_reported_with_its_cause(front: str, message: str) -> None:
     with pytest.raises(RunbookError, match=re.escape(message)):
-        written("## a\n", front)
+        parse_test_runbook("## a\n", front)
 
 
 @given(
@@ -106,7 +106,9 @@ def test_error_in_the_runbook_front_matter_is_reported_with_its_cause(front: str
 )
 def test_arbitrary_markdown_either_parses_as_a_runbook_or_raises_a_runbook_error(parts: list[str]) -> None:
     try:
-        assert grammar.parse_runbook(FRONT.format("") + "".join(parts), name="a", language="en", file="a.md").steps
+        assert grammar.parse_runbook(
+            FRONT_MATTER.format("") + "".join(parts), name="a", language="en", file="a.md"
+        ).steps
     except RunbookError as error:
         assert error.message.startswith("a.md")  # noqa: PT017
 
@@ -114,7 +116,7 @@ def test_arbitrary_markdown_either_parses_as_a_runbook_or_raises_a_runbook_error
 def test_runbook_step_that_does_not_apply_to_the_cluster_is_omitted_with_its_dependent_steps() -> None:
     body = "## a\n- if: ceph\n## b\n- if: previous\n## c\n- if: no_quorum(through)\n## d\n- if: previous\n"
 
-    assert [(step.id, step.title, step.follows) for step in filled(written(body)).steps] == [
+    assert [(step.id, step.title, step.follows) for step in fill_test_runbook(parse_test_runbook(body)).steps] == [
         ("1", "c", ""),
         ("2", "d", "1"),
     ]
@@ -123,28 +125,34 @@ def test_runbook_step_that_does_not_apply_to_the_cluster_is_omitted_with_its_dep
 def test_runbook_parser_treats_a_no_break_space_as_an_ordinary_space() -> None:
     body = "## a\n## b\n- before: quorum(through)\n"
 
-    assert written(body.replace(" ", "\N{NO-BREAK SPACE}")) == written(body)
+    assert parse_test_runbook(body.replace(" ", "\N{NO-BREAK SPACE}")) == parse_test_runbook(body)
 
 
 def test_consecutive_runbook_steps_with_the_same_each_loop_are_repeated_as_a_group() -> None:
     body = "## a {{ one }}\n- each: one in nodes[:2]\n## b {{ one }}\n- each: one in nodes[:2]\n## c\n"
 
-    assert [step.title for step in filled(written(body)).steps] == ["a pve01", "b pve01", "a pve02", "b pve02", "c"]
+    assert [step.title for step in fill_test_runbook(parse_test_runbook(body)).steps] == [
+        "a pve01",
+        "b pve01",
+        "a pve02",
+        "b pve02",
+        "c",
+    ]
 
 
 @pytest.mark.parametrize("word", ["a b", "$(exit 7)", "'; exit 7; '", "`exit 7`", "*", "#", "{{ nodes }}"])
 def test_runbook_parameter_with_shell_syntax_stays_one_argument_in_every_command(word: str) -> None:
     body = "## a\n```sh\nfab explain {{ word }}\n```\n```console\npve01# printf %s {{ word }}\n```\n"
 
-    (step,) = filled(written(body, WORD), {"word": word}).steps
+    (step,) = fill_test_runbook(parse_test_runbook(body, WORD), {"word": word}).steps
 
     assert step.ours == (("explain", word),)
     assert subprocess.run(["sh", "-c", step.native[0].line], capture_output=True, text=True, check=True).stdout == word
 
 
 def test_newline_in_a_runbook_parameter_cannot_inject_another_command() -> None:
-    (step,) = filled(
-        written("## a\n```console\npve01# echo {{ word }}\n```\n", WORD), {"word": "a\npve03# reboot"}
+    (step,) = fill_test_runbook(
+        parse_test_runbook("## a\n```console\npve01# echo {{ word }}\n```\n", WORD), {"word": "a\npve03# reboot"}
     ).steps
 
     assert [str(command) for command in step.native] == ["pve01# echo 'a pve03# reboot'"]
@@ -155,10 +163,10 @@ def test_newline_in_a_runbook_parameter_cannot_inject_another_command() -> None:
 )
 def test_setting_an_unknown_runbook_parameter_or_node_is_a_usage_error(setting: dict[str, str], message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        filled(written("## a\n", NODE), setting)
+        fill_test_runbook(parse_test_runbook("## a\n", NODE), setting)
 
 
 def test_maximum_timeout_for_a_rehearsal_shortens_only_longer_step_timeouts() -> None:
-    runbook = written("## a\n- human: Wait.\n- within: 86400\n## b\n- human: Look.\n- within: 10\n")
+    runbook = parse_test_runbook("## a\n- human: Wait.\n- within: 86400\n## b\n- human: Look.\n- within: 10\n")
 
-    assert [step.within for step in filled(runbook.with_max_timeout(600)).steps] == [600, 10]
+    assert [step.within for step in fill_test_runbook(runbook.with_max_timeout(600)).steps] == [600, 10]

@@ -12,7 +12,7 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
-from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
@@ -56,7 +56,7 @@ def commands(all_steps: Iterable[FilledStep]) -> list[str]:
 
 
 def with_backup(archive: str) -> DrainWorld:
-    world = inhabited()
+    world = make_drain_world()
     for node in world.nodes.values():
         node.overrides["backups"] = (0, f"zone +0000\n{archive} raw backup 4096 200\n", "")
     return world
@@ -236,7 +236,7 @@ def test_replication_broken_runbook_protects_unreplicated_data_before_it_repairs
 def test_guest_locked_runbook_keeps_the_lock_while_a_task_with_any_vmid_may_hold_it(
     holds: Holds, task: str, *, allowed: bool
 ) -> None:
-    step = step_titled(steps(inhabited(), "guest-locked", "guest=100"), "Remove")
+    step = step_titled(steps(make_drain_world(), "guest-locked", "guest=100"), "Remove")
 
     assert holds(step.before[:1], pvenode=f"UPID:pve02:00000BAD:00001234:6A000000:{task}:root@pam: RUNNING") is allowed
 
@@ -251,14 +251,14 @@ def test_guest_locked_runbook_does_not_remove_suspended_rollback_or_create_locks
     (tmp_path / "local/qemu-server").mkdir(parents=True)
     (tmp_path / "local/qemu-server/100.conf").write_text(f"#create\nlock: {lock}\n")
 
-    assert holds(step_titled(steps(inhabited(), "guest-locked", "guest=100"), "Remove").before[1:]) is allowed
+    assert holds(step_titled(steps(make_drain_world(), "guest-locked", "guest=100"), "Remove").before[1:]) is allowed
 
 
 @pytest.mark.parametrize(("lock", "checked"), [("migrate", True), ("clone", True), ("backup", False)])
 def test_guest_locked_runbook_checks_the_other_nodes_for_a_migrate_or_clone_lock(
     holds: Holds, lock: str, *, checked: bool
 ) -> None:
-    others = [step for step in steps(inhabited(), "guest-locked", "guest=100") if step.title.startswith("Check")]
+    others = [step for step in steps(make_drain_world(), "guest-locked", "guest=100") if step.title.startswith("Check")]
 
     assert [step.before[0].test.node for step in others] == ["pve01", "pve03"]
     assert holds(others[0].when, qm=f"lock: {lock}") is checked
@@ -270,7 +270,7 @@ def test_guest_locked_runbook_checks_the_other_nodes_for_a_migrate_or_clone_lock
 def test_disk_full_runbook_frees_the_root_pool_first_if_the_root_file_system_is_zfs(
     holds: Holds, usage: str, first: str
 ) -> None:
-    freeing = (step for step in steps(inhabited(), "disk-full", "node=pve02") if step.title.startswith("Free"))
+    freeing = (step for step in steps(make_drain_world(), "disk-full", "node=pve02") if step.title.startswith("Free"))
 
     assert next(step for step in freeing if holds(step.when, df=usage)).title == f"Free space {first}"
 
@@ -279,14 +279,14 @@ def test_disk_full_runbook_frees_the_root_pool_first_if_the_root_file_system_is_
 def test_disk_full_runbook_treats_the_root_file_system_as_full_without_free_space_or_inodes(
     holds: Holds, usage: str, *, is_full: bool
 ) -> None:
-    step = step_titled(steps(inhabited(), "disk-full", "node=pve02"), "Free space on the root")
+    step = step_titled(steps(make_drain_world(), "disk-full", "node=pve02"), "Free space on the root")
 
     assert (holds(step.when, df=usage), holds(step.after, df=usage)) == (is_full, not is_full)
 
 
 @pytest.mark.parametrize(("metadata", "is_full"), [("97.31", True), ("9.97", False)])
 def test_disk_full_runbook_detects_full_lvm_thin_pool_metadata(holds: Holds, metadata: str, *, is_full: bool) -> None:
-    step = step_titled(steps(inhabited(), "disk-full", "node=pve02"), "Extend")
+    step = step_titled(steps(make_drain_world(), "disk-full", "node=pve02"), "Extend")
 
     assert holds(step.when, pvesm="local-lvm lvmthin active 9 1 8 11.11%", lvs=f"pve data {metadata}") is is_full
 
@@ -295,7 +295,7 @@ def test_disk_full_runbook_detects_full_lvm_thin_pool_metadata(holds: Holds, met
 def test_disk_full_runbook_starts_the_ceph_monitor_and_verifies_that_it_rejoins_the_quorum(
     holds: Holds, quorum: str, *, joined: bool
 ) -> None:
-    step = step_titled(steps(with_ceph(), "disk-full", "node=pve02"), "Start Ceph monitor")
+    step = step_titled(steps(make_ceph_world(), "disk-full", "node=pve02"), "Start Ceph monitor")
     stat = f"e1: 3 mons at {{pve02=[v2:10.77.0.2:3300/0]}}, election epoch 6, leader 0 pve01, quorum {quorum}"
 
     assert commands([step])[-1] == "pve02# systemctl start ceph-mon@pve02"
@@ -306,7 +306,7 @@ def test_disk_full_runbook_starts_the_ceph_monitor_and_verifies_that_it_rejoins_
 def test_disk_full_runbook_resumes_vms_that_were_paused_by_an_io_error(
     holds: Holds, status: str, *, paused: bool
 ) -> None:
-    step = step_titled(steps(inhabited(), "disk-full", "node=pve02"), "Resume")
+    step = step_titled(steps(make_drain_world(), "disk-full", "node=pve02"), "Resume")
 
     assert holds(step.when, qm=f"100 web {status} 512 4.00 77") is paused
 
@@ -316,7 +316,7 @@ def test_storage_hangs_runbook_stops_for_a_storage_that_is_not_a_network_share(
     holds: Holds, tmp_path: Path, kind: str, *, applies: bool
 ) -> None:
     (tmp_path / "storage.cfg").write_text(f"nfs: nas2\n\n{kind}: nas\n")
-    first = steps(inhabited(), "storage-hangs", "storage=nas")[0]
+    first = steps(make_drain_world(), "storage-hangs", "storage=nas")[0]
 
     assert holds(first.before[1:]) is applies
     assert "`multipath -ll`" in first.otherwise

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.runbooks.grammar import parse_runbook
 from pvefleet.runbooks.list_show_print_command import printable_runbook
 from pvefleet.runbooks.runbook import WrittenStep
-from tests.support.drain_stage import inhabited
+from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.runbook_shell import Shell
 
@@ -51,7 +51,7 @@ def test_every_runbook_start_restore_migration_and_rename_checks_for_a_running_p
 
 
 def printed_line(name: str, text: str) -> str:
-    page = printable_runbook(fleet_of(inhabited()), name, settings=(), language="en").copies[0]
+    page = printable_runbook(fleet_of(make_drain_world()), name, settings=(), language="en").copies[0]
     return next(command.line for step in page.steps for command in step.native if text in command.line)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from lab.spec import LabSpec
 from pvefleet.runbooks.lab_model import model_lab
 from pvefleet.runbooks.list_show_print_command import load_runbook_context
-from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 
 
@@ -14,8 +14,8 @@ def spec_for(world: DrainWorld) -> LabSpec:
 
 
 def test_rehearsal_lab_has_as_many_ceph_osds_per_node_as_the_real_cluster() -> None:
-    small = with_ceph()
+    small = make_ceph_world()
     assert small.ceph is not None
     small.ceph.osds = {"0": "pve01", "1": "pve02", "2": "pve03"}
 
-    assert [spec_for(world).ceph for world in (inhabited(), small, with_ceph())] == [0, 1, 2]
+    assert [spec_for(world).ceph for world in (make_drain_world(), small, make_ceph_world())] == [0, 1, 2]

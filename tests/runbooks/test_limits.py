@@ -16,14 +16,14 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.runbooks.runbook import Piece, RunbookError
 from pvefleet.runbooks.templates import Templates
 from tests.support.fleets import fleet_of
-from tests.support.runbooks import FRONT, filled, with_a_dead_node, written
+from tests.support.runbooks import FRONT_MATTER, fill_test_runbook, parse_test_runbook, with_a_dead_node
 from tests.support.world import World
 
 NESTED, OPERATIONS, SIZE = "nested too deeply", "template operations", "1,000,000 characters"
 
 
 def templates() -> Templates:
-    return templates_for(written("## a\n"), sample_values("lab", fleet_of(World(3)).entries), str)
+    return templates_for(parse_test_runbook("## a\n"), sample_values("lab", fleet_of(World(3)).entries), str)
 
 
 def doubled(expression: str, start: str) -> str:
@@ -73,7 +73,7 @@ def test_expensive_runbook_template_is_refused_before_it_uses_much_memory(templa
 
 def test_repetitions_of_a_runbook_step_share_one_limit_on_template_operations() -> None:
     with pytest.raises(RunbookError, match=OPERATIONS):
-        filled(written("## a\n- each: n in range(20000)\n- human: Wait.\n"))
+        fill_test_runbook(parse_test_runbook("## a\n- each: n in range(20000)\n- human: Wait.\n"))
 
 
 @pytest.mark.parametrize(
@@ -92,11 +92,11 @@ def test_ordinary_runbook_templates_render_within_the_resource_limits(template: 
 
 def test_deeply_nested_markdown_in_a_runbook_is_an_error_instead_of_being_ignored() -> None:
     with pytest.raises(RunbookError, match=f"line 8: .*{NESTED}"):
-        written("## a\n" + "> " * 30 + "- before: quorum(nodes)\n")
+        parse_test_runbook("## a\n" + "> " * 30 + "- before: quorum(nodes)\n")
 
 
 def test_runbook_parser_accepts_lists_nested_nine_levels_deep() -> None:
-    (step,) = written("## a\n" + "".join(f"{'  ' * level}- Item\n" for level in range(9))).steps
+    (step,) = parse_test_runbook("## a\n" + "".join(f"{'  ' * level}- Item\n" for level in range(9))).steps
 
     assert len(step.prose) == 9
 
@@ -104,9 +104,9 @@ def test_runbook_parser_accepts_lists_nested_nine_levels_deep() -> None:
 def test_runbook_list_reports_unreadable_files_and_still_lists_the_other_runbooks(tmp_path: Path) -> None:
     directory = tmp_path / "runbooks"
     directory.mkdir()
-    (directory / "deep.md").write_text(FRONT.format(f'for = "{"(" * 200}1{")" * 200}"\n') + "## a\n")
-    (directory / "large.md").write_text(FRONT.format("") + "## a\n" + "text\n" * 30_000)
-    (directory / "stars.md").write_text(FRONT.format("") + "## a\n" + "*" * 4000 + "a" + "*" * 4000)
+    (directory / "deep.md").write_text(FRONT_MATTER.format(f'for = "{"(" * 200}1{")" * 200}"\n') + "## a\n")
+    (directory / "large.md").write_text(FRONT_MATTER.format("") + "## a\n" + "text\n" * 30_000)
+    (directory / "stars.md").write_text(FRONT_MATTER.format("") + "## a\n" + "*" * 4000 + "a" + "*" * 4000)
     os.mkfifo(directory / "pipe.md")
     environment = Environment({"PVEFLEET_HOSTS": str(tmp_path / "hosts.toml")}, interactive=False)
 

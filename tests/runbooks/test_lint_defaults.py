@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from tests.support.fleets import fleet_of
-from tests.support.runbooks import written
+from tests.support.runbooks import parse_test_runbook
 from tests.support.world import World
 
 
@@ -28,7 +28,7 @@ def test_runbook_lint_reports_a_parameter_default_only_if_it_is_known_to_be_inva
     kind: str, default: str, guests: list[str] | None, *, valid: bool
 ) -> None:
     front = f'[parameters.subject]\nabout = "anything"\nis = "{kind}"\ndefault = "{default}"\n'
-    runbook = written("## Step\n```console\npve01# true\n```\n", front)
+    runbook = parse_test_runbook("## Step\n```console\npve01# true\n```\n", front)
 
     errors = lint_errors(runbook, sample_values("lab", fleet_of(World(3)).entries), lambda _: {}, guests)
 

@@ -9,12 +9,12 @@ import pytest
 
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
-from tests.support.drain_stage import inhabited
+from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
 
 
 def steps(name: str, *settings: str, nodes: int = 3) -> tuple[FilledStep, ...]:
-    return show_runbook(fleet_of(inhabited(nodes)), name, settings=settings, language="en").runbook.steps
+    return show_runbook(fleet_of(make_drain_world(nodes)), name, settings=settings, language="en").runbook.steps
 
 
 def test_lost_quorum_runbook_sets_qdevice_votes_to_zero_before_it_lowers_expected_votes() -> None:

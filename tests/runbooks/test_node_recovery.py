@@ -10,10 +10,10 @@ import pytest
 
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
-from tests.support.device import Device
-from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 
@@ -105,11 +105,11 @@ def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_sa
 
 
 def test_replace_node_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_the_new_node() -> None:
-    lines = actions(with_ceph(), "replace-node")
+    lines = actions(make_ceph_world(), "replace-node")
 
     assert_order(lines, "ceph-dead-host", "pvecm delnode", "pvecm add", "pveceph install", "pveceph mon create")
     assert_order(lines, "pveceph mon create", "pveceph mgr create", "pveceph osd create")
-    assert not [line for line in actions(inhabited(), "replace-node") if "ceph" in line]
+    assert not [line for line in actions(make_drain_world(), "replace-node") if "ceph" in line]
 
 
 def test_replace_node_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -> None:
@@ -121,7 +121,7 @@ def test_replace_node_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -
 def test_replace_node_removes_only_the_ssh_key_of_the_old_node_from_authorized_keys(tmp_path: Path) -> None:
     kept = "ssh-rsa AAAA root@pve01\nssh-rsa BBBB root@pve02-new\n"
     keys = write(tmp_path / "etc/pve/priv/authorized_keys", f"ssh-rsa CCCC root@pve02\n{kept}")
-    (line,) = (line for line in actions(inhabited(), "replace-node") if "authorized_keys" in line)
+    (line,) = (line for line in actions(make_drain_world(), "replace-node") if "authorized_keys" in line)
 
     run(line, tmp_path)
 
@@ -130,8 +130,8 @@ def test_replace_node_removes_only_the_ssh_key_of_the_old_node_from_authorized_k
 
 @pytest.mark.parametrize("name", ["replace-node", "join-failed"])
 def test_node_join_runbooks_remove_the_qdevice_before_the_join_and_set_it_up_afterwards(name: str) -> None:
-    world = inhabited(2)
-    world.device = Device()
+    world = make_drain_world(2)
+    world.device = QDeviceModel()
 
     assert_order(actions(world, name), "pvecm delnode", "pvecm qdevice remove", "pvecm add", "pvecm qdevice setup")
 
@@ -144,7 +144,7 @@ def test_node_join_runbooks_neither_remove_nor_reset_a_node_that_owns_a_guest(
     tmp_path: Path, name: str, command: str, *, has_guest: bool
 ) -> None:
     write(tmp_path / f"etc/pve/nodes/{'pve02' if has_guest else 'pve01'}/lxc/200.conf")
-    (step,) = (step for step in steps(inhabited(), name, "node=pve02") if command in repr(step.native))
+    (step,) = (step for step in steps(make_drain_world(), name, "node=pve02") if command in repr(step.native))
 
     tests = [condition.test.line for condition in step.before if "guests" in condition.words]
 
@@ -152,7 +152,7 @@ def test_node_join_runbooks_neither_remove_nor_reset_a_node_that_owns_a_guest(
 
 
 def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_installation() -> None:
-    power_off, first, second, *_ = steps(inhabited(), "restore-node", "node=pve02")
+    power_off, first, second, *_ = steps(make_drain_world(), "restore-node", "node=pve02")
 
     assert re.search("local-lvm.*local-zfs.*erases", first.prose[0])
     assert power_off.human.startswith("Power the old server")
@@ -163,13 +163,13 @@ def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_install
 def test_restore_node_runbook_replaces_the_manual_steps_only_if_a_backup_file_is_given(
     settings: tuple[str, ...],
 ) -> None:
-    shown = repr(steps(inhabited(), "restore-node", "node=pve02", *settings))
+    shown = repr(steps(make_drain_world(), "restore-node", "node=pve02", *settings))
 
     assert ("pve02.tar.gz.enc" in shown, "systemctl mask" in shown) == (bool(settings), not settings)
 
 
 def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
-    lines = actions(with_ceph(), "restore-node", on_paper=True)
+    lines = actions(make_ceph_world(), "restore-node", on_paper=True)
 
     assert_order(lines, "/etc/network/interfaces", "ifreload -a", "zpool import", "systemctl start corosync")
     assert_order(lines, "systemctl mask", "systemctl start corosync", "pvesm list", "manager_status", "unmask")
@@ -183,7 +183,7 @@ def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_
 def test_restore_node_restores_the_database_only_if_no_other_node_responds(
     tmp_path: Path, replies: str, *, restored: bool
 ) -> None:
-    page = printed_steps(inhabited(), "restore-node", "node=pve02")
+    page = printed_steps(make_drain_world(), "restore-node", "node=pve02")
     (step,) = (step for step in page if "install -m" in repr(step.native))
 
     result = run(step.when[0].test.line, tmp_path, ping=f'echo "1 packets transmitted, $({replies}\n) received"')
@@ -193,7 +193,7 @@ def test_restore_node_restores_the_database_only_if_no_other_node_responds(
 
 @pytest.mark.parametrize(("version", "command"), [("9.2.1", "crm-command arm-ha"), ("8.4.1", "systemctl start")])
 def test_nodes_rebooted_runbook_arms_ha_only_if_all_corosync_links_are_connected(version: str, command: str) -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.add("vm:100", "pve01")
     for node in world.nodes.values():
         node.version = version

@@ -13,8 +13,8 @@ from pvefleet.runbooks.print_view import _html, _line_to_type, _result, _step_bl
 from pvefleet.runbooks.runbook import RunbookError
 from pvefleet.runbooks.view import print_step
 from pvefleet.views.console import console as terminal
-from tests.support.paper import gives_result
-from tests.support.runbooks import filled, written
+from tests.support.paper_runbook import output_matches
+from tests.support.runbooks import fill_test_runbook, parse_test_runbook
 
 NEW = "prerequisites = []\n"
 """Front matter that release 0.2.0 rejected."""
@@ -38,9 +38,9 @@ values:
 
 
 def only_step(body: str, front: str = "", **given: str):
-    runbook = written(f"## Step\n{body}", front)
+    runbook = parse_test_runbook(f"## Step\n{body}", front)
     assert runbook.ignored == ()
-    (step,) = filled(runbook, given).steps
+    (step,) = fill_test_runbook(runbook, given).steps
     return step
 
 
@@ -84,7 +84,7 @@ def test_template_value_in_a_continuation_line_is_quoted_in_the_context_of_the_w
 
 def test_runbook_parser_rejects_a_prompt_that_shows_a_directory_other_than_home() -> None:
     with pytest.raises(RunbookError, match="line 9: commands run in root's home directory"):
-        written("## a\n```console\nroot@pve01:/etc/pve# rm storage.cfg\n```\n")
+        parse_test_runbook("## a\n```console\nroot@pve01:/etc/pve# rm storage.cfg\n```\n")
 
 
 @pytest.mark.parametrize(
@@ -99,9 +99,9 @@ def test_runbook_ask_and_before_items_take_effect_in_any_markdown_style_and_lett
 
 @pytest.mark.parametrize("item", [f"- **after:** {TOUCH}", f"- **if:** {TOUCH}", "- **each:** one in nodes"])
 def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: str) -> None:
-    old, new = written(f"## a\n{item}\n{RESTART}"), written(f"## a\n{item}\n{RESTART}", NEW)
+    old, new = parse_test_runbook(f"## a\n{item}\n{RESTART}"), parse_test_runbook(f"## a\n{item}\n{RESTART}", NEW)
 
-    (step,) = filled(old).steps
+    (step,) = fill_test_runbook(old).steps
     assert (step.prose, step.after, step.when, old.is_of_0_2) == ((item,), (), (), True)
     assert "line 8" in old.ignored[0]
     assert (new.ignored, new.steps[0].prose, new.is_of_0_2) == ((), (), False)
@@ -131,11 +131,11 @@ def test_bold_step_items_stay_prose_in_a_runbook_written_for_release_0_2(item: s
     ],
 )
 def test_runbook_text_without_effect_is_reported_but_a_release_0_2_file_still_renders(body: str, line: int) -> None:
-    runbook = written(f"## a\n{body}")
+    runbook = parse_test_runbook(f"## a\n{body}")
 
     assert [error.split(": ")[1] for error in runbook.ignored] == [f"line {line}"]
     assert runbook.is_of_0_2
-    assert filled(runbook).steps
+    assert fill_test_runbook(runbook).steps
 
 
 def test_bold_precondition_in_a_release_0_2_runbook_can_use_parameters_and_loop_variables() -> None:
@@ -177,7 +177,7 @@ def test_runbook_parser_does_not_report_ordinary_prose_as_an_ignored_instruction
 
 
 def test_yaml_front_matter_of_a_runbook_keeps_scalars_as_literal_text() -> None:
-    runbook = filled(parse(YAML), {"node": "pve02"})
+    runbook = fill_test_runbook(parse(YAML), {"node": "pve02"})
 
     assert (runbook.when, runbook.touches, runbook.takes) == ("no", "GUI: none", "10:30")
     assert runbook.steps[0].title == "Check pve01, pve03 and pve01, pve03"
@@ -235,4 +235,4 @@ def test_runbook_check_gives_the_same_result_in_an_automated_run_and_on_the_prin
 
     assert condition.test.line == shell_test(check)
     assert subprocess.run(["sh", "-c", condition.test.line], capture_output=True).returncode == expected
-    assert gives_result(_result(check, str), status, output.replace("\\n", "\n")) == (expected == 0)
+    assert output_matches(_result(check, str), status, output.replace("\\n", "\n")) == (expected == 0)

@@ -11,11 +11,11 @@ import pytest
 
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook
-from tests.support.drain_stage import CONF, inhabited, with_ceph
+from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
-from tests.support.paper import gives_result
+from tests.support.paper_runbook import output_matches
 from tests.support.recorded_ceph import ok_to_stop
-from tests.support.rehearsing import printed
+from tests.support.rehearsals import printed
 from tests.support.runbook_shell import Shell, steps
 from tests.support.world import World
 
@@ -62,7 +62,7 @@ def test_printed_runbooks_take_a_node_down_only_if_ceph_reports_ok_to_stop(shell
         "ceph", f'case "$*" in "osd ok-to-stop 0") exit {osds} ;; "mon ok-to-stop pve01") exit {monitors} ;; esac'
     )
 
-    assert [conditions_hold(shell, step.before, "Ceph") for step in steps_that_stop_pve01(with_ceph())] == [
+    assert [conditions_hold(shell, step.before, "Ceph") for step in steps_that_stop_pve01(make_ceph_world())] == [
         state == "healthy"
     ] * 3
 
@@ -71,7 +71,7 @@ def test_printed_runbooks_take_a_node_down_only_if_ceph_reports_ok_to_stop(shell
 def test_reboot_runbooks_skip_the_ceph_ok_to_stop_check_for_a_node_without_ceph_daemons(
     shell: Shell, name: str
 ) -> None:
-    world = with_ceph(4)
+    world = make_ceph_world(4)
     assert world.ceph is not None
     world.ceph.osds = {osd: host for osd, host in world.ceph.osds.items() if host != "pve04"}
     shell.program("ceph", "exit 22")
@@ -89,7 +89,10 @@ def test_runbooks_take_a_node_down_only_if_the_remaining_nodes_keep_quorum(
 ) -> None:
     status = f"Quorate:          Yes\nExpected votes:   3\nTotal votes:      {total}\nQuorum:           2  \n"
     shell.program("corosync-quorumtool", f"printf %s {shlex.quote(status if total else '')}")
-    guarded = [steps(inhabited(), "ha-failover-test", "node=pve01")[0], *steps_that_stop_pve01(inhabited())]
+    guarded = [
+        steps(make_drain_world(), "ha-failover-test", "node=pve01")[0],
+        *steps_that_stop_pve01(make_drain_world()),
+    ]
 
     assert [conditions_hold(shell, step.before, "keeps quorum") for step in guarded] == [passes] * 4
 
@@ -100,7 +103,7 @@ def test_runbooks_take_a_node_down_only_if_the_remaining_nodes_keep_quorum(
 def test_runbook_wait_for_ceph_ignores_overdue_scrubs_but_fails_when_ceph_times_out(
     shell: Shell, name: str, title: str
 ) -> None:
-    waits = step_titled(printed_steps(with_ceph(), name), title).after
+    waits = step_titled(printed_steps(make_ceph_world(), name), title).after
     overdue = "HEALTH_WARN\n[WRN] PG_NOT_DEEP_SCRUBBED: 32 pgs not deep-scrubbed in time"
     # A dead disk must prevent the next reboot, but not the start of the guests.
     answers = {f"echo '{CLEAN}'": True, f"echo '{DEGRADED}'": name == "site-power", "exit 124": False}
@@ -112,7 +115,7 @@ def test_runbook_wait_for_ceph_ignores_overdue_scrubs_but_fails_when_ceph_times_
 
 @pytest.mark.parametrize("name", REBOOTING)
 def test_runbook_check_after_a_reboot_fails_until_the_node_has_actually_rebooted(shell: Shell, name: str) -> None:
-    reboot = step_titled(printed_steps(inhabited(), name), "Reboot pve01")
+    reboot = step_titled(printed_steps(make_drain_world(), name), "Reboot pve01")
     (shell.root / "run").mkdir()
     touch, check = (line.replace(" /run", " run") for line in (reboot.native[0].line, reboot.after[0].test.line))
 
@@ -133,7 +136,9 @@ def test_printed_rolling_reboot_refuses_a_major_upgrade_and_the_removal_of_proxm
     shell.program("apt-get", f"echo '1 upgraded, 0 newly installed, 0 to remove'; echo '{change}'")
 
     assert (
-        conditions_hold(shell, step_titled(printed_steps(inhabited(), "rolling-reboot"), "Review").after, "update")
+        conditions_hold(
+            shell, step_titled(printed_steps(make_drain_world(), "rolling-reboot"), "Review").after, "update"
+        )
         is passes
     )
 
@@ -142,26 +147,26 @@ def test_printed_rolling_reboot_refuses_a_major_upgrade_and_the_removal_of_proxm
 def test_upgrade_runbook_reads_the_pve8to9_failure_count_despite_color_codes(shell: Shell, failures: int) -> None:
     shell.program("pve8to9", rf"printf '\033[33mWARNINGS: 1\n\033[0mFAILURES: {failures}\n'")
     shell.file("root/pve8to9.txt")
-    checklist = step_titled(steps(inhabited(), "upgrade-8-to-9"), "Run the upgrade checklist")
+    checklist = step_titled(steps(make_drain_world(), "upgrade-8-to-9"), "Run the upgrade checklist")
 
     output = shell.run(checklist.native[0].line).stdout
 
     assert conditions_hold(shell, checklist.after, "pve8to9") is (failures == 0)
-    assert gives_result("shows `FAILURES: 0`", 0, output) is (failures == 0)
+    assert output_matches("shows `FAILURES: 0`", 0, output) is (failures == 0)
 
 
 def test_upgrade_runbook_replaces_an_old_ceph_repository_on_a_cluster_without_ceph(shell: Shell) -> None:
     entry = "deb [signed-by=/keys/release-bookworm.gpg] https://example.org/ceph-{} {} {}\n"
     source = shell.file("etc/apt/sources.list.d/ceph.list", entry.format("quincy", "bookworm", "pvetest"))
 
-    for command in step_titled(steps(inhabited(), "upgrade-8-to-9"), "Switch pve01").native[:2]:
+    for command in step_titled(steps(make_drain_world(), "upgrade-8-to-9"), "Switch pve01").native[:2]:
         assert shell.run(command.line.replace(" /etc/apt", " etc/apt")).returncode == 0
 
     assert source.read_text() == entry.format("squid", "trixie", "pve-test")
 
 
 def test_upgrade_runbook_runs_pve8to9_before_each_upgrade_and_reboot_and_keeps_noout_set() -> None:
-    runbook_steps = printed_steps(with_ceph(), "upgrade-8-to-9")
+    runbook_steps = printed_steps(make_ceph_world(), "upgrade-8-to-9")
     commands = [
         line.split()[1:4] for line in matching_commands(runbook_steps, "^(pve8to9|apt-get dist|reboot|ceph osd)")
     ]
@@ -175,20 +180,20 @@ def test_upgrade_runbook_runs_pve8to9_before_each_upgrade_and_reboot_and_keeps_n
 
 
 def test_site_power_runbook_powers_ceph_monitor_nodes_off_last_and_on_first() -> None:
-    runbook_steps = printed_steps(with_ceph(4), "site-power")
+    runbook_steps = printed_steps(make_ceph_world(4), "site-power")
 
     assert matching_commands(runbook_steps, "poweroff") == [f"pve0{number}# poweroff" for number in (4, 1, 2, 3)]
-    world = with_ceph(4)
+    world = make_ceph_world(4)
     assert world.ceph is not None
     world.ceph.mons = ["pve02", "pve03", "pve04"]
     assert "pve02, pve03, pve04, pve01." in step_titled(printed_steps(world, "site-power"), "Switch the site").human
 
 
 def test_printed_site_power_runbook_stops_and_starts_guests_by_their_startup_order() -> None:
-    world = inhabited()
-    world.vm(120, "pve03", CONF.format(120) + "startup: order=10,down=600\n", status="running")
-    world.vm(121, "pve01", CONF.format(121) + "startup: order=2\n", status="running")
-    world.vm(122, "pve01", CONF.format(122) + "startup: order=1\nonboot: 1\n", status="running")
+    world = make_drain_world()
+    world.vm(120, "pve03", SHARED_DISK_CONF.format(120) + "startup: order=10,down=600\n", status="running")
+    world.vm(121, "pve01", SHARED_DISK_CONF.format(121) + "startup: order=2\n", status="running")
+    world.vm(122, "pve01", SHARED_DISK_CONF.format(122) + "startup: order=1\nonboot: 1\n", status="running")
 
     runbook_steps = printed_steps(world, "site-power")
 
@@ -199,14 +204,14 @@ def test_printed_site_power_runbook_stops_and_starts_guests_by_their_startup_ord
 
 
 def test_site_power_run_uses_cluster_shutdown_and_cluster_start_instead_of_native_commands() -> None:
-    runbook_steps = steps(with_ceph(), "site-power")
+    runbook_steps = steps(make_ceph_world(), "site-power")
 
     assert [step.ours for step in runbook_steps if step.ours][1:] == [(("cluster.shutdown",),), (("cluster.start",),)]
     assert [step.title for step in runbook_steps if step.native and not step.ours] == []
 
 
 def test_ha_failover_test_runbook_migrates_stopped_ha_guests_and_suspends_their_failback() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world.add("vm:101", "pve02", state="stopped", wanted="stopped", running=False, exists=False)
     world.node_affinity("home", "vm:101", "pve02:2,pve03:1")
 
@@ -224,7 +229,7 @@ def test_ha_failover_test_runbook_migrates_stopped_ha_guests_and_suspends_their_
 def test_ha_failover_test_runbook_destroys_only_its_own_test_vm(shell: Shell, name: str, output: str) -> None:
     shell.program("qm", f'[ "$1" = config ] && echo "name: {name}" || echo "$1"')
 
-    destroy = step_titled(steps(inhabited(), "ha-failover-test", "node=pve02"), "Destroy")
+    destroy = step_titled(steps(make_drain_world(), "ha-failover-test", "node=pve02"), "Destroy")
 
     assert shell.run(destroy.native[0].line).stdout == output
 
@@ -236,7 +241,8 @@ def test_ha_failover_test_runbook_stops_if_automatic_rebalancing_is_enabled(
     shell.file("etc/pve/datacenter.cfg", f"keyboard: fr\n{setting}")
 
     assert (
-        conditions_hold(shell, steps(inhabited(), "ha-failover-test", "node=pve02")[0].before, "rebalancing") is passes
+        conditions_hold(shell, steps(make_drain_world(), "ha-failover-test", "node=pve02")[0].before, "rebalancing")
+        is passes
     )
 
 
@@ -269,7 +275,7 @@ _BOOT = """\
 def test_printed_reboot_runbooks_stop_at_a_fault_that_would_break_the_next_boot(
     name: str, command: str, healthy: str, faulty: str
 ) -> None:
-    text = printed(printable_runbook(fleet_of(inhabited()), name, settings=(), language="en"))
+    text = printed(printable_runbook(fleet_of(make_drain_world()), name, settings=(), language="en"))
     (result,) = re.findall(rf"^- `+ ?pve01# {command}.* → (.+)", text[: text.index("pve01# reboot")], re.MULTILINE)
 
-    assert (gives_result(result, 0, healthy), gives_result(result, 0, faulty)) == (True, False)
+    assert (output_matches(result, 0, healthy), output_matches(result, 0, faulty)) == (True, False)

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
-from tests.support.drain_stage import CONF, inhabited, with_ceph
+from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.power_loss import boot, lose_power
 from tests.support.world import World
@@ -20,8 +20,8 @@ def suggested_runbooks(world: World) -> list[str]:
 
 
 def test_power_loss_runbook_is_suggested_before_the_runbook_for_the_resulting_stale_lock() -> None:
-    world = inhabited()
-    world.vm(120, "pve01", CONF.format(120) + "lock: migrate\n")
+    world = make_drain_world()
+    world.vm(120, "pve01", SHARED_DISK_CONF.format(120) + "lock: migrate\n")
     lose_power(world)
 
     assert suggested_runbooks(world) == ["power-loss", "guest-locked"]
@@ -41,7 +41,7 @@ def test_power_loss_runbook_is_suggested_before_the_runbook_for_the_resulting_st
 def test_power_loss_runbook_is_suggested_only_if_all_nodes_crashed_at_the_same_time(
     tasks: tuple[str, ...], uptime: int, *, is_offered: bool
 ) -> None:
-    world = inhabited()
+    world = make_drain_world()
     lose_power(world)
     boot(world, "pve03", tasks, uptime)
 
@@ -50,7 +50,7 @@ def test_power_loss_runbook_is_suggested_only_if_all_nodes_crashed_at_the_same_t
 
 @pytest.mark.slow
 def test_power_loss_runbook_is_not_suggested_if_only_one_rebooted_node_is_reachable() -> None:
-    world = inhabited()
+    world = make_drain_world()
     lose_power(world)
     world.kill("pve02")
     assert "power-loss" in suggested_runbooks(world)
@@ -73,8 +73,8 @@ def test_task_index_is_read_for_power_loss_detection_only_within_a_day_of_the_bo
 
 
 def test_printed_power_loss_runbook_waits_for_ceph_and_starts_non_ha_guests_in_startup_order() -> None:
-    world = with_ceph()
-    world.vm(120, "pve03", CONF.format(120) + "startup: order=1\n", status="running")
+    world = make_ceph_world()
+    world.vm(120, "pve03", SHARED_DISK_CONF.format(120) + "startup: order=1\n", status="running")
 
     steps = printable_runbook(fleet_of(world), "power-loss", settings=(), language="en").copies[0].steps
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from pvefleet.runbooks.print_view import _css_string, paper_markdown, paper_page
 from pvefleet.runbooks.report import GuestRow, NodeAddresses, PaperReport
-from tests.support.runbooks import filled, written
+from tests.support.runbooks import fill_test_runbook, parse_test_runbook
 
 STOP = "Stop if a command prints an error or STOP: do not type the next line."
 
 
 def report(body: str) -> PaperReport:
-    runbook = filled(written(f"## Step\n{body}", '[parameters.node]\nis = "node"\nabout = "x"\n'), {"node": "pve03"})
+    runbook = fill_test_runbook(
+        parse_test_runbook(f"## Step\n{body}", '[parameters.node]\nis = "node"\nabout = "x"\n'), {"node": "pve03"}
+    )
     guests = (GuestRow("200", "db", "pve02", False, True, ("pve03",)),)
     return PaperReport("lab", "", (NodeAddresses("pve03", "", (), ""),), (runbook,), (), guests=guests)
 

@@ -12,9 +12,9 @@ import pytest
 
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
-from tests.support.device import Device
-from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 LOST_QUORUM = ["lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice"]
@@ -63,7 +63,7 @@ def step_titled(runbook_steps: tuple[FilledStep, ...], start: str) -> FilledStep
 
 
 def partitioned_cluster(count: int, *minority: str) -> World:
-    world = inhabited(count)
+    world = make_drain_world(count)
     for name in minority:
         world[name].partition = 1
     return world
@@ -71,7 +71,7 @@ def partitioned_cluster(count: int, *minority: str) -> World:
 
 @pytest.mark.parametrize("name", LOST_QUORUM)
 def test_lost_quorum_runbooks_power_off_a_returning_node_without_stopping_pve_guests(name: str) -> None:
-    discard = step_titled(steps(inhabited(), name, "node=pve01"), "Discard")
+    discard = step_titled(steps(make_drain_world(), name, "node=pve01"), "Discard")
 
     # A stop of pve-guests is refused, and after a kill the unit no longer shuts the guests down.
     assert "pve-guests" not in repr(discard.native)
@@ -86,7 +86,9 @@ def test_quorum_runbooks_move_config_db_only_on_the_intended_node_and_with_pmxcf
     database = node.file("var/lib/pve-cluster/config.db")
     node.program("hostname", host)
     node.program("pgrep", status=int(not pmxcfs_runs))
-    discard = step_titled(steps(inhabited(), name, "node=pve02" if name == "split-brain" else "node=pve01"), "Discard")
+    discard = step_titled(
+        steps(make_drain_world(), name, "node=pve02" if name == "split-brain" else "node=pve01"), "Discard"
+    )
 
     node.succeeds(next(command.line for command in discard.native if " mv " in command.line))
 
@@ -97,7 +99,7 @@ def test_quorum_runbooks_move_config_db_only_on_the_intended_node_and_with_pmxcf
 def test_lost_quorum_runbooks_check_the_ceph_monitor_quorum_before_forcing_corosync_quorum(
     node: Node, name: str
 ) -> None:
-    runbook_steps = steps(with_ceph(), name, "node=pve01")
+    runbook_steps = steps(make_ceph_world(), name, "node=pve01")
     ceph = step_titled(runbook_steps, "Restore the quorum of the Ceph monitors")
 
     assert int(ceph.id) < int(step_titled(runbook_steps, "Decide").id)
@@ -105,7 +107,7 @@ def test_lost_quorum_runbooks_check_the_ceph_monitor_quorum_before_forcing_coros
     for status in (0, 1, 124):
         node.program("ceph", status=status)
         assert node.meets(ceph.when) is bool(status)
-    assert "Ceph" not in repr(steps(inhabited(), name, "node=pve01"))
+    assert "Ceph" not in repr(steps(make_drain_world(), name, "node=pve01"))
 
 
 def test_lost_quorum_runbook_requires_that_no_node_has_quorum_before_any_power_off() -> None:
@@ -117,7 +119,7 @@ def test_lost_quorum_runbook_requires_that_no_node_has_quorum_before_any_power_o
 
 
 def test_lost_quorum_runbook_lowers_expected_votes_only_by_the_votes_of_the_missing_nodes() -> None:
-    world = inhabited(4)
+    world = make_drain_world(4)
     world.kill("pve03")
     world.kill("pve04")
 
@@ -137,10 +139,10 @@ def test_lost_quorum_runbook_lowers_expected_votes_only_by_the_votes_of_the_miss
 def test_lost_quorum_runbook_powers_off_no_node_while_the_qdevice_is_connected(
     node: Node, state: str, *, allowed: bool
 ) -> None:
-    status, output, error = Device(states={"pve01": state}).answer("lab", "pve01", 1, [1, 2], [1])
+    status, output, error = QDeviceModel(states={"pve01": state}).answer("lab", "pve01", 1, [1, 2], [1])
     node.program("corosync-qdevice-tool", output + error, status)
 
-    runbook_steps = steps(inhabited(2), "lost-quorum-qdevice", "node=pve01")
+    runbook_steps = steps(make_drain_world(2), "lost-quorum-qdevice", "node=pve01")
 
     decision = step_titled(runbook_steps, "Decide")
     assert step_titled(runbook_steps, "Power off").follows == decision.id
@@ -185,14 +187,14 @@ def test_split_brain_runbook_does_not_discard_a_node_with_a_running_guest_or_act
         node.program(program, f"100 {'running' if obstacle == program else 'stopped'}\n")
     node.file("run/watchdog-mux.active" if obstacle == "watchdog" else "run/watchdog-mux.sock")
 
-    idle = step_titled(steps(inhabited(), "split-brain", "node=pve03"), "Confirm that pve03 is idle")
+    idle = step_titled(steps(make_drain_world(), "split-brain", "node=pve03"), "Confirm that pve03 is idle")
 
     assert node.meets(idle.before) is not bool(obstacle)
 
 
 @pytest.mark.parametrize("user", ["", "etc/hosts", "etc/pve/ceph.conf", "socket"])
 def test_corosync_address_runbook_keeps_an_old_address_that_a_file_or_socket_still_uses(node: Node, user: str) -> None:
-    runbook_steps = steps(inhabited(), "change-corosync-addresses", "link=0", NEW_ADDRESSES)
+    runbook_steps = steps(make_drain_world(), "change-corosync-addresses", "link=0", NEW_ADDRESSES)
     removal = step_titled(runbook_steps, "Remove the old address of pve01")
     old = removal.human.split()[1]
     node.file("etc/hosts", f"{old}1 another-host\n")
@@ -204,8 +206,8 @@ def test_corosync_address_runbook_keeps_an_old_address_that_a_file_or_socket_sti
 
 
 def test_corosync_address_runbook_refuses_to_change_link_0_while_a_qdevice_is_configured(node: Node) -> None:
-    world = inhabited()
-    world.device = Device()
+    world = make_drain_world()
+    world.device = QDeviceModel()
     node.program("pvecm", "Quorate:          Yes\nFlags:            Quorate Qdevice\n")
 
     assert not node.meets(steps(world, "change-corosync-addresses", "link=0", NEW_ADDRESSES)[0].before)
@@ -219,7 +221,7 @@ def test_web_interface_runbook_skips_the_loopback_test_if_pveproxy_access_is_res
     node.file("etc/default/pveproxy", f"{setting}\n")
     node.program("ss", "LISTEN 0 4096 192.0.2.1:8006 0.0.0.0:*\n")
 
-    *_, restart, handshake = steps(inhabited(), "web-interface-down", "node=pve01")
+    *_, restart, handshake = steps(make_drain_world(), "web-interface-down", "node=pve01")
 
     assert node.meets(restart.after)
     assert node.meets(handshake.when) is not bool(setting)
@@ -247,7 +249,7 @@ def test_web_interface_runbook_removes_a_custom_certificate_only_if_it_is_unusab
     # Without the key file, pveproxy ignores the certificate, or TLS_KEY_FILE names its key.
     make_key_pair(node, "etc/pve/local/pveproxy-ssl.pem", "etc/pve/local/pveproxy-ssl.key", state)
 
-    removal = step_titled(steps(inhabited(), "web-interface-down", "node=pve01"), "Remove")
+    removal = step_titled(steps(make_drain_world(), "web-interface-down", "node=pve01"), "Remove")
 
     assert node.meets(removal.when) is removed
     if state != "no key":
@@ -258,7 +260,7 @@ def test_web_interface_runbook_removes_a_custom_certificate_only_if_it_is_unusab
 def test_certificates_runbook_renews_node_certificates_only_if_the_ca_key_is_valid(node: Node, state: str) -> None:
     make_key_pair(node, "etc/pve/pve-root-ca.pem", "etc/pve/priv/pve-root-ca.key", state)
 
-    runbook_steps = steps(inhabited(), "certificates")
+    runbook_steps = steps(make_drain_world(), "certificates")
 
     assert node.meets(step_titled(runbook_steps, "Renew").before) is (state == "good")
     assert node.meets(step_titled(runbook_steps, "Renew").when), "the node certificate is missing"
@@ -271,20 +273,20 @@ def test_corosync_runbook_does_not_start_corosync_on_a_node_removed_from_the_nod
 ) -> None:
     node.file("etc/pve/corosync.conf", f"    name: pve01\n    name: {listed}\n")
 
-    first = steps(inhabited(), "corosync-will-not-start", "node=pve03")[0]
+    first = steps(make_drain_world(), "corosync-will-not-start", "node=pve03")[0]
 
     assert node.meets(first.before, "belongs to the cluster") is allowed
 
 
 def test_corosync_runbook_does_not_require_a_quorate_peer_in_a_two_node_cluster() -> None:
-    runbook_steps = steps(inhabited(2), "corosync-will-not-start", "node=pve02")
+    runbook_steps = steps(make_drain_world(2), "corosync-will-not-start", "node=pve02")
 
     assert "pve01 has quorum" not in [condition.words for step in runbook_steps for condition in step.before]
     assert not step_titled(runbook_steps, "Copy corosync.conf").ours
 
 
 def test_corosync_address_runbook_keeps_ha_disarmed_while_the_network_is_reconfigured() -> None:
-    runbook_steps = steps(inhabited(), "change-corosync-addresses", "link=1", NEW_ADDRESSES)
+    runbook_steps = steps(make_drain_world(), "change-corosync-addresses", "link=1", NEW_ADDRESSES)
 
     edits = [int(step.id) for step in runbook_steps if "ifreload" in step.human]
 

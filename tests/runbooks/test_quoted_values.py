@@ -10,7 +10,7 @@ import pytest
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from pvefleet.runbooks.runbook import RunbookError
 from tests.support.fleets import fleet_of
-from tests.support.runbooks import filled, written
+from tests.support.runbooks import fill_test_runbook, parse_test_runbook
 from tests.support.world import World
 
 WORD = '[parameters.word]\nabout = "anything"\n'
@@ -26,13 +26,15 @@ VALUES = [
 
 
 def native_line(template: str, value: str) -> str:
-    (step,) = filled(written(f"## a\n```console\npve01# {template}\n```\n", WORD), {"word": value}).steps
+    (step,) = fill_test_runbook(
+        parse_test_runbook(f"## a\n```console\npve01# {template}\n```\n", WORD), {"word": value}
+    ).steps
     return step.native[0].line
 
 
 def lint(body: str, front: str = "") -> list[str]:
     values = sample_values("lab", fleet_of(World(3)).entries)
-    return list(lint_errors(written(body, front + WORD), values, lambda _: {}, None))
+    return list(lint_errors(parse_test_runbook(body, front + WORD), values, lambda _: {}, None))
 
 
 @pytest.mark.slow
@@ -58,10 +60,10 @@ def test_template_value_inside_shell_quotes_is_not_executed(template: str, tmp_p
 
 @pytest.mark.parametrize("quote", ["'", '"'])
 def test_quoted_template_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> None:
-    runbook = written(f"## a\n```sh\nfab explain {quote}<{{{{ word }}}}>{quote}\n```\n", WORD)
+    runbook = parse_test_runbook(f"## a\n```sh\nfab explain {quote}<{{{{ word }}}}>{quote}\n```\n", WORD)
 
     for value in VALUES:
-        assert filled(runbook, {"word": value}).steps[0].ours == (("explain", f"<{value}>"),)
+        assert fill_test_runbook(runbook, {"word": value}).steps[0].ours == (("explain", f"<{value}>"),)
 
 
 @pytest.mark.parametrize(

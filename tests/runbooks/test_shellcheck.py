@@ -11,7 +11,7 @@ import pytest
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from pvefleet.runbooks.lint_command import ShellCheck
 from tests.support.fleets import fleet_of
-from tests.support.runbooks import written
+from tests.support.runbooks import parse_test_runbook
 from tests.support.world import World
 
 needs_shellcheck = pytest.mark.skipif(not shutil.which("shellcheck"), reason="ShellCheck is not installed")
@@ -21,7 +21,7 @@ VARIABLE_OF_ANOTHER_LINE = '```console\npve01# export disk=/srv\npve01# ls "$dis
 def errors(body: str, shellcheck: ShellCheck | None = None) -> list[str]:
     values = sample_values("lab", fleet_of(World(3)).entries)
     check = (shellcheck or ShellCheck(os.environ)).warnings
-    return list(lint_errors(written(f"## Step\n{body}"), values, lambda _: {}, None, check))
+    return list(lint_errors(parse_test_runbook(f"## Step\n{body}"), values, lambda _: {}, None, check))
 
 
 @needs_shellcheck

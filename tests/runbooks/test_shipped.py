@@ -13,16 +13,16 @@ import pytest
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from pvefleet.runbooks.values import ImportsValue
-from tests.support.device import Device
-from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
-from tests.support.forked import Ran, pvefleet
-from tests.support.rehearsing import SHIPPED
+from tests.support.forked import ProcessResult, pvefleet
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.rehearsals import SHIPPED_RUNBOOKS
 from tests.support.replication_world import ReplicationWorld
-from tests.support.runbooks import FRONT, with_a_dead_node
+from tests.support.runbooks import FRONT_MATTER, with_a_dead_node
 from tests.support.world import World
 
-Command = Callable[..., Ran]
+Command = Callable[..., ProcessResult]
 
 
 def suggested_commands(world: World) -> list[str]:
@@ -36,7 +36,7 @@ def with_dead_nodes(world: World, *dead: str) -> World:
 
 
 def test_no_runbook_is_suggested_for_a_healthy_cluster() -> None:
-    assert suggested_commands(inhabited()) == []
+    assert suggested_commands(make_drain_world()) == []
 
 
 @pytest.mark.slow
@@ -45,7 +45,7 @@ def test_lost_node_runbook_is_suggested_first_when_a_node_is_dead() -> None:
         "fab runbook.run lost-node --set node=pve02",
         "fab runbook.run node-does-not-boot --set node=pve02",
     ]
-    assert suggested_commands(with_dead_nodes(with_ceph(), "pve03")) == [
+    assert suggested_commands(with_dead_nodes(make_ceph_world(), "pve03")) == [
         "fab runbook.run lost-node --set node=pve03",
         "fab runbook.run node-does-not-boot --set node=pve03",
         "fab runbook.run ceph-dead-host --set node=pve03",
@@ -53,7 +53,7 @@ def test_lost_node_runbook_is_suggested_first_when_a_node_is_dead() -> None:
 
 
 def test_rejected_ssh_key_suggests_the_disk_full_runbook_starting_with_the_login_repair() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world["pve03"].unreachable = UnreachableReason.AUTH_REJECTED
 
     def first_step(node: str) -> str:
@@ -86,17 +86,19 @@ def test_disk_full_is_suggested_before_replication_broken_if_the_job_source_or_t
 
 @pytest.mark.slow
 def test_suggested_lost_quorum_runbook_depends_on_the_node_count_and_the_qdevice() -> None:
-    with_device = inhabited(2)
-    with_device.device = Device()
+    with_device = make_drain_world(2)
+    with_device.device = QDeviceModel()
     with_device.device.states.update(pve01="stopped")
 
-    assert suggested_commands(with_dead_nodes(inhabited(), "pve02", "pve03")) == ["fab runbook.run lost-quorum"]
-    assert suggested_commands(with_dead_nodes(inhabited(2), "pve02")) == ["fab runbook.run lost-quorum-two-nodes"]
+    assert suggested_commands(with_dead_nodes(make_drain_world(), "pve02", "pve03")) == ["fab runbook.run lost-quorum"]
+    assert suggested_commands(with_dead_nodes(make_drain_world(2), "pve02")) == [
+        "fab runbook.run lost-quorum-two-nodes"
+    ]
     assert suggested_commands(with_dead_nodes(with_device, "pve02")) == ["fab runbook.run lost-quorum-qdevice"]
 
 
 def test_storage_hangs_runbook_is_suggested_for_an_inactive_nfs_storage() -> None:
-    world = inhabited()
+    world = make_drain_world()
     world["pve01"].overrides["room-storages"] = (
         0,
         "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0.00%\n",
@@ -122,9 +124,9 @@ def test_native_failover_commands_of_lost_node_move_only_the_guests_that_have_a_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SHIPPED)
+@pytest.mark.parametrize("name", SHIPPED_RUNBOOKS)
 def test_shipped_runbook_prints_the_same_valid_shell_commands_in_english_and_french(name: str) -> None:
-    fleet = fleet_of(with_ceph())
+    fleet = fleet_of(make_ceph_world())
     english, french = (
         [
             native.line
@@ -153,7 +155,7 @@ def command(tmp_path: Path) -> Command:
 def test_runbook_lint_finds_no_errors_in_the_shipped_runbooks(command: Command) -> None:
     document = json.loads(command("runbook.lint", "--json").out)
 
-    assert (document["exit_code"], document["files"], document["mistakes"]) == (0, 2 * len(SHIPPED), [])
+    assert (document["exit_code"], document["files"], document["mistakes"]) == (0, 2 * len(SHIPPED_RUNBOOKS), [])
 
 
 def test_runbook_lint_reports_unknown_tasks_options_nodes_and_codes_and_a_diverging_translation(
@@ -161,7 +163,7 @@ def test_runbook_lint_reports_unknown_tasks_options_nodes_and_codes_and_a_diverg
 ) -> None:
     pvefleet_commands = "fab cluster.stats\nfab cluster.status --jsn\nfab node.drain pve09"
     text = (
-        FRONT.format('fits = ["NOD-E-9999"]\n')
+        FRONT_MATTER.format('fits = ["NOD-E-9999"]\n')
         + f"## a\n```sh\n{pvefleet_commands}\n```\n```console\npve07# true\n```\n"
     )
     (tmp_path / "runbooks/own.md").write_text(text)
@@ -179,14 +181,14 @@ def test_user_runbook_overrides_a_shipped_one_and_a_broken_file_does_not_hide_th
     command: Command, tmp_path: Path
 ) -> None:
     (tmp_path / "runbooks/lost-node.md").write_bytes(
-        (FRONT.format("") + "## Call\n").replace("\n", "\r\n").encode("utf-8-sig")
+        (FRONT_MATTER.format("") + "## Call\n").replace("\n", "\r\n").encode("utf-8-sig")
     )
     (tmp_path / "runbooks/broken.md").write_text("# no front matter")
 
     listed = json.loads(command("runbook.list", "--json").out)
 
     assert [row["name"] for row in listed["runbooks"] if row["own"]] == ["lost-node"]
-    assert (len(listed["runbooks"]), len(listed["unreadable"])) == (len(SHIPPED), 1)
+    assert (len(listed["runbooks"]), len(listed["unreadable"])) == (len(SHIPPED_RUNBOOKS), 1)
     assert "1. Call" in command("runbook.show", "lost-node", "--language", "fr").out
 
 

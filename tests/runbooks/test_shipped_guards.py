@@ -10,10 +10,10 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
 from pvefleet.runbooks.print_view import paper_markdown as printed
-from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
-from tests.support.rehearsing import SHIPPED
+from tests.support.rehearsals import SHIPPED_RUNBOOKS
 from tests.support.runbook_shell import Shell, steps
 from tests.support.world import World
 
@@ -35,12 +35,12 @@ def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:
 
 @pytest.mark.slow
 def test_every_destructive_command_in_a_shipped_runbook_tests_a_precondition_first() -> None:
-    world = with_ceph()
+    world = make_ceph_world()
     world.guest(200, {"pve03": 60})
     fleet = fleet_of(world)
     lines = {
         OWN_FILES.sub("", command.line)
-        for name in SHIPPED
+        for name in SHIPPED_RUNBOOKS
         for step in printable_runbook(fleet, name, settings=["node=pve02"] * (name == "lost-node"), language="en")
         .copies[0]
         .steps
@@ -128,7 +128,7 @@ def test_lost_node_failback_stops_if_the_pool_cannot_be_listed_or_still_has_the_
 
 
 def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
-    world = inhabited()
+    world = make_drain_world()
     status = "Name Type Status Total Used Available %\nlocal-zfs zfspool inactive 0 0 0 0.00%\n"
     world["pve01"].overrides["room-storages"] = (0, status, "")
 
@@ -141,7 +141,9 @@ def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
 
 
 def test_storage_hangs_runbook_disables_a_storage_only_if_it_is_inactive_on_every_node(shell: Shell) -> None:
-    (disable,) = (step for step in steps(inhabited(), "storage-hangs", "storage=nas") if "--disable 1" in repr(step))
+    (disable,) = (
+        step for step in steps(make_drain_world(), "storage-hangs", "storage=nas") if "--disable 1" in repr(step)
+    )
 
     assert [check.test.node for check in disable.when] == ["pve01", "pve02", "pve03"]
     for status in ("active", "inactive"):
@@ -155,4 +157,4 @@ def test_lost_quorum_runbooks_do_not_try_to_stop_pve_guests_which_refuses_a_manu
 ) -> None:
     shell.program("systemctl", 'case "$*" in stop*pve-guests*) exit 4 ;; esac')
 
-    assert shell.run(printed_line(inhabited(), name, "systemctl stop", "node=pve01")).returncode == 0
+    assert shell.run(printed_line(make_drain_world(), name, "systemctl stop", "node=pve01")).returncode == 0

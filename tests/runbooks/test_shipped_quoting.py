@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
-from tests.support.drain_stage import inhabited
+from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
 
 
 def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
-    fleet = fleet_of(inhabited())
+    fleet = fleet_of(make_drain_world())
     shown = show_runbook(fleet, name, settings=settings, language=language).runbook
     steps = (*shown.steps, *printable_runbook(fleet, name, settings=settings, language=language).copies[0].steps)
     return [

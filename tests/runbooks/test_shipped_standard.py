@@ -16,9 +16,9 @@ from pvefleet.runbooks.lint import translation_errors
 from pvefleet.runbooks.list_show_print_command import load_runbook_context
 from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Runbook
-from tests.support.drain_stage import with_ceph
+from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import fleet_of
-from tests.support.rehearsing import SHIPPED
+from tests.support.rehearsals import SHIPPED_RUNBOOKS
 
 DIRECTORY = Path(__file__).parents[2] / "runbooks"
 MAX_CHECK_LENGTH = 120
@@ -26,7 +26,7 @@ TEMPLATE = re.compile(r"\{\{.*?\}\}|\{%.*?%\}")
 PROGRAM = re.compile(r"grep -\w*q|\b(?:until|while|for \w+ in|awk|perl|python3)\b| \| .* \| ")
 """Matches shell constructs that turn a check into a script, instead of a command whose output a person reads."""
 
-every_runbook = pytest.mark.parametrize("name", SHIPPED)
+every_runbook = pytest.mark.parametrize("name", SHIPPED_RUNBOOKS)
 
 
 @cache
@@ -37,7 +37,7 @@ def parsed(name: str, language: str = "en") -> Runbook:
 
 @cache
 def template_values() -> dict[str, Any]:
-    world = with_ceph()
+    world = make_ceph_world()
     world.guest(200, {"pve03": 60})
     return {**load_runbook_context(fleet_of(world), "lost-node", (), "en").templates.values, "on_paper": True}
 

@@ -17,12 +17,12 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.drill_command import run_drill
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource
 from pvefleet.runbooks.drill_view import drill_page
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.presented import fitting, present
+from tests.support.report_output import lines_that_must_fit, present
 from tests.support.restore_plans import GIB, free_space
 from tests.support.restore_stage import HOUR, RestoreWorld, vm_config
-from tests.support.trial_stage import record, result
+from tests.support.trial_stage import restore_test_result, set_restore_test_records
 from tests.support.world import WorldNode
 
 TABLE = Standby("prod", "nas", (("fast", "local-zfs"),), (("vmbr9", "vmbr0"),))
@@ -79,7 +79,7 @@ class Sites:
 
     def drill(self, lost: str = "prod", **options: Any) -> DrillReport:
         report = run_drill(self.fleet(), lost, **options)
-        assert [problem for problem in map(objection, report.findings) if problem] == []
+        assert [problem for problem in map(fix_problem, report.findings) if problem] == []
         return report
 
 
@@ -181,7 +181,7 @@ def sites_with_blockers() -> Sites:
     sites.standby.vm(103, "pve02", vm_config(103), status="running", name="own")
     sites.guest(104, backed_up=False)
     sites.guest(105, "memory: 999999\n")
-    record(sites.standby, {vmid: [result(identity=[uuid(vmid)])] for vmid in (100, 102)})
+    set_restore_test_records(sites.standby, {vmid: [restore_test_result(identity=[uuid(vmid)])] for vmid in (100, 102)})
     return sites
 
 
@@ -208,7 +208,7 @@ def test_site_drill_table_fits_80_columns_and_matches_the_html_and_json_output(
     present(report, as_json=True)
     document = capsys.readouterr().out
 
-    assert max(map(len, fitting(table))) <= 80
+    assert max(map(len, lines_that_must_fit(table))) <= 80
     assert re.search(r"100 vm100 +backup +pve0\d +1h +42 s +42 s, 2026-11-21\n", table)
     assert all(text in drill_page(report) for text in ("loss of prod", "42 s, 2026-11-21", "no bridge dmz"))
     assert '"guests_from": "nodes"' in document
@@ -216,7 +216,7 @@ def test_site_drill_table_fits_80_columns_and_matches_the_html_and_json_output(
 
 def test_site_drill_options_replace_the_standby_table_and_appear_in_the_advised_commands(sites: Sites) -> None:
     sites.table = None
-    record(sites.standby, {100: [result("failed", identity=[uuid(100)])]})
+    set_restore_test_records(sites.standby, {100: [restore_test_result("failed", identity=[uuid(100)])]})
 
     unprepared, unmapped = sites.drill(), sites.drill(backups="nas")
     mapped = sites.drill(backups="nas", storages=["fast=local-zfs"], bridges=["vmbr9=vmbr0"])
@@ -244,8 +244,8 @@ def test_site_drill_accumulates_used_capacity_and_restore_time_in_startup_order(
 
 
 def test_site_drill_ignores_the_restore_test_of_a_standby_guest_with_the_same_vmid(sites: Sites) -> None:
-    own = result("failed", identity=[uuid(7)])
-    record(sites.standby, {100: [result(identity=[uuid(100)]), own]})
+    own = restore_test_result("failed", identity=[uuid(7)])
+    set_restore_test_records(sites.standby, {100: [restore_test_result(identity=[uuid(100)]), own]})
 
     report = sites.drill()
 

@@ -18,18 +18,18 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import library_command, run_command
 from pvefleet.runbooks.list_show_print_command import list_runbooks, show_runbook
-from tests.support.fleets import Wired, WorldEnvironment, fleet_of
-from tests.support.presented import present
-from tests.support.runbooks import FRONT, with_a_dead_node
+from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
+from tests.support.report_output import present
+from tests.support.runbooks import FRONT_MATTER, with_a_dead_node
 
-RUNBOOK = FRONT.format("") + (
+RUNBOOK = FRONT_MATTER.format("") + (
     "## Look\n- before: the file exists: `pve01# touch /root/MARK`\n- after: it is done: `pve03# test -e /root/DONE`\n"
     "```console\npve01# touch /root/DONE\n```\n"
 )
 
 
 @dataclass
-class WatchedNode(Wired):
+class WatchedNode(NetworkedNode):
     """A node that records the runbook's precondition commands and makes them fail."""
 
     tests: list[str] = field(default_factory=list)

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.runner.results import head_commit
-from tests.support import swept
+from tests.support import sweep_sampling
 
 _NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
 _MAX_REPEAT_COMMANDS = 20
@@ -33,7 +33,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if not selects and paths <= {config.rootpath, config.rootpath / "tests"}:
         option.markexpr = "quick"
     option.sample_seed = option.sample_seed or head_commit()
-    swept.SAMPLING.complete = option.every_moment
+    sweep_sampling.SAMPLING.complete = option.every_moment
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(Outcomes(config))
 
@@ -50,7 +50,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     is_sweep = item.get_closest_marker("sweep") is not None
-    swept.SAMPLING.seed = f"{item.config.option.sample_seed} {item.nodeid}" if is_sweep else None
+    sweep_sampling.SAMPLING.seed = f"{item.config.option.sample_seed} {item.nodeid}" if is_sweep else None
 
 
 @pytest.hookimpl(wrapper=True)

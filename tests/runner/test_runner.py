@@ -17,7 +17,7 @@ from tests.runner import __main__ as runner
 from tests.runner import execution
 from tests.runner.results import head_commit, stored_result
 from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Shard, Suite, ci_shards, shards_of
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow
 
@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
 HEADER = """
 from pathlib import Path
 import pytest
-from tests.support.swept import moments
+from tests.support.sweep_sampling import moments
 
 def attempt(name):
     with open("attempts.log", "a") as log:
@@ -40,7 +40,7 @@ ON_LAB = Suite("lab", "lab", workers="0", lab=True)
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    monkeypatch.setenv("PYTEST_ADDOPTS", f"--timeout {HANGS}")
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"--timeout {HANG_TIMEOUT_SECONDS}")
     DURATIONS.mkdir(parents=True)
     shutil.copy(ROOT / "tests/conftest.py", ".")
     shutil.copy(ROOT / "pyproject.toml", ".")

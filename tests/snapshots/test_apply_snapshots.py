@@ -12,11 +12,18 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.apply import ApplySnapshots
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.scenarios.apply_snapshots import APPLY, DONE, NEXT, OLD, left, world
-from tests.support.snapshot_stage import staged
+from tests.support.scenarios.apply_snapshots import (
+    APPLY,
+    EXPECTED_SNAPSHOTS,
+    NEW_SNAPSHOT,
+    OLD_SNAPSHOTS,
+    snapshots_by_guest,
+    world_with_daily_snapshots,
+)
+from tests.support.snapshot_stage import make_snapshot_stage
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
@@ -37,52 +44,52 @@ def refusal_reasons(report: RunReport) -> dict[str, str]:
 
 
 def test_snapshot_apply_counts_the_new_snapshot_towards_the_retention_limit(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
 
     assert start(stage.process("one")).state is RunState.DONE
-    assert left(stage) == DONE
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS
     vm100_commands = [line for line in stage.run if " 100 " in line]
-    assert vm100_commands == [f"qm snapshot 100 {NEXT}", f"qm delsnapshot 100 {OLD[0]}"]
+    assert vm100_commands == [f"qm snapshot 100 {NEW_SNAPSHOT}", f"qm delsnapshot 100 {OLD_SNAPSHOTS[0]}"]
 
 
 def test_snapshot_apply_keeps_the_old_snapshots_if_creating_the_new_one_fails(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(), fails={101: "out of space"})
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots(), fails={101: "out of space"})
 
     assert start(stage.process("one")).state is RunState.PARTLY
-    assert left(stage) == DONE | {101: OLD}
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {101: OLD_SNAPSHOTS}
 
 
 @pytest.mark.slow
 def test_snapshot_apply_refuses_only_the_guests_on_a_nearly_full_storage(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_daily_snapshots()
     for vmid in (100, 101):
         conf = cluster.conf(vmid)
         conf.options["scsi0"] = f"local-zfs:vm-{vmid}-disk-0"
         cluster.write(vmid, conf)
     head = "Name Type Status Total Used Available %\n"
     cluster["pve02"].overrides["room-storages"] = (0, f"{head}local-zfs zfspool active 100 91 9 91.00%\n", "")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
     why = "storage local-zfs is more than 85 % full (SNT-W-0021:local-zfs)"
     assert (refusal_reasons(report), report.exit_code) == ({"create/101": why}, ExitCode.STOPPED_MIDWAY)
-    assert left(stage) == DONE | {101: OLD}
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {101: OLD_SNAPSHOTS}
     assert start(stage.process("two"), APPLY, Accept("SNT-W-0021", "local-zfs", "grows today")).state is RunState.DONE
-    assert left(stage)[101] == [*OLD[1:], f"{NEXT}-2"]
+    assert snapshots_by_guest(stage)[101] == [*OLD_SNAPSHOTS[1:], f"{NEW_SNAPSHOT}-2"]
 
 
 def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succeeds(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_daily_snapshots()
     conf = cluster.conf(101)
     conf.options["scsi1"] = "/dev/sdb"
     cluster.write(101, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.DONE, ExitCode.OK)
-    assert left(stage) == DONE | {101: OLD}
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {101: OLD_SNAPSHOTS}
     findings = planned(stage.process("two")).report.findings
     assert [(finding.code, finding.evidence) for finding in findings] == [
         ("SNT-W-0032", ("101: scsi1 is the host path /dev/sdb, not a storage volume",))
@@ -90,9 +97,9 @@ def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succe
 
 
 def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_daily_snapshots()
     cluster.shared.confs[cluster.place(101)] = "what is this\n"
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -104,10 +111,10 @@ def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(t
 
 
 def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_daily_snapshots()
     conf = cluster.conf(100)
     conf.options["scsi0"] = "local-zfs:vm-100-disk-0,size=4G"
-    names = ["auto-daily-20261116-030000", *OLD]
+    names = ["auto-daily-20261116-030000", *OLD_SNAPSHOTS]
     conf.snapshots = {
         name: {"snaptime": str(int(NOW) - 86400 * (5 - index)), "scsi0": conf.options["scsi0"]}
         for index, name in enumerate(names)
@@ -115,7 +122,7 @@ def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others
     cluster.write(100, conf)
     for name in names[1:]:
         cluster.pools.snapshot("vm-100-disk-0", name, 1000.0, "pve01")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -124,14 +131,14 @@ def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others
     assert refusal[1].endswith(
         f"snapshot {names[0]} of guest 100 is missing on rpool/data/vm-100-disk-0 (pve01) (SNT-W-0007:100/{names[0]})"
     )
-    assert left(stage) == DONE | {100: sorted([names[0], *OLD[1:], NEXT])}
+    assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {100: sorted([names[0], *OLD_SNAPSHOTS[1:], NEW_SNAPSHOT])}
 
 
 def test_snapshot_apply_only_running_skips_stopped_guests_and_refuses_unknown_states(tmp_path: Path) -> None:
     running = replace(
         APPLY, create=replace(APPLY.create, only_running=True), prune=replace(APPLY.prune, only_running=True)
     )
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
     assert planned(stage.process("one"), running).report.steps == ()
 
     stage.world["pve02"].overrides["guest-processes"] = (1, "", "no such file")
@@ -143,12 +150,12 @@ def test_snapshot_apply_only_running_skips_stopped_guests_and_refuses_unknown_st
 
 @pytest.mark.sweep
 def test_snapshot_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -> None:
-    points = KillPoints(staged(tmp_path / "calm", world()))
+    points = KillPoints(make_snapshot_stage(tmp_path / "calm", world_with_daily_snapshots()))
     start(points.process)
 
     for kill_point in points.each(points.process.kill_points_passed // 2):
-        stage = staged(tmp_path / f"killed-{kill_point}", world())
+        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_daily_snapshots())
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))
-        if take_up(stage.process("two"), ApplySnapshots) is not None:
-            assert left(stage) == DONE, kill_point
+        if resume_open_run(stage.process("two"), ApplySnapshots) is not None:
+            assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS, kill_point

@@ -17,16 +17,16 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.snapshots.create import CreateSnapshots
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.scenarios.create_snapshots import NAME, RUN, planned, world
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.scenarios.create_snapshots import NAME, RUN, plan_snapshot_creation, world_without_snapshots
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed
-from tests.support.takeover import take_up
 
 
 def create(stage: SnapshotStage, guests: str = "@all", name: str = NAME, **options: Any) -> RunReport:
     process = stage.process("one")
-    plan = planned(process, guests, name, **options)
+    plan = plan_snapshot_creation(process, guests, name, **options)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 
@@ -36,7 +36,7 @@ def outcome(report: RunReport) -> dict[int, tuple[str, str]]:
 
 
 def test_snapshot_create_uses_qm_for_a_vm_and_pct_for_a_container(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots())
 
     report = create(stage, "100,102", description="8.4 to 9.2")
 
@@ -50,7 +50,7 @@ def test_snapshot_create_uses_qm_for_a_vm_and_pct_for_a_container(tmp_path: Path
 
 @pytest.mark.slow
 def test_snapshot_create_keeps_each_node_busy_up_to_its_concurrency_limit(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(30), seconds=5.0)
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(30), seconds=5.0)
     before = stage.now
 
     report = create(stage, limits=Limits(2))
@@ -62,7 +62,7 @@ def test_snapshot_create_keeps_each_node_busy_up_to_its_concurrency_limit(tmp_pa
 
 
 def test_a_group_snapshot_starts_when_all_guests_are_unlocked_and_reports_the_spread(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(12))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(12))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
@@ -86,12 +86,12 @@ def test_a_group_snapshot_starts_when_all_guests_are_unlocked_and_reports_the_sp
 
 
 def test_a_group_snapshot_is_refused_for_all_guests_if_one_has_a_stale_lock(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(3))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(3))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
 
-    refusals = planned(stage.process("one"), group=True).report.refusals
+    refusals = plan_snapshot_creation(stage.process("one"), group=True).report.refusals
 
     assert refusals[0] == "create/100: VM 100 is locked (backup), but no task is running for it"
     assert len(refusals) == 3
@@ -102,9 +102,9 @@ def test_snapshot_create_reports_guests_with_host_path_disks_and_snapshots_the_o
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
     cluster.vm(103, "pve01", "scsi1: /dev/disk/by-id/ata-FAKE_DISK_0001,size=1000204888K\n")
     cluster.ct(105, "pve03", "rootfs: local-zfs:subvol-105-disk-0\nmp0: /srv/media,mp=/media\n")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one")).report
+    report = plan_snapshot_creation(stage.process("one")).report
 
     assert report.refusals == ()
     assert [(finding.code, finding.evidence) for finding in report.findings] == [
@@ -116,10 +116,10 @@ def test_snapshot_create_reports_guests_with_host_path_disks_and_snapshots_the_o
             ),
         )
     ]
-    assert planned(stage.process("one"), "105").report.refusals == (
+    assert plan_snapshot_creation(stage.process("one"), "105").report.refusals == (
         "create/105: mp0 is the host path /srv/media, not a storage volume",
     )
-    assert len(planned(stage.process("one"), group=True).report.refusals) == 3
+    assert len(plan_snapshot_creation(stage.process("one"), group=True).report.refusals) == 3
     done = create(stage)
     assert (done.exit_code, outcome(done)[105]) == (
         ExitCode.STOPPED_MIDWAY,
@@ -133,14 +133,14 @@ def test_the_snapshot_plan_reports_a_name_that_exists_on_disk_but_not_in_the_con
     for vmid in (200, 201):
         cluster.ct(vmid, "pve01", f"rootfs: local-zfs:subvol-{vmid}-disk-0,size=8G\n")
     cluster.pools.snapshot("subvol-200-disk-0", NAME, 1000.0, "pve01")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one")).report
+    report = plan_snapshot_creation(stage.process("one")).report
 
     why = f"snapshot {NAME} exists on rpool/data/subvol-200-disk-0, but not in the guest's configuration"
     assert [(finding.code, finding.evidence) for finding in report.findings] == [("SNT-W-0033", (f"200: {why}",))]
-    assert planned(stage.process("one"), "200").report.refusals == (f"create/200: {why}",)
-    assert planned(stage.process("one"), name="other").report.findings == ()
+    assert plan_snapshot_creation(stage.process("one"), "200").report.refusals == (f"create/200: {why}",)
+    assert plan_snapshot_creation(stage.process("one"), name="other").report.findings == ()
 
 
 @pytest.mark.slow
@@ -150,8 +150,8 @@ def test_a_shared_storage_has_one_snapshot_concurrency_limit_for_all_nodes(tmp_p
         cluster.vm(
             100 + number, f"pve{number % 3 + 1:02d}", f"scsi0: nas:{100 + number}/vm-{100 + number}-disk-0.qcow2\n"
         )
-    stage = staged(tmp_path / "stage", cluster, seconds=5.0)
-    plan = planned(stage.process("one"), limits=Limits(2, 3))
+    stage = make_snapshot_stage(tmp_path / "stage", cluster, seconds=5.0)
+    plan = plan_snapshot_creation(stage.process("one"), limits=Limits(2, 3))
 
     assert {use for lane in plan.lanes for use in lane.uses if use.name.startswith("storage")} == {
         Use("storage:nas", 3)
@@ -166,14 +166,14 @@ def test_snapshot_create_is_refused_if_a_guests_storage_is_nearly_full(tmp_path:
     head = "Name Type Status Total Used Available %\n"
     rows = "local dir active 100 99 1 99.00%\nlocal-zfs zfspool active 100 91 9 91.00%\n"
     cluster["pve02"].overrides["room-storages"] = (0, head + rows, "")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one")).report
+    report = plan_snapshot_creation(stage.process("one")).report
 
     assert report.refusals == ("SNT-W-0021:local-zfs",)
     assert [finding.evidence for finding in report.findings] == [("pve02: 91 % full",)]
-    assert planned(stage.process("one"), full=95.0).report.refusals == ()
-    assert planned(stage.process("one"), "100").report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one"), full=95.0).report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one"), "100").report.refusals == ()
 
 
 def test_snapshot_create_is_refused_if_the_usage_of_a_guests_storage_is_unknown(tmp_path: Path) -> None:
@@ -181,14 +181,14 @@ def test_snapshot_create_is_refused_if_the_usage_of_a_guests_storage_is_unknown(
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
     cluster.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n")
     cluster["pve02"].overrides["room-storages"] = (124, "", "")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one")).report
+    report = plan_snapshot_creation(stage.process("one")).report
 
     assert report.refusals == ("SNT-W-0025:local-zfs",)
     assert [finding.code for finding in report.findings] == ["SNT-W-0025", "OUT-W-0002"]
     assert report.findings[0].evidence == ("pve02: pvesm status returned no result",)
-    assert planned(stage.process("one"), "100").report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one"), "100").report.refusals == ()
 
 
 def test_the_snapshot_space_check_includes_the_ram_state_to_be_saved(tmp_path: Path) -> None:
@@ -197,25 +197,25 @@ def test_the_snapshot_space_check_includes_the_ram_state_to_be_saved(tmp_path: P
         cluster.vm(vmid, "pve01", f"memory: 25600\nscsi0: local-zfs:vm-{vmid}-disk-0\n", status="running")
     rows = f"Name Type Status Total Used Available %\nlocal-zfs zfspool active {100 << 20} 0 {100 << 20} 0.00%\n"
     cluster["pve01"].overrides["room-storages"] = (0, rows, "")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one"), ram=True).report
+    report = plan_snapshot_creation(stage.process("one"), ram=True).report
 
     assert report.refusals == ("SNT-W-0021:local-zfs",)
     assert [finding.evidence for finding in report.findings] == [
         ("pve01: 101 % full including 101.0 GiB of RAM state",)
     ]
-    assert planned(stage.process("one"), "100", ram=True).report.refusals == ()
-    assert planned(stage.process("one")).report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one"), "100", ram=True).report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one")).report.refusals == ()
 
 
 def test_snapshot_create_is_refused_if_a_guest_already_has_a_snapshot_of_that_name(tmp_path: Path) -> None:
-    cluster = world(2)
+    cluster = world_without_snapshots(2)
     conf = cluster.conf(100)
     conf.snapshots[NAME] = {"snaptime": "1780000000"}
     cluster.write(100, conf)
 
-    report = planned(staged(tmp_path / "stage", cluster).process("one")).report
+    report = plan_snapshot_creation(make_snapshot_stage(tmp_path / "stage", cluster).process("one")).report
 
     assert report.refusals == ("SNT-W-0026:before",)
     assert [(finding.message, finding.evidence) for finding in report.findings] == [
@@ -224,7 +224,7 @@ def test_snapshot_create_is_refused_if_a_guest_already_has_a_snapshot_of_that_na
 
 
 def test_snapshot_create_saves_ram_only_for_running_vms(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(6))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(6))
 
     create(stage, ram=True)
 
@@ -233,42 +233,42 @@ def test_snapshot_create_saves_ram_only_for_running_vms(tmp_path: Path) -> None:
 
 
 def test_snapshot_create_refuses_to_save_a_replicated_vms_ram_on_non_replicable_storage(tmp_path: Path) -> None:
-    cluster = world(2)
+    cluster = world_without_snapshots(2)
     for vmid in (110, 111):
         cluster.job(f"{vmid}-0", "pve02")
         cluster["pve01"].vms[vmid] = "running"
     conf = cluster.conf(110)
     conf.options["vmstatestorage"] = "local"
     cluster.write(110, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    report = planned(stage.process("one"), ram=True).report
+    report = plan_snapshot_creation(stage.process("one"), ram=True).report
 
     assert report.refusals == ("SNT-W-0023:110",)
     assert report.findings[-1].message == (
         "replication of VM 110 would fail: the VM's RAM would be saved on storage local, which does not "
         "support replication"
     )
-    assert planned(stage.process("one")).report.refusals == ()
+    assert plan_snapshot_creation(stage.process("one")).report.refusals == ()
 
 
 def test_snapshot_create_skips_templates_and_with_only_running_also_stopped_guests(tmp_path: Path) -> None:
-    cluster = world(4)
+    cluster = world_without_snapshots(4)
     cluster.vm(200, "pve01", "template: 1\n")
-    stage = staged(tmp_path / "stage", cluster)
-    plan = planned(stage.process("one"), only_running=True)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    plan = plan_snapshot_creation(stage.process("one"), only_running=True)
 
     assert [step.id for step in plan.report.steps] == ["create/101", "create/103"]
     assert [(finding.code, finding.message) for finding in plan.report.findings] == [
         ("SNT-I-0001", "skipping 1 template: 200")
     ]
-    assert planned(stage.process("one"), "200").report.refusals == (
+    assert plan_snapshot_creation(stage.process("one"), "200").report.refusals == (
         "cannot take a snapshot of any of the selected guests",
     )
 
 
 def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(6))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(6))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
@@ -279,7 +279,7 @@ def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests
         stage.guests.write(100, conf)
 
     stage.call_later(60.0, finish_backup)
-    assert [finding.code for finding in planned(stage.process("zero")).report.findings] == ["SNT-I-0002"]
+    assert [finding.code for finding in plan_snapshot_creation(stage.process("zero")).report.findings] == ["SNT-I-0002"]
 
     report = create(stage)
 
@@ -289,9 +289,9 @@ def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests
 
 def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_poll(tmp_path: Path) -> None:
     """Locks and tasks are not read at the same instant."""
-    stage = staged(tmp_path / "stage", world(3))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(3))
     process = stage.process("one")
-    plan, site, conf = planned(process), process.run_context(), stage.guests.conf(100)
+    plan, site, conf = plan_snapshot_creation(process), process.run_context(), stage.guests.conf(100)
     lock_per_poll = iter(({"lock": "backup"}, {}))
 
     def observe(sections: Reads) -> ClusterFacts:
@@ -306,9 +306,9 @@ def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_po
 
 def test_snapshot_create_reuses_the_poll_under_the_lease_for_the_first_guests(tmp_path: Path) -> None:
     """Reusing the facts saves one poll of every node, so the first tasks start sooner."""
-    stage = staged(tmp_path / "stage", world(3))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(3))
     process = stage.process("one")
-    plan, site = planned(process), process.run_context()
+    plan, site = plan_snapshot_creation(process), process.run_context()
     tasks_at_each_poll: list[int] = []
 
     def observe(sections: Reads) -> ClusterFacts:
@@ -320,15 +320,15 @@ def test_snapshot_create_reuses_the_poll_under_the_lease_for_the_first_guests(tm
 
 
 def test_the_snapshot_plan_warns_about_stale_locks_and_an_unwritable_etc_pve(tmp_path: Path) -> None:
-    cluster = world(4)
-    stage = staged(tmp_path / "stage", cluster)
-    assert planned(stage.process("one")).report.findings == ()
+    cluster = world_without_snapshots(4)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    assert plan_snapshot_creation(stage.process("one")).report.findings == ()
     conf = cluster.conf(100)
     conf.options["lock"] = "backup"
     cluster.write(100, conf)
     cluster["pve02"].pmxcfs = "blocked"
 
-    plan = planned(stage.process("one"))
+    plan = plan_snapshot_creation(stage.process("one"))
 
     assert [(finding.code, finding.message) for finding in plan.report.findings] == [
         (
@@ -343,9 +343,9 @@ def test_the_snapshot_plan_warns_about_stale_locks_and_an_unwritable_etc_pve(tmp
 
 
 def test_snapshot_create_only_running_skips_a_guest_whose_state_is_unknown(tmp_path: Path) -> None:
-    cluster = world(4)
+    cluster = world_without_snapshots(4)
     cluster["pve02"].overrides["guest-processes"] = (1, "", "no such file")
-    plan = planned(staged(tmp_path / "stage", cluster).process("one"), only_running=True)
+    plan = plan_snapshot_creation(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), only_running=True)
 
     assert [step.id for step in plan.report.steps] == ["create/103"]
     assert [(finding.code, finding.message) for finding in plan.report.findings] == [
@@ -355,11 +355,13 @@ def test_snapshot_create_only_running_skips_a_guest_whose_state_is_unknown(tmp_p
 
 @pytest.mark.slow
 def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing_ones(tmp_path: Path) -> None:
-    cluster = world(9)
+    cluster = world_without_snapshots(9)
     conf = cluster.conf(107)
     conf.options["lock"] = "migrate"
     cluster.write(107, conf)
-    stage = staged(tmp_path / "stage", cluster, fails={101: "snapshot feature is not available"}, dies={105})
+    stage = make_snapshot_stage(
+        tmp_path / "stage", cluster, fails={101: "snapshot feature is not available"}, dies={105}
+    )
 
     report = create(stage)
 
@@ -375,13 +377,17 @@ def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing
     stage.fails.clear()
     del conf.options["lock"]
     stage.guests.write(107, conf)
-    assert planned(stage.process("three"), "101,104,107").report.refusals == ("SNT-W-0026:before",)
+    assert plan_snapshot_creation(stage.process("three"), "101,104,107").report.refusals == ("SNT-W-0026:before",)
     again = create(stage, "101,104,107", accepts=(Accept("SNT-W-0026", NAME, "it is of just now"),))
     assert {vmid: result[0] for vmid, result in outcome(again).items()} == {101: "done", 104: "already", 107: "done"}
 
 
 def test_snapshot_create_retries_a_task_that_could_not_lock_the_config_file(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(1), fails={100: "can't lock file '/var/lock/qemu-server/lock-100.conf'"})
+    stage = make_snapshot_stage(
+        tmp_path / "stage",
+        world_without_snapshots(1),
+        fails={100: "can't lock file '/var/lock/qemu-server/lock-100.conf'"},
+    )
     stage.call_later(12.0, stage.fails.clear)
 
     report = create(stage)
@@ -392,7 +398,7 @@ def test_snapshot_create_retries_a_task_that_could_not_lock_the_config_file(tmp_
 
 @pytest.mark.slow
 def test_snapshot_create_survives_a_short_quorum_loss_with_one_snapshot_per_guest(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(18), seconds=2.0)
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(18), seconds=2.0)
 
     def set_pmxcfs(state: str) -> None:
         for name in stage.world.nodes:
@@ -411,32 +417,32 @@ def test_snapshot_create_survives_a_short_quorum_loss_with_one_snapshot_per_gues
 
 
 def test_a_generated_snapshot_name_gets_a_suffix_if_it_is_already_taken(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(2))
+    stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(2))
     name = "auto-20261121-032104"
 
     create(stage, "100", name)
-    plan = planned(stage.process("two"), "@all", name)
+    plan = plan_snapshot_creation(stage.process("two"), "@all", name)
 
     assert plan.premise.name == "auto-20261121-032104-2"
 
 
 def test_snapshot_create_raises_a_usage_error_for_an_unknown_guest(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="guest 999 does not exist"):
-        planned(staged(tmp_path / "stage", world()).process("one"), "999")
+        plan_snapshot_creation(make_snapshot_stage(tmp_path / "stage", world_without_snapshots()).process("one"), "999")
 
 
 @pytest.mark.sweep
 def test_snapshot_create_resumed_after_a_kill_takes_exactly_one_snapshot_per_guest(tmp_path: Path) -> None:
-    uninterrupted = staged(tmp_path / "calm", world(4))
+    uninterrupted = make_snapshot_stage(tmp_path / "calm", world_without_snapshots(4))
     points = KillPoints(uninterrupted)
-    runs.start(planned(points.process), points.process.run_context(), RUN)
+    runs.start(plan_snapshot_creation(points.process), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
-        stage = staged(tmp_path / f"killed-{kill_point}", world(4))
+        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_without_snapshots(4))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.run_context(), RUN)
-        report = take_up(stage.process("two"), CreateSnapshots)
+            runs.start(plan_snapshot_creation(process), process.run_context(), RUN)
+        report = resume_open_run(stage.process("two"), CreateSnapshots)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all(stage.guests.snapshots(100 + number) == [NAME] for number in range(4)), kill_point

@@ -17,12 +17,12 @@ from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion
 from pvefleet.snapshots.retention import Keep
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.operations import count_operations
-from tests.support.scenarios.delete_snapshots import DAY, prune, world
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.operation_count import count_operations
+from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
 
 RUN = "20261121-032104-0001"
 
@@ -47,7 +47,7 @@ def phases(report: RunReport) -> dict[str, str]:
 
 
 def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history())
     conf = stage.guests.conf(101)
     del conf.snapshots["by-hand"]
     stage.guests.write(101, conf)
@@ -62,7 +62,7 @@ def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it
 
 
 def test_snapshot_prune_deletes_the_oldest_first_and_keeps_manual_snapshots(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(2))
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2))
 
     report = run(stage, prune(Keep(last=2)))
 
@@ -81,7 +81,7 @@ def test_pruning_by_pattern_spares_incomplete_protected_and_proxmox_internal_sna
     conf.snapshots["half"]["snapstate"] = "prepare"
     conf.snapshots["dear"]["description"] = "before the merger\nkeep until 2030"
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY), Series(match="*")))
 
@@ -106,7 +106,7 @@ def test_snapshot_prune_does_not_count_an_unusable_snapshot_as_the_newest(tmp_pa
     conf = cluster.conf(100)
     conf.snapshots["newer"]["snapstate"] = "prepare"
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY)))
 
@@ -114,11 +114,11 @@ def test_snapshot_prune_does_not_count_an_unusable_snapshot_as_the_newest(tmp_pa
 
 
 def test_snapshot_prune_keeps_a_snapshot_with_an_unparsable_time(tmp_path: Path) -> None:
-    cluster = world(1)
+    cluster = world_with_snapshot_history(1)
     conf = cluster.conf(100)
     conf.snapshots["auto-20261118-030000"]["snaptime"] = "long ago"
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=1))).report.steps
 
@@ -126,20 +126,20 @@ def test_snapshot_prune_keeps_a_snapshot_with_an_unparsable_time(tmp_path: Path)
 
 
 def test_snapshot_prune_completes_an_interrupted_deletion(tmp_path: Path) -> None:
-    cluster = world(1)
+    cluster = world_with_snapshot_history(1)
     conf = cluster.conf(100)
     conf.snapshots["auto-20261119-030000"]["snapstate"] = "delete"
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     assert set(phases(run(stage, prune(Keep(last=4)))).values()) == {"done"}
     assert stage.run == ["qm delsnapshot 100 auto-20261119-030000"]
 
 
 def test_snapshot_delete_and_prune_report_and_skip_guests_with_an_unparsable_config(tmp_path: Path) -> None:
-    cluster = world(2)
+    cluster = world_with_snapshot_history(2)
     cluster.shared.confs[cluster.place(100)] = "what is this\n"
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     for procedure in (delete("by-hand"), prune(Keep(last=1))):
         report = planned(stage.process("one"), procedure).report
@@ -151,11 +151,11 @@ def test_snapshot_delete_and_prune_report_and_skip_guests_with_an_unparsable_con
 
 
 def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path: Path) -> None:
-    cluster = world(1, days=3)
+    cluster = world_with_snapshot_history(1, days=3)
     conf = cluster.conf(100)
     conf.snapshots |= {f"auto-weekly-2026110{index}-030000": {"snaptime": str(1000 + index)} for index in range(1, 5)}
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=3), Series("weekly"))).report.steps
 
@@ -164,7 +164,7 @@ def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path:
 
 def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -> None:
     busy = "zfs error: cannot destroy snapshot rpool/data/vm-100-disk-0@by-hand: dataset is busy"
-    stage = staged(tmp_path / "stage", world(2), fails={100: busy})
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2), fails={100: busy})
     stage.call_later(15.0, stage.fails.clear)
 
     report = run(stage, delete("by-hand"))
@@ -176,7 +176,7 @@ def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -
 
 @pytest.mark.slow
 def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(6), seconds=2.0)
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(6), seconds=2.0)
     node = stage.world["pve01"]
     stage.call_later(3.0, lambda: setattr(node, "pmxcfs", "read-only"))
     stage.call_later(15.0, lambda: setattr(node, "pmxcfs", "running"))
@@ -189,7 +189,9 @@ def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -
 
 
 def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(2), fails={100: "could not find any snapshots to destroy"})
+    stage = make_snapshot_stage(
+        tmp_path / "stage", world_with_snapshot_history(2), fails={100: "could not find any snapshots to destroy"}
+    )
 
     report = run(stage, prune(Keep(last=2)))
 
@@ -207,12 +209,12 @@ def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(
 
 
 def test_deleting_an_incomplete_snapshot_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
-    cluster = world(1)
+    cluster = world_with_snapshot_history(1)
     conf = cluster.conf(100)
     conf.snapshots["half"] = {"snaptime": "1000", "snapstate": "prepare"}
     conf.options["lock"] = "snapshot"
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("half")).report.refusals == ("SNT-W-0006:100/half",)
     run(stage, delete("half"), Accept("SNT-W-0006", "100/half", "its maker was killed"))
@@ -234,8 +236,8 @@ def replicated(*snapshots: str) -> SnapshotWorld:
 
 
 def test_snapshot_delete_first_runs_a_replication_job_that_lacks_its_own_snapshot(tmp_path: Path) -> None:
-    rolled_back = staged(tmp_path / "one", replicated("by-hand"))
-    usual = staged(tmp_path / "two", replicated("by-hand", "__replicate_100-0_1794999000__"))
+    rolled_back = make_snapshot_stage(tmp_path / "one", replicated("by-hand"))
+    usual = make_snapshot_stage(tmp_path / "two", replicated("by-hand", "__replicate_100-0_1794999000__"))
 
     plan = planned(rolled_back.process("one"), delete("by-hand")).report
 
@@ -256,7 +258,7 @@ def test_snapshot_delete_passes_enabled_jobs_to_its_task_if_the_disks_are_unread
     cluster.cfg = (cluster.cfg or "").replace("\ttarget", f"{state}\ttarget")
     cluster["pve01"].overrides |= {"zfs-datasets": (1, "", "no answer"), "zfs-snapshots": (1, "", "no answer")}
 
-    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("by-hand"))
+    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("by-hand"))
 
     (lane,) = plan.lanes
     assert [step.id for step in lane.steps] == ["delete/100/by-hand"]
@@ -275,7 +277,7 @@ def test_snapshot_delete_reports_running_vms_that_may_pause_for_a_qcow2_deletion
         conf.snapshots["old"] = {"snaptime": "1000"}
         cluster.write(vmid, conf)
 
-    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("old")).report
+    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("old")).report
 
     assert [(finding.code, finding.message) for finding in plan.findings] == [
         ("SNT-I-0024", "these VMs may pause while their qcow2 snapshots are deleted: 100")
@@ -286,7 +288,7 @@ def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first
     cluster = replicated("by-hand")
     cluster.cfg = (cluster.cfg or "").replace("\ttarget", "\tdisable\n\ttarget")
 
-    plan = planned(staged(tmp_path / "stage", cluster).process("one"), delete("by-hand")).report
+    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("by-hand")).report
 
     assert [(finding.code, finding.subject) for finding in plan.findings] == [("SNT-W-0009", "100-0")]
     assert [step.id for step in plan.steps] == ["delete/100/by-hand"]
@@ -294,7 +296,7 @@ def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first
 
 def test_deleting_a_snapshot_missing_on_a_zfs_disk_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
     cluster = replicated("__replicate_100-0_1794999000__")
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("by-hand")).report.refusals == ("SNT-W-0007:100/by-hand",)
     run(stage, delete("by-hand"), Accept("SNT-W-0007", "", "lost in the failover"))
@@ -310,7 +312,7 @@ def test_deleting_a_snapshot_missing_on_an_lvm_thin_disk_is_refused_unless_accep
     conf.snapshots["old"] = {"snaptime": "1000", "snapstate": "delete", "scsi0": conf.options["scsi0"]}
     cluster.write(100, conf)
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("old")).report.refusals == ("SNT-W-0007:100/old",)
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
@@ -332,7 +334,7 @@ def test_snapshot_prune_needs_force_only_for_the_snapshot_that_is_missing_on_a_d
     for name in (names[1], *names[3:]):
         cluster.pools.snapshot("vm-100-disk-1", name, 1000, "pve01")
 
-    report = planned(staged(tmp_path / "stage", cluster).process("one"), prune(Keep(last=1))).report
+    report = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), prune(Keep(last=1))).report
 
     assert report.refusals == (f"SNT-W-0007:100/{names[2]}",)
 
@@ -350,7 +352,9 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
         cluster = SnapshotWorld()
         for vmid in range(100, 100 + guests):
             cluster.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-        facts = staged(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
+        facts = (
+            make_snapshot_stage(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
+        )
         assert len(planning.plan(procedure, facts, ()).report.steps) == guests
         # A copy of the facts has no cached results.
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
@@ -369,7 +373,10 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
             cluster.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
         facts = (
-            staged(tmp_path / str(snapshots_per_guest), cluster).process("one").run_context().observe(procedure.reads)
+            make_snapshot_stage(tmp_path / str(snapshots_per_guest), cluster)
+            .process("one")
+            .run_context()
+            .observe(procedure.reads)
         )
         return count_operations(lambda: planning.plan(procedure, facts, ()))
 
@@ -379,17 +386,17 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
 def test_a_killed_prune_deletes_only_the_planned_snapshots_after_resume_or_undo(tmp_path: Path, how: Any) -> None:
-    uninterrupted = staged(tmp_path / "calm", world(2))
+    uninterrupted = make_snapshot_stage(tmp_path / "calm", world_with_snapshot_history(2))
     points = KillPoints(uninterrupted)
     procedure = prune(Keep(last=3))
     runs.start(planned(points.process, procedure), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
-        stage = staged(tmp_path / f"killed-{kill_point}", world(2))
+        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_snapshot_history(2))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process, procedure), process.run_context(), RUN)
-        report = take_up(stage.process("two"), PruneSnapshots, how, sweep=how.__name__)
+        report = resume_open_run(stage.process("two"), PruneSnapshots, how, sweep=how.__name__)
         for vmid in (100, 101):
             assert len(stage.guests.snapshots(vmid)) in (4, 5), kill_point
             assert report is None or how is runs.undo or len(stage.guests.snapshots(vmid)) == 4, kill_point
@@ -397,7 +404,7 @@ def test_a_killed_prune_deletes_only_the_planned_snapshots_after_resume_or_undo(
 
 
 def test_deletion_impact_counts_the_snapshots_and_names_the_guests(tmp_path: Path) -> None:
-    process = staged(tmp_path / "stage", world()).process("one")
+    process = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history()).process("one")
 
     assert planned(process, delete("by-hand", "100,101")).report.impact == (
         "2 snapshots of guests 100, 101 will be deleted permanently",

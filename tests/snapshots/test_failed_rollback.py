@@ -13,9 +13,14 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.rollback import RollbackGuest
-from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
-from tests.support.takeover import take_up
+from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.snapshots_rollback_guest import (
+    RUN,
+    make_rollback,
+    plan_rollback,
+    world_with_three_snapshots,
+)
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 
 BUSY = "zfs error: cannot rollback 'rpool/data/{volume}': dataset is busy"
 LATER_RUN = "20261121-040000-0002"
@@ -23,9 +28,14 @@ LATER_RUN = "20261121-040000-0002"
 
 def fail_rollback(directory: Path, *, ha: bool = False, killed: bool = False) -> SnapshotStage:
     """Return an in-memory cluster on which a rollback with --start has failed midway and the cause is fixed."""
-    stage = staged(directory, world(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}}))
+    stage = make_snapshot_stage(
+        directory, world_with_three_snapshots(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}})
+    )
     process = stage.process("first")
-    assert runs.start(planned(process, back(start=True)), process.run_context(), RUN).state is RunState.STUCK
+    assert (
+        runs.start(plan_rollback(process, make_rollback(start=True)), process.run_context(), RUN).state
+        is RunState.STUCK
+    )
     assert stage.leftover_files() == ["pve01: 100 is locked"]
     stage.fails.clear()
     stage.dies.clear()
@@ -37,13 +47,13 @@ def follow(stage: SnapshotStage, command: str) -> RunReport:
     _, task, guest, snapshot, *options = shlex.split(command)
     assert task == RollbackGuest.name
     process = stage.process("advised")
-    plan = planned(process, RollbackGuest(guest, snapshot, int(stage.now), start="--start" in options))
+    plan = plan_rollback(process, RollbackGuest(guest, snapshot, int(stage.now), start="--start" in options))
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), "20261121-050000-0003")
 
 
 def locked_world() -> SnapshotWorld:
-    cluster = world()
+    cluster = world_with_three_snapshots()
     conf = cluster.conf(100)
     conf.options["lock"] = "rollback"
     cluster.write(100, conf)
@@ -56,16 +66,21 @@ def locked_world() -> SnapshotWorld:
 def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: Path, ha: bool, killed: bool) -> None:
     stage = fail_rollback(tmp_path, ha=ha, killed=killed)
 
-    report = take_up(stage.process("second"), RollbackGuest)
+    report = resume_open_run(stage.process("second"), RollbackGuest)
 
     assert report is not None
     assert (report.state, stage.leftover_files(), stage.guests["pve01"].vms[100]) == (RunState.DONE, [], "running")
 
 
 def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Path) -> None:
-    site = staged(tmp_path / "plan", world()).process("plan").run_context()
-    (lane,) = planning.plan(back(), site.observe(RollbackGuest.reads), ()).lanes
-    later = staged(tmp_path / "later", locked_world()).process("later").run_context().observe(RollbackGuest.reads)
+    site = make_snapshot_stage(tmp_path / "plan", world_with_three_snapshots()).process("plan").run_context()
+    (lane,) = planning.plan(make_rollback(), site.observe(RollbackGuest.reads), ()).lanes
+    later = (
+        make_snapshot_stage(tmp_path / "later", locked_world())
+        .process("later")
+        .run_context()
+        .observe(RollbackGuest.reads)
+    )
 
     reasons = {check(later).why for check in lane.steps[0].gate}
 
@@ -75,26 +90,32 @@ def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Pa
 def test_the_lock_of_a_running_rollback_is_not_removed(tmp_path: Path) -> None:
     cluster = locked_world()
     cluster.task("pve01", "qmrollback", 100)
-    stage = staged(tmp_path, cluster)
+    stage = make_snapshot_stage(tmp_path, cluster)
     process = stage.process("first")
 
-    report = runs.start(planned(process, back(wait=5.0)), process.run_context(), RUN)
+    report = runs.start(plan_rollback(process, make_rollback(wait=5.0)), process.run_context(), RUN)
 
     assert (report.state, stage.run, stage.leftover_files()) == (RunState.REFUSED, [], ["pve01: 100 is locked"])
 
 
 def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) -> None:
-    plan = planned(staged(tmp_path, locked_world()).process("plan"), back("one"), Accept("SNT-W-0016", "100", "unused"))
+    plan = plan_rollback(
+        make_snapshot_stage(tmp_path, locked_world()).process("plan"),
+        make_rollback("one"),
+        Accept("SNT-W-0016", "100", "unused"),
+    )
 
     assert "is locked (rollback)" in plan.report.refusals[0]
 
 
 def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) -> None:
-    stage = staged(tmp_path, world(), fails={100: BUSY.format(volume="vm-100-disk-0")})
+    stage = make_snapshot_stage(
+        tmp_path, world_with_three_snapshots(), fails={100: BUSY.format(volume="vm-100-disk-0")}
+    )
     stage.call_later(8.0, stage.fails.clear)
     process = stage.process("first")
 
-    assert runs.start(planned(process, back()), process.run_context(), RUN).state is RunState.DONE
+    assert runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN).state is RunState.DONE
     assert stage.leftover_files() == []
 
 
@@ -108,9 +129,11 @@ def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) ->
 def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
     tmp_path: Path, volume: str, command: str
 ) -> None:
-    process = staged(tmp_path, world(), fails={100: BUSY.format(volume=volume)}).process("first")
+    process = make_snapshot_stage(
+        tmp_path, world_with_three_snapshots(), fails={100: BUSY.format(volume=volume)}
+    ).process("first")
 
-    report = runs.start(planned(process, back()), process.run_context(), RUN)
+    report = runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
 
     assert (report.state, command in report.steps[0].why) == (RunState.STUCK, True)
 
@@ -118,7 +141,7 @@ def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
 def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_path: Path) -> None:
     stage = fail_rollback(tmp_path)
 
-    report = take_up(stage.process("second"), RollbackGuest, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("second"), RollbackGuest, runs.undo, sweep="undone")
 
     assert report is not None
     assert (report.not_undone, report.exit_code) == (("rollback/100",), ExitCode.NEEDS_HANDS)
@@ -129,7 +152,7 @@ def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_p
 def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp_path: Path) -> None:
     stage = fail_rollback(tmp_path, ha=True)
 
-    report = take_up(stage.process("second"), RollbackGuest, runs.clean, sweep="cleaned")
+    report = resume_open_run(stage.process("second"), RollbackGuest, runs.clean, sweep="cleaned")
 
     assert report is not None
     assert follow(stage, report.next_command).state is RunState.DONE
@@ -137,17 +160,17 @@ def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp
 
 
 def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_path: Path) -> None:
-    stage = staged(tmp_path, world(), cannot_start={100})
+    stage = make_snapshot_stage(tmp_path, world_with_three_snapshots(), cannot_start={100})
     process = stage.process("first")
 
-    report = runs.start(planned(process, back(start=True)), process.run_context(), RUN)
+    report = runs.start(plan_rollback(process, make_rollback(start=True)), process.run_context(), RUN)
 
     assert [step.phase for step in report.steps] == ["done", "stuck"]
     assert not any("rollback" in line for line in report.next)
 
 
 def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
-    stage = staged(tmp_path, locked_world())
+    stage = make_snapshot_stage(tmp_path, locked_world())
     site = stage.process("unlock").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])
 

@@ -17,10 +17,10 @@ from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.scenarios.delete_snapshots import prune
-from tests.support.scenarios.snapshots_rollback_guest import RUN, back, world
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.scenarios.snapshots_rollback_guest import RUN, make_rollback, world_with_three_snapshots
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 
 DISK = "rpool/data/vm-100-disk-0"
 SYNC = "__replicate_100-0_1794999700__"
@@ -43,7 +43,7 @@ def hold(cluster: SnapshotWorld, name: str, tag: str = "off site", node: str = "
 
 
 def replicated() -> SnapshotWorld:
-    cluster = world(replicated=True)
+    cluster = world_with_three_snapshots(replicated=True)
     cluster.pools.snapshot("vm-100-disk-0", SYNC, 300, "pve01")
     source, replica = (cluster.pools.volume(node, "vm-100-disk-0") for node in ("pve01", "pve02"))
     replica.snapshots = list(source.snapshots)
@@ -57,7 +57,7 @@ def plan(cluster: SnapshotWorld, procedure: Procedure[Any], *accepts: Accept) ->
 def blocker(planned: planning.Planned, key: str) -> Finding:
     assert planned.report.refusals == (key,)
     (finding,) = (finding for finding in planned.report.findings if f"{finding.code}:{finding.subject}" == key)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
     return finding
 
 
@@ -69,7 +69,9 @@ def run(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept) -> Ru
 
 
 DELETES_TWO = pytest.mark.parametrize(
-    ("procedure", "accepts"), [(DELETE, ()), (PRUNE, ()), (back("one"), (NEWER,))], ids=["delete", "prune", "rollback"]
+    ("procedure", "accepts"),
+    [(DELETE, ()), (PRUNE, ()), (make_rollback("one"), (NEWER,))],
+    ids=["delete", "prune", "rollback"],
 )
 
 
@@ -77,8 +79,8 @@ DELETES_TWO = pytest.mark.parametrize(
 def test_a_zfs_hold_or_clone_blocks_the_deletion_of_a_snapshot(
     procedure: Procedure[Any], accepts: tuple[Accept, ...]
 ) -> None:
-    held = plan(hold(world(), "two"), procedure, *accepts)
-    cloned = plan(answer(world(), f"{DISK}@two\t1001\t0\trpool/inspect\n"), procedure, *accepts)
+    held = plan(hold(world_with_three_snapshots(), "two"), procedure, *accepts)
+    cloned = plan(answer(world_with_three_snapshots(), f"{DISK}@two\t1001\t0\trpool/inspect\n"), procedure, *accepts)
 
     assert blocker(held, "SNT-E-0035:100/two").commands == (f"zfs release 'off site' {DISK}@two",)
     assert blocker(cloned, "SNT-E-0035:100/two").commands == ("zfs destroy rpool/inspect",)
@@ -112,7 +114,7 @@ def test_deleting_snapshots_warns_once_if_the_holds_on_a_replica_are_unreadable(
 def test_a_snapshot_deletion_waits_for_a_running_zfs_send(
     procedure: Procedure[Any], accepts: tuple[Accept, ...], tmp_path: Path
 ) -> None:
-    stage = staged(tmp_path / "stage", hold(world(), "two", ".send-283-1"))
+    stage = make_snapshot_stage(tmp_path / "stage", hold(world_with_three_snapshots(), "two", ".send-283-1"))
     before_release: list[list[str]] = []
 
     def end_send() -> None:
@@ -126,14 +128,14 @@ def test_a_snapshot_deletion_waits_for_a_running_zfs_send(
     assert "two" not in stage.guests.snapshots(100)
 
 
-@pytest.mark.parametrize("procedure", [DELETE, PRUNE, back()], ids=["delete", "prune", "rollback"])
+@pytest.mark.parametrize("procedure", [DELETE, PRUNE, make_rollback()], ids=["delete", "prune", "rollback"])
 def test_a_hold_or_bookmark_on_a_retained_snapshot_blocks_no_deletion_or_rollback(procedure: Procedure[Any]) -> None:
-    assert plan(hold(world(), "three"), procedure).report.refusals == ()
-    assert plan(answer(world(), f"{DISK}#two\t1002\t-\t-\n"), procedure).report.refusals == ()
+    assert plan(hold(world_with_three_snapshots(), "three"), procedure).report.refusals == ()
+    assert plan(answer(world_with_three_snapshots(), f"{DISK}#two\t1002\t-\t-\n"), procedure).report.refusals == ()
 
 
 def test_a_hold_on_the_ram_state_volume_blocks_the_snapshot_deletion() -> None:
-    cluster, held = world(), "rpool/data/vm-100-state-two@backup"
+    cluster, held = world_with_three_snapshots(), "rpool/data/vm-100-state-two@backup"
     conf = cluster.conf(100)
     conf.snapshots["two"]["vmstate"] = "local-zfs:vm-100-state-two"
     cluster.write(100, conf)
@@ -145,49 +147,52 @@ def test_a_hold_on_the_ram_state_volume_blocks_the_snapshot_deletion() -> None:
 def test_newer_bookmarks_block_a_rollback_except_on_the_replica() -> None:
     rows = f"{DISK}#a\t1003\t-\t-\n{DISK}#b\t1004\t-\t-\n"
 
-    finding = blocker(plan(answer(world(), rows), back()), "SNT-E-0036:100")
+    finding = blocker(plan(answer(world_with_three_snapshots(), rows), make_rollback()), "SNT-E-0036:100")
 
     assert finding.commands == (f"zfs destroy '{DISK}#a' && zfs destroy '{DISK}#b'",)
-    assert plan(answer(replicated(), rows, node="pve02"), back()).report.refusals == ()
+    assert plan(answer(replicated(), rows, node="pve02"), make_rollback()).report.refusals == ()
 
 
 def test_a_bookmark_created_during_a_rollback_run_stops_it_with_the_guest_running(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(), seconds=20.0)
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), seconds=20.0)
 
     def make_bookmark() -> None:
         answer(stage.guests, f"{DISK}#late\t1005\t-\t-\n")
 
     stage.call_later(10.0, make_bookmark)
 
-    assert run(stage, back("two"), NEWER) is not RunState.DONE
+    assert run(stage, make_rollback("two"), NEWER) is not RunState.DONE
     assert (stage.run, stage.guests["pve01"].vms[100]) == (["qm delsnapshot 100 three"], "running")
 
 
 @pytest.mark.parametrize(("node", "code"), [("pve01", "SNT-E-0035"), ("pve02", "SNT-W-0037")])
 def test_a_held_replication_snapshot_blocks_a_rollback(node: str, code: str) -> None:
-    assert plan(hold(replicated(), SYNC, node=node), back()).report.refusals == (f"{code}:100/{SYNC}",)
+    assert plan(hold(replicated(), SYNC, node=node), make_rollback()).report.refusals == (f"{code}:100/{SYNC}",)
 
 
 def test_a_replication_snapshot_without_a_job_blocks_a_rollback() -> None:
-    assert plan(world(foreign=SYNC), back()).report.refusals == ("SNT-E-0017:100",)
+    assert plan(world_with_three_snapshots(foreign=SYNC), make_rollback()).report.refusals == ("SNT-E-0017:100",)
 
 
 def test_a_rollback_names_the_tool_whose_snapshots_block_it() -> None:
-    finding = blocker(plan(world(foreign="autosnap_2026-11-21_03:00:01_daily"), back()), "SNT-E-0017:100")
+    finding = blocker(
+        plan(world_with_three_snapshots(foreign="autosnap_2026-11-21_03:00:01_daily"), make_rollback()),
+        "SNT-E-0017:100",
+    )
 
     assert "sanoid" in finding.message
     assert finding.commands == (f"zfs list -t snapshot -o name,creation,used {DISK}",)
 
 
 def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", hold(world(), "one"))
+    stage = make_snapshot_stage(tmp_path / "stage", hold(world_with_three_snapshots(), "one"))
 
     assert run(stage, APPLY) is not RunState.DONE
     assert (sorted(stage.guests.snapshots(100)), stage.leftover_files()) == (["next", "one", "three"], [])
 
 
 def test_snapshot_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
     stage.guests["pve01"].overrides["zfs-references"] = (124, "", "")
 
     assert run(stage, APPLY) is not RunState.DONE
@@ -211,17 +216,17 @@ def test_unreadable_zfs_data_blocks_a_rollback_and_needs_acceptance_for_a_deleti
     cluster = replicated()
     cluster["pve01"].overrides |= overrides
 
-    assert plan(cluster, back("one")).report.refusals == ("SNT-E-0028:100",)
+    assert plan(cluster, make_rollback("one")).report.refusals == ("SNT-E-0028:100",)
     assert plan(cluster, PRUNE).report.refusals == ("SNT-W-0038:pve01",)
     accepted = plan(cluster, DELETE, Accept("SNT-W-0038", "pve01", "checked")).report
     assert (accepted.refusals, [step.id for step in accepted.steps]) == ((), ["delete/100/two"])
 
 
 def test_a_rollback_is_refused_if_the_pool_lacks_the_disk() -> None:
-    cluster = world()
+    cluster = world_with_three_snapshots()
     cluster.pools.volumes["pve01"].clear()
 
-    assert plan(cluster, back()).report.refusals == ("SNT-E-0018:100",)
+    assert plan(cluster, make_rollback()).report.refusals == ("SNT-E-0018:100",)
 
 
 @pytest.mark.parametrize("listing", [None, ()], ids=["failed", "empty"])
@@ -230,4 +235,4 @@ def test_a_rollback_is_refused_if_lvm_does_not_list_the_disk(listing: tuple[str,
     cluster.vm(100, "pve01", f"{disk}\n[three]\n{disk}snaptime: 1\n")
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): listing}
 
-    assert plan(cluster, back()).report.refusals == ("SNP-W-0006:local-lvm",)
+    assert plan(cluster, make_rollback()).report.refusals == ("SNP-W-0006:local-lvm",)

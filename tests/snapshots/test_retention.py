@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.snapshots.retention import DatedSnapshot, Keep, day, expired_snapshots, month, week
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY = 86400.0

@@ -11,11 +11,16 @@ from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.scenarios.snapshots_rollback_guest import (
+    RUN,
+    make_rollback,
+    plan_rollback,
+    world_with_three_snapshots,
+)
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed
-from tests.support.takeover import take_up
 
 QCOW2 = "100/vm-100-disk-0.qcow2"
 ACCEPT_DELETING_NEWER = Accept("SNT-W-0016", "100", "they are of no use")
@@ -23,7 +28,7 @@ ACCEPT_DELETING_NEWER = Accept("SNT-W-0016", "100", "they are of no use")
 
 def run(stage: SnapshotStage, procedure: RollbackGuest, *accepts: Accept) -> RunReport:
     process = stage.process("one")
-    plan = planned(process, procedure, *accepts)
+    plan = plan_rollback(process, procedure, *accepts)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 
@@ -33,21 +38,21 @@ def codes(plan: planning.Planned) -> list[str]:
 
 
 def test_a_rollback_to_the_newest_snapshot_runs_a_single_qm_rollback(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
-    plan = planned(stage.process("zero"), back(start=True))
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
+    plan = plan_rollback(stage.process("zero"), make_rollback(start=True))
     assert (codes(plan), plan.report.confirmation) == (["SNT-I-0015"], "100 three")
 
-    report = run(stage, back(start=True))
+    report = run(stage, make_rollback(start=True))
 
     assert report.state is RunState.DONE
     assert stage.run == ["qm rollback 100 three --start 1"]
 
 
 def test_a_rollback_deletes_newer_snapshots_first_once_that_is_accepted(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world())
-    assert planned(stage.process("zero"), back("one")).report.refusals == ("SNT-W-0016:100",)
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
+    assert plan_rollback(stage.process("zero"), make_rollback("one")).report.refusals == ("SNT-W-0016:100",)
 
-    report = run(stage, back("one"), ACCEPT_DELETING_NEWER)
+    report = run(stage, make_rollback("one"), ACCEPT_DELETING_NEWER)
 
     assert report.state is RunState.DONE
     assert stage.run == ["qm delsnapshot 100 three", "qm delsnapshot 100 two", "qm rollback 100 one"]
@@ -65,14 +70,14 @@ def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_f
         name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two", "three"))
     }
     cluster.write(100, conf)
-    stage = staged(tmp_path / "stage", cluster)
-    assert planned(stage.process("one"), back("one")).report.refusals == ()
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    assert plan_rollback(stage.process("one"), make_rollback("one")).report.refusals == ()
 
     chain = "nfs: nas\n\tserver 10.0.0.1\n\tpath /mnt/pve/nas\n\tsnapshot-as-volume-chain 1\n"
     for name in cluster.nodes:
         cluster[name].overrides["replication-storages"] = (0, chain, "")
 
-    plan = planned(stage.process("two"), back("one"))
+    plan = plan_rollback(stage.process("two"), make_rollback("one"))
     assert (plan.report.refusals, plan.premise.newer.names) == (("SNT-W-0016:100",), ("three", "two"))
 
 
@@ -88,45 +93,52 @@ def test_newer_qcow2_snapshots_do_not_block_a_rollback_if_volume_chains_are_disa
     for name in cluster.nodes:
         cluster[name].overrides["replication-storages"] = (0, text, "")
 
-    assert planned(staged(tmp_path / "stage", cluster).process("one"), back("one")).report.refusals == ()
-
-
-def test_a_rollback_is_refused_if_the_zfs_snapshots_cannot_be_read(tmp_path: Path) -> None:
-    cluster = world()
-    cluster["pve01"].overrides["zfs-snapshots"] = (124, "", "")
-
-    assert planned(staged(tmp_path / "stage", cluster).process("one"), back("one")).report.refusals == (
-        "SNT-E-0028:100",
+    assert (
+        plan_rollback(
+            make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")
+        ).report.refusals
+        == ()
     )
 
 
+def test_a_rollback_is_refused_if_the_zfs_snapshots_cannot_be_read(tmp_path: Path) -> None:
+    cluster = world_with_three_snapshots()
+    cluster["pve01"].overrides["zfs-snapshots"] = (124, "", "")
+
+    assert plan_rollback(
+        make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")
+    ).report.refusals == ("SNT-E-0028:100",)
+
+
 def test_a_rollback_is_refused_if_the_ha_configuration_cannot_be_read(tmp_path: Path) -> None:
-    cluster = world(ha=True)
+    cluster = world_with_three_snapshots(ha=True)
     for name in cluster.nodes:
         cluster[name].overrides["ha-files"] = (124, "", "")
 
-    report = planned(staged(tmp_path / "stage", cluster).process("one"), back()).report
+    report = plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback()).report
 
     assert report.refusals == ("OUT-W-0004:ha.files", "SNT-E-0029:100")
 
 
 def test_a_rollback_to_an_incomplete_snapshot_is_refused(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_three_snapshots()
     conf = cluster.conf(100)
     conf.snapshots["three"]["snapstate"] = "prepare"
     cluster.write(100, conf)
 
-    assert planned(staged(tmp_path / "stage", cluster).process("one"), back()).report.refusals == ("SNT-E-0018:100",)
+    assert plan_rollback(
+        make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback()
+    ).report.refusals == ("SNT-E-0018:100",)
 
 
 def test_a_failed_write_test_on_etc_pve_refuses_the_rollback_before_the_guest_stops(tmp_path: Path) -> None:
     """The node appears healthy, because the mode of /etc/pve/local lags behind the real state of pmxcfs."""
-    stage = staged(tmp_path / "stage", world())
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
     touch = stage.root / "shims" / "touch"
     touch.write_text('#!/bin/sh\ncase $1 in */pvefleet-100) exit 1 ;; esac\nexec /usr/bin/touch "$@"\n')
     touch.chmod(0o755)
 
-    report = run(stage, back())
+    report = run(stage, make_rollback())
 
     step = report.steps[0]
     assert step.why == "pve01 reported: /etc/pve is not writable: the rollback would stop the guest and then fail"
@@ -134,16 +146,19 @@ def test_a_failed_write_test_on_etc_pve_refuses_the_rollback_before_the_guest_st
 
 
 def test_a_rollback_is_refused_if_it_would_delete_another_tools_snapshot(tmp_path: Path) -> None:
-    plan = planned(staged(tmp_path / "stage", world(foreign="autosnap_hourly")).process("one"), back())
+    plan = plan_rollback(
+        make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(foreign="autosnap_hourly")).process("one"),
+        make_rollback(),
+    )
 
     assert plan.report.refusals == ("SNT-E-0017:100",)
     assert plan.report.findings[-1].evidence == ("rpool/data/vm-100-disk-0@autosnap_hourly",)
 
 
 def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(ha=True))
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
 
-    report = run(stage, back())
+    report = run(stage, make_rollback())
 
     assert [step.id for step in report.steps] == ["ha/ignore/vm:100", "rollback/100", "ha/back/vm:100", "verify"]
     assert report.state is RunState.DONE
@@ -151,38 +166,38 @@ def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path:
 
 
 def test_a_rollback_of_a_replicated_guest_runs_replication_afterwards(tmp_path: Path) -> None:
-    cluster = world(replicated=True)
+    cluster = world_with_three_snapshots(replicated=True)
     cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794999700__", 300, "pve01", "pve02")
-    stage = staged(tmp_path / "stage", cluster)
-    assert codes(planned(stage.process("zero"), back())) == ["SNT-I-0015", "SNT-I-0019"]
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    assert codes(plan_rollback(stage.process("zero"), make_rollback())) == ["SNT-I-0015", "SNT-I-0019"]
 
-    report = run(stage, back())
+    report = run(stage, make_rollback())
 
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "done"}
 
 
 def test_a_rollback_needs_no_replication_if_the_replica_is_older_than_the_snapshot(tmp_path: Path) -> None:
-    cluster = world(replicated=True)
+    cluster = world_with_three_snapshots(replicated=True)
     cluster.states["pve01"]["100"]["local/pve02"] |= {"last_sync": 1794998500, "last_try": 1794998500}
     cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794998500__", 1500, "pve01", "pve02")
     cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.sort(key=lambda snapshot: -snapshot[2])
 
-    report = run(staged(tmp_path / "stage", cluster), back())
+    report = run(make_snapshot_stage(tmp_path / "stage", cluster), make_rollback())
 
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "already"}
 
 
 def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(replicated=True))
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(replicated=True))
 
-    report = run(stage, back("two"), ACCEPT_DELETING_NEWER)
+    report = run(stage, make_rollback("two"), ACCEPT_DELETING_NEWER)
 
     steps = ["before/run/100-0", "delete/100/three", "rollback/100", "run/100-0"]
     assert [(step.id, step.phase) for step in report.steps[:-1]] == [(step, "done") for step in steps]
 
 
 def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(ha=True))
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
     conf = stage.guests.conf(100)
     conf.options["lock"] = "backup"
     stage.guests.write(100, conf)
@@ -195,68 +210,71 @@ def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored
 
     stage.call_later(60.0, finish_backup)
 
-    assert run(stage, back()).state is RunState.DONE
+    assert run(stage, make_rollback()).state is RunState.DONE
 
 
 def test_a_rollback_is_retried_after_a_timeout_on_the_migration_lock_file(tmp_path: Path) -> None:
     busy = "can't lock file '/var/lock/pve-manager/pve-migrate-100' - got timeout"
-    stage = staged(tmp_path / "stage", world(), fails={100: busy})
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), fails={100: busy})
     stage.call_later(12.0, stage.fails.clear)
 
-    assert run(stage, back()).state is RunState.DONE
+    assert run(stage, make_rollback()).state is RunState.DONE
     assert len(stage.run) > 1
 
 
 def test_a_rollback_is_refused_if_etc_pve_is_read_only(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_three_snapshots()
     cluster["pve01"].pmxcfs = "read-only"
 
-    plan = planned(staged(tmp_path / "stage", cluster).process("one"), back())
+    plan = plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback())
 
     assert plan.report.refusals == ("SNT-E-0022:100",)
 
 
 def test_the_rollback_plan_warns_about_a_disabled_replication_job(tmp_path: Path) -> None:
-    cluster = world(replicated=True)
+    cluster = world_with_three_snapshots(replicated=True)
     cluster.cfg = cluster.cfg.replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable 1\n")
 
-    assert codes(planned(staged(tmp_path / "stage", cluster).process("zero"), back())) == ["SNT-I-0015", "SNT-W-0020"]
+    assert codes(plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("zero"), make_rollback())) == [
+        "SNT-I-0015",
+        "SNT-W-0020",
+    ]
 
 
 def test_a_rollback_is_rejected_if_the_snapshot_is_missing_on_disk_or_in_the_config(tmp_path: Path) -> None:
-    cluster = world()
+    cluster = world_with_three_snapshots()
     cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
-    stage = staged(tmp_path / "stage", cluster)
+    stage = make_snapshot_stage(tmp_path / "stage", cluster)
 
-    assert planned(stage.process("one"), back("one")).report.refusals == ("SNT-E-0018:100",)
+    assert plan_rollback(stage.process("one"), make_rollback("one")).report.refusals == ("SNT-E-0018:100",)
     with pytest.raises(UsageError, match="guest 100 has no snapshot named four"):
-        planned(stage.process("one"), back("four"))
+        plan_rollback(stage.process("one"), make_rollback("four"))
 
 
 def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_cleaned(tmp_path: Path) -> None:
-    stage = staged(tmp_path / "stage", world(ha=True), fails={100: "can't rollback"})
+    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True), fails={100: "can't rollback"})
 
-    report = run(stage, back())
+    report = run(stage, make_rollback())
 
     assert report.state is RunState.STUCK
     assert report.left == ("set HA resource vm:100 to ignored",)
-    cleaned = take_up(stage.process("two"), RollbackGuest, runs.clean, sweep="cleaned")
+    cleaned = resume_open_run(stage.process("two"), RollbackGuest, runs.clean, sweep="cleaned")
     assert cleaned is not None
     assert "state started" in stage.guests.ha.resources
 
 
 @pytest.mark.sweep
 def test_a_rollback_resumed_after_a_kill_rolls_the_guest_back_exactly_once(tmp_path: Path) -> None:
-    uninterrupted = staged(tmp_path / "calm", world(ha=True))
+    uninterrupted = make_snapshot_stage(tmp_path / "calm", world_with_three_snapshots(ha=True))
     points = KillPoints(uninterrupted)
-    runs.start(planned(points.process, back()), points.process.run_context(), RUN)
+    runs.start(plan_rollback(points.process, make_rollback()), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
-        stage = staged(tmp_path / f"killed-{kill_point}", world(ha=True))
+        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_three_snapshots(ha=True))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process, back()), process.run_context(), RUN)
-        report = take_up(stage.process("two"), RollbackGuest)
+            runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
+        report = resume_open_run(stage.process("two"), RollbackGuest)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert stage.run == ["qm rollback 100 three"], kill_point
@@ -264,13 +282,13 @@ def test_a_rollback_resumed_after_a_kill_rolls_the_guest_back_exactly_once(tmp_p
 
 
 def test_rollback_impact_states_data_loss_downtime_and_deleted_snapshots(tmp_path: Path) -> None:
-    process = staged(tmp_path / "stage", world()).process("one")
+    process = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots()).process("one")
 
-    assert planned(process, back("one"), ACCEPT_DELETING_NEWER).report.impact == (
+    assert plan_rollback(process, make_rollback("one"), ACCEPT_DELETING_NEWER).report.impact == (
         "VM 100 on pve01 loses all data written since 2026-11-18T10:16:40Z",
         "VM 100 on pve01 is stopped hard and stays stopped after the rollback",
         "newer snapshots are deleted: three, two",
     )
-    assert planned(process, back(start=True)).report.impact[1:] == (
+    assert plan_rollback(process, make_rollback(start=True)).report.impact[1:] == (
         "VM 100 on pve01 is stopped hard and is down until the rollback has finished",
     )

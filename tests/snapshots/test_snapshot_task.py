@@ -17,9 +17,9 @@ from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.lock_kinds import TASK_LOCKS
 from pvefleet.guests.locks import unlock_command
 from pvefleet.snapshots.node_tasks import queue_deletion, queue_snapshot
-from tests.support.cut_short import trapped
-from tests.support.swept import moments
-from tests.support.waiting import HANGS
+from tests.support.script_kills import write_kill_trap
+from tests.support.sweep_sampling import moments
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 NO_QUORUM_ERROR = "unable to open file '/etc/pve/nodes/pve01/qemu-server/100.conf.tmp.1' - Permission denied"
 CONFIG_DIRECTORIES = {"qm": "qemu-server", "pct": "lxc"}
@@ -68,7 +68,9 @@ class FakeNode:
         if self.trap_directory is not None and argv[0] == "/bin/sh":
             argv = ["bash", *argv[1:]]
             env |= {"DEPTH": "inner", "BASH_ENV": str(self.trap_directory / "trap")}
-        return subprocess.run(argv, stdout=out, stderr=out, env=env, timeout=HANGS, check=False).returncode
+        return subprocess.run(
+            argv, stdout=out, stderr=out, env=env, timeout=HANG_TIMEOUT_SECONDS, check=False
+        ).returncode
 
     def _begin(self, conf: str) -> None:
         self.conf.parent.mkdir(parents=True, exist_ok=True)
@@ -303,7 +305,7 @@ def test_a_killed_snapshot_script_leaves_a_removable_lock_and_no_unmarked_partia
         directory = tmp_path / str(at)
         directory.mkdir()
         node = FakeNode(directory, scripts=does, trap_directory=directory / "cut")
-        count = trapped(directory / "cut", at=at)
+        count = write_kill_trap(directory / "cut", at=at)
         node.run(command, conf)
         return node, len(count.read_text())
 

@@ -16,10 +16,10 @@ from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
+from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed, Process
-from tests.support.takeover import give_up_stray_leases, take_up
 from tests.support.world import NOW
 
 
@@ -27,7 +27,7 @@ def stage_with_lock(directory: Path, lock: str = "") -> SnapshotStage:
     cluster = SnapshotWorld()
     cluster.vm(100, "pve01", f"lock: {lock}\n" if lock else "")
     cluster.vm(101, "pve02")
-    return staged(directory, cluster)
+    return make_snapshot_stage(directory, cluster)
 
 
 def planned(stage: SnapshotStage, *accepts: Accept, guest: str = "100") -> planning.Planned:
@@ -80,7 +80,7 @@ def test_snapshot_unlock_refuses_a_container_whose_vzdump_snapshot_is_in_progres
     cluster.ct(100, "pve01", "lock: snapshot\n\n[vzdump]\nsnapstate: prepare\nsnaptime: 1\n")
     cluster.task("pve01", "vzdump", "")
 
-    assert finding_codes(planned(staged(tmp_path / "stage", cluster)).report) == ["SNT-E-0011"]
+    assert finding_codes(planned(make_snapshot_stage(tmp_path / "stage", cluster)).report) == ["SNT-E-0011"]
 
 
 def test_snapshot_unlock_refuses_the_lock_of_a_suspended_guest(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
     def make_stage(directory: Path) -> SnapshotStage:
         cluster = SnapshotWorld()
         cluster.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
-        return staged(directory, cluster, dies={100})
+        return make_snapshot_stage(directory, cluster, dies={100})
 
     def begin(process: Process) -> None:
         site = process.run_context()
@@ -152,10 +152,10 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
         stage = make_stage(tmp_path / str(kill_point))
         with pytest.raises(Killed):
             begin(stage.process("one", kill_at=kill_point))
-        stage.pass_time(10.0)
+        stage.advance_time(10.0)
         stale_lock = stage.guests.conf(100).options.get("lock")
-        take_up(stage.process("two"), type(procedure), runs.clean, sweep="cleaned, and its guest unlocked")
-        give_up_stray_leases(stage.process("two"))
+        resume_open_run(stage.process("two"), type(procedure), runs.clean, sweep="cleaned, and its guest unlocked")
+        release_stray_leases(stage.process("two"))
         if stale_lock:
             plan = planned(stage, *([Accept(accept, "100", "it is rolled back anew")] if accept else []))
             assert runs.start(plan, stage.process("three").run_context(), "20261121-032204-0002").state is RunState.DONE

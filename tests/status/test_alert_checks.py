@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.facts.alerts import ALERT_STATUS
 from pvefleet.status.check import check_report
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.world import NOW, World, WorldNode
 
 DELIVERED = {"delivered_at": int(NOW) - 60}
@@ -62,4 +62,4 @@ def test_cluster_check_reports_each_alert_delivery_problem_as_one_finding(
     findings = check_report(AlertWorld().facts(ALERT_STATUS), only=["AGT"]).findings
 
     assert [(finding.code, finding.message) for finding in findings] == list(expected.items())
-    assert not any(map(objection, findings))
+    assert not any(map(fix_problem, findings))

@@ -21,21 +21,21 @@ from pvefleet.guests.backups import BackupState, backup_times
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.check_report import Waiver
-from tests.support.backup_world import DAY, HOUR, POLLED, BackupWorld, backed_up, of_backups
+from tests.support.backup_world import DAY, HOUR, POLLED_AT, BackupWorld, backup_checker, make_backed_up_world
 from tests.support.fleets import fleet_of
-from tests.support.operations import count_operations
+from tests.support.operation_count import count_operations
 
 DAILY = GuestObjectives(backup_rpo_seconds=DAY)
 UNCOVERED, OLD, FAILED, UNKNOWN = "BKP-W-0002", "BKP-W-0004", "BKP-W-0006", "BKP-W-0008"
 
 
 def reported(world: BackupWorld, **objectives: Any) -> dict[str, str]:
-    findings = of_backups(**{"backup_rpo_seconds": DAY, **objectives})(world)
+    findings = backup_checker(**{"backup_rpo_seconds": DAY, **objectives})(world)
     return {finding.code: " ".join(finding.affected) for finding in findings if finding.code[:3] in ("BKP", "SNP")}
 
 
 def test_backup_problems_do_not_change_the_exit_code_without_configured_objectives() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     assert check_report(world.backup_facts(), objectives=DAILY).findings == ()
     world.jobs["nightly"] += ";exclude 100"
     world.backups["pbs", 101] = 9 * DAY
@@ -62,7 +62,7 @@ def test_backup_problems_do_not_change_the_exit_code_without_configured_objectiv
     ],
 )
 def test_a_backup_job_covers_the_guests_that_vzdump_selects(job: str, uncovered: str) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.user_cfg = "pool:prod::102::\npool:prod/inner::101::\n"
     world.vm(9000, "pve01", "template: 1\n")
     world.backups["pbs", 9000] = HOUR
@@ -73,7 +73,7 @@ def test_a_backup_job_covers_the_guests_that_vzdump_selects(job: str, uncovered:
 
 @pytest.mark.parametrize("source", ["backup-jobs", "guest-pools"])
 def test_unreadable_backup_jobs_or_pools_are_not_reported_as_missing_coverage(source: str) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.jobs["nightly"] = "pool prod"
     for node in world.nodes.values():
         node.overrides[source] = (3, "", "Input/output error")
@@ -83,7 +83,7 @@ def test_unreadable_backup_jobs_or_pools_are_not_reported_as_missing_coverage(so
 
 @pytest.mark.parametrize("source", ["backup-jobs", "backup-tasks", "backup-list"])
 def test_check_only_bkp_reports_the_timeout_of_a_backup_source(source: str) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world["pve02"].overrides[source] = (124, "", "")
 
     assert check_report(world.backup_facts(), only=["BKP"]).exit_code is ExitCode.WARNING
@@ -91,20 +91,20 @@ def test_check_only_bkp_reports_the_timeout_of_a_backup_source(source: str) -> N
 
 
 def test_backup_age_uses_the_newest_backup_on_any_storage_of_any_node() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.backups = {("pbs", 100): 2 * DAY, ("pve03", 100): HOUR, ("pbs", 101): 2 * DAY}
 
     assert reported(world) == {OLD: "101 102"}
     assert [(time.state, time.taken) for time in backup_times(world.backup_facts()).values()] == [
-        (BackupState.KNOWN, POLLED - HOUR),
-        (BackupState.KNOWN, POLLED - 2 * DAY),
+        (BackupState.KNOWN, POLLED_AT - HOUR),
+        (BackupState.KNOWN, POLLED_AT - 2 * DAY),
         (BackupState.NONE, None),
     ]
 
 
 @pytest.mark.parametrize("fault", ["storage", "dead node", "listing node", "disabled", "dumpdir", "provider"])
 def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(fault: str) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.backups = {("pve02", 100): HOUR, ("pve02", 101): 2 * DAY}
     lines = {"disabled": "disabled pbs\n", "provider": "x:backup/a raw backup - 101\nx:b raw backup ~5 102\n"}
     if fault == "storage":
@@ -122,9 +122,9 @@ def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(f
 
 
 def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.backups["pbs", 100], world.listing_age = DAY + 600, 1200
-    world.vm(103, "pve01", f"meta: creation-qemu=10.1.2,ctime={POLLED - HOUR}\n")
+    world.vm(103, "pve01", f"meta: creation-qemu=10.1.2,ctime={POLLED_AT - HOUR}\n")
 
     assert reported(world) == {}
     assert "cache=/run/" in script_for_sections(*checked_sections(), CACHED_BACKUP_LIST).script
@@ -133,7 +133,7 @@ def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> N
 
 
 def test_only_a_later_backup_to_the_jobs_storage_clears_a_backup_failure() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.attempt("pve01", 100, "no space", age=2 * HOUR)
     world.backups["pve01", 100] = HOUR
     assert reported(world) == {FAILED: "100"}
@@ -144,7 +144,7 @@ def test_only_a_later_backup_to_the_jobs_storage_clears_a_backup_failure() -> No
 
 @pytest.mark.parametrize(("age", "expected"), [(HOUR, {FAILED: "100"}), (4 * HOUR, {})])
 def test_any_later_backup_clears_the_failure_of_a_manual_backup(age: int, expected: dict[str, str]) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.attempt("pve01", 100, "no space", age=age, storage="local")
     world.attempt("pve01", 999, "unable to find VM '999'")
 
@@ -152,7 +152,7 @@ def test_any_later_backup_clears_the_failure_of_a_manual_backup(age: int, expect
 
 
 def test_a_backup_task_that_fails_before_any_guest_counts_for_all_guests_of_its_node() -> None:
-    world = backed_up(6)
+    world = make_backed_up_world(6)
     world.attempt("pve02", "-", "could not activate storage 'pbs'", age=HOUR)
     assert reported(world) == {FAILED: "101 104"}
 
@@ -173,7 +173,7 @@ def test_a_backup_task_that_fails_before_any_guest_counts_for_all_guests_of_its_
 def test_backup_exempt_exempts_selected_guests_and_a_selector_error_exempts_no_others(
     exempt: str, expected: dict[str, str]
 ) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.jobs.clear()
     world.vm(101, "pve02", "tags: scratch\n")
 
@@ -181,7 +181,7 @@ def test_backup_exempt_exempts_selected_guests_and_a_selector_error_exempts_no_o
 
 
 def test_scheduled_snapshots_have_a_higher_default_limit() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.snapshots(100, 50, "auto-daily-20261101-0000{:02d}")
 
     assert reported(world) == reported(world, max_snapshots=50) == {}
@@ -190,7 +190,7 @@ def test_scheduled_snapshots_have_a_higher_default_limit() -> None:
 
 
 def test_a_waiver_removes_one_guest_from_the_missing_backup_job_finding() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.jobs.clear()
     waivers = [Waiver(UNCOVERED, "vm:101", "ops", "test VM", "2099-01-01")]
 
@@ -204,7 +204,7 @@ def test_a_waiver_removes_one_guest_from_the_missing_backup_job_finding() -> Non
 def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
     tmp_path: Path, older: bool, codes: list[str]
 ) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.jobs.clear()
     sections = checked_sections() - ({BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST} if older else set())
     recording.save(world.poll(*sections), tmp_path / "recording", objectives=DAILY)
@@ -215,7 +215,7 @@ def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
 
 
 def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path: Path) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.jobs.clear()
     policy = Policy(backup_rpo_seconds=1e9, backup_exempt="101")
     live = replace(fleet_of(world), policy=policy, record=tmp_path / "recording")
@@ -229,7 +229,7 @@ def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path:
 
 def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() -> None:
     def cost(guests: int) -> int:
-        world = backed_up(guests)
+        world = make_backed_up_world(guests)
         world.backups = dict.fromkeys(world.backups, 2 * DAY)
         world.jobs = {f"job{vmid}": f"vmid {vmid};storage pbs" for _, vmid in world.backups}
         for _, vmid in world.backups:
@@ -242,7 +242,7 @@ def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() ->
 
 
 def test_the_backup_of_a_vm_does_not_count_for_a_container_with_its_id() -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.ct(200, "pve01")
     world.backups["pbs", 200] = HOUR
 

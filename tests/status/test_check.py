@@ -13,7 +13,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
-from tests.support.certificates import AUTHORITY, NODE, shown
+from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.ha_world import HaWorld
 from tests.support.world import NOW, World
 
@@ -74,14 +74,20 @@ def knet(latency: int, mtu: int) -> str:
         (override_on_pve02("ntp", "no\n"), ("CLK-W-0002", "pve02")),
         (override_on_pve02("ntp", "", exit=1, err="Failed to connect"), ("OUT-W-0002", "pve02")),
         (override_on_pve02("ntp", "oui\n"), ("OUT-E-0001", "pve02")),
-        (override_on_pve02("certificates", shown(NODE, ends="Nov 29 00:00:00 2026 GMT")), ("CRT-W-0001", "pve02")),
-        (override_on_pve02("certificates", shown(NODE, ends="Jan  1 00:00:00 2020 GMT")), ("CRT-E-0002", "pve02")),
+        (
+            override_on_pve02("certificates", openssl_output(NODE_CERTIFICATE, ends="Nov 29 00:00:00 2026 GMT")),
+            ("CRT-W-0001", "pve02"),
+        ),
+        (
+            override_on_pve02("certificates", openssl_output(NODE_CERTIFICATE, ends="Jan  1 00:00:00 2020 GMT")),
+            ("CRT-E-0002", "pve02"),
+        ),
         (override_on_pve02("certificates", "missing=/etc/pve/pve-root-ca.pem\n"), ("CRT-W-0003", "pve02")),
         (
             override_on_pve02("certificates", "missing=/etc/pve/local/pve-ssl.pem\nfile=/etc/pve/x\n"),
             ("OUT-E-0001", "pve02"),
         ),
-        (override_on_pve02("certificates", shown(NODE, mark="CD")), ("CRT-W-0005", "pve02")),
+        (override_on_pve02("certificates", openssl_output(NODE_CERTIFICATE, mark="CD")), ("CRT-W-0005", "pve02")),
         (override_on_pve02("certificate-signed", "no\n"), ("CRT-W-0006", "pve02")),
         (override_on_pve02("certificate-served", "", exit=1, err="nothing there"), ("CRT-W-0007", "pve02")),
     ],
@@ -163,14 +169,14 @@ def test_a_corosync_link_that_is_still_down_is_not_reported_as_flapping() -> Non
 
 def test_a_node_certificate_is_not_reported_until_two_weeks_before_it_expires() -> None:
     world = World(3)
-    override_on_pve02("certificates", shown(NODE, ends="Dec  5 00:00:00 2026 GMT"))(world)
+    override_on_pve02("certificates", openssl_output(NODE_CERTIFICATE, ends="Dec  5 00:00:00 2026 GMT"))(world)
     assert codes(world) == []
 
 
 def test_an_expiring_cluster_ca_is_reported_once_for_the_whole_cluster() -> None:
     world = World(3)
     for node in world.nodes.values():
-        node.overrides["certificates"] = (0, shown(AUTHORITY, ends="Jan 10 00:00:00 2027 GMT"), "")
+        node.overrides["certificates"] = (0, openssl_output(CA_CERTIFICATE, ends="Jan 10 00:00:00 2027 GMT"), "")
 
     assert codes(world) == [("CRT-W-0004", "lab")]
 

@@ -10,9 +10,9 @@ from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
 from pvefleet.status.link_checks import shared_bridge_findings
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.guest_world import GuestWorld
-from tests.support.interfaces import lay_links
+from tests.support.interfaces import set_link_interfaces
 
 GUEST_NIC = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
 
@@ -29,7 +29,7 @@ def test_corosync_links_on_separate_interfaces_cause_no_finding() -> None:
 def test_cluster_check_reports_two_corosync_links_on_the_same_interface() -> None:
     world = GuestWorld(3)
     world.vm(100, "pve01", GUEST_NIC, status="running")
-    lay_links(world, "vmbr0", "vmbr0")
+    set_link_interfaces(world, "vmbr0", "vmbr0")
 
     (finding,) = architecture_findings(world, PREFLIGHT)
 
@@ -45,7 +45,7 @@ def test_cluster_check_reports_two_corosync_links_on_the_same_interface() -> Non
 def test_the_single_link_finding_counts_the_guests_that_share_the_interface() -> None:
     world = GuestWorld(3, links=1)
     world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr0\n")
-    lay_links(world, "vmbr0")
+    set_link_interfaces(world, "vmbr0")
 
     (finding,) = architecture_findings(world, PREFLIGHT)
 
@@ -55,7 +55,7 @@ def test_the_single_link_finding_counts_the_guests_that_share_the_interface() ->
 
 def test_shared_link_interfaces_are_not_reported_if_the_interfaces_were_not_read() -> None:
     world = GuestWorld(3)
-    lay_links(world, "vmbr0", "vmbr0")
+    set_link_interfaces(world, "vmbr0", "vmbr0")
     assert architecture_findings(world) == []
 
     for node in world.nodes.values():
@@ -67,11 +67,11 @@ def test_a_node_whose_corosync_links_all_use_guest_bridges_is_reported() -> None
     world = GuestWorld(3)
     world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
     world.vm(101, "pve02", GUEST_NIC)
-    lay_links(world, "vmbr0", "vmbr1")
+    set_link_interfaces(world, "vmbr0", "vmbr1")
     facts = world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)
 
     (finding,) = shared_bridge_findings(facts, membership(facts))
 
     assert finding.message == "all corosync links use bridges that also carry guest traffic on pve01"
     assert finding.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""

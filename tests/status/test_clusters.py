@@ -11,20 +11,20 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.status.command import list_clusters
-from tests.support.fleets import Wired, fleet_of
-from tests.support.presented import present
+from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.replication_world import ReplicationWorld
-from tests.support.waiting import HANGS
+from tests.support.report_output import present
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 def test_cluster_list_polls_all_clusters_concurrently_and_prints_one_row_for_each() -> None:
-    barrier = threading.Barrier(6, timeout=HANGS)
+    barrier = threading.Barrier(6, timeout=HANG_TIMEOUT_SECONDS)
 
     @dataclass
-    class Waiting(Wired):
+    class Waiting(NetworkedNode):
         def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
             barrier.wait()
-            return Wired.run(self, argv, timeout=timeout, stdin=stdin)
+            return NetworkedNode.run(self, argv, timeout=timeout, stdin=stdin)
 
     healthy, degraded = ReplicationWorld(3), ReplicationWorld(3)
     for node in healthy.nodes.values():

@@ -6,7 +6,7 @@ import io
 
 from pvefleet.facts.database import DATABASE
 from pvefleet.status.compare import CompareReport, Undone, compare_report
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.support.world import NOW, World
 
 HOUR = 3600
@@ -28,8 +28,8 @@ def partitioned(
     world = World(3)
     world["pve02"].partition = 1
     for name in ("pve01", "pve03"):
-        world[name].wrote = list(majority_writes)
-    world["pve02"].wrote = list(pve02_writes)
+        world[name].database_entries = list(majority_writes)
+    world["pve02"].database_entries = list(pve02_writes)
     return world
 
 
@@ -115,7 +115,7 @@ def test_compare_treats_a_node_with_stopped_corosync_as_a_separate_partition() -
 
 def test_compare_keeps_a_member_that_is_one_write_behind_in_the_same_partition() -> None:
     world = partitioned(FAILED_OVER, OLD)
-    world["pve01"].wrote = list(OLD)
+    world["pve01"].database_entries = list(OLD)
 
     assert [(side.nodes, side.version) for side in report(world).sides] == [(("pve01", "pve03"), 13), (("pve02",), 12)]
 

@@ -8,7 +8,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.command import cluster_status
 from tests.gates.faults import TIMED_OUT
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.snapshot_stage import SnapshotWorld
 
@@ -31,7 +31,7 @@ def test_status_advises_stopping_the_duplicate_guest_instance_that_is_not_on_the
     finding = report.findings[0]
     assert (report.exit_code, finding.code, finding.subject) == (ExitCode.CRITICAL, "GST-E-0002", "104")
     assert (finding.advice[-1].node, finding.advice[-1].command) == (second_node, "systemctl stop 104.scope")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 def test_a_migrating_guest_is_not_reported_as_running_on_two_nodes() -> None:

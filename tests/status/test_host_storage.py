@@ -15,9 +15,9 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.html_view import status_page
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from tests.support.default_usage import GIB, root_disk, statistics
 from tests.support.host_storage import mount_share, with_share
-from tests.support.presented import present
-from tests.support.usual_usage import GIB, root_disk, statistics
+from tests.support.report_output import present
 from tests.support.world import World
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.backup_keys import BACKUP_KEYS
-from tests.support.backup_world import backed_up, of_backups
+from tests.support.backup_world import backup_checker, make_backed_up_world
 
 
 @pytest.mark.parametrize(
@@ -19,10 +19,10 @@ from tests.support.backup_world import backed_up, of_backups
 def test_only_an_export_of_the_current_backup_encryption_key_clears_the_warning(
     exported: str, problems: list[str]
 ) -> None:
-    world = backed_up()
+    world = make_backed_up_world()
     world.encrypt("pbs", "a", exported)
 
-    messages = [finding.message for finding in of_backups()(world) if finding.code == "BKP-W-0010"]
+    messages = [finding.message for finding in backup_checker()(world) if finding.code == "BKP-W-0010"]
 
     assert messages == [f"the encryption key of backup storage pbs {problem}" for problem in problems]
 

@@ -13,11 +13,11 @@ from pvefleet.facts.section import OtherCluster
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.pools import DATA
 from tests.support.power_stage import PowerWorld
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
@@ -43,7 +43,7 @@ def test_status_advises_one_working_command_to_start_a_rejoined_nodes_onboot_gue
     assert finding.message == (
         "onboot guests 101, 104 on pve02 were not started: pve02 joined the cluster after it had booted"
     )
-    assert (finding.commands, objection(finding)) == (("fab guest.start 101,104",), "")
+    assert (finding.commands, fix_problem(finding)) == (("fab guest.start 101,104",), "")
     facts = world.facts(*StartGuests.reads - {OtherCluster()})
     assert not planning.plan(StartGuests("101,104"), facts, ()).report.refusals
     assert check_report(world.facts(*checked_sections()), only=("GST",)).findings == (finding,)
@@ -75,7 +75,7 @@ def test_an_onboot_guest_that_must_not_be_started_now_is_not_reported_as_missed(
 def test_no_start_is_advised_for_a_guest_of_which_only_a_replica_remains() -> None:
     world = ReplicationWorld(3)
     world.job("100-0", "pve02")
-    copied(world, 100, "pve01", "pve02")
+    add_replicas(world, 100, "pve01", "pve02")
     del world.pools.volumes["pve01"][f"{DATA}/vm-100-disk-0"]
     world["pve01"].vms[100] = "stopped"
     world["pve01"].overrides["machine-states"] = machine_states_answer({}, missed_after_join=[100])

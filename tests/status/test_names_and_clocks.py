@@ -15,7 +15,7 @@ from pvefleet.facts.health import HEALTH
 from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
-from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
+from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02 as cluster_with_guests
 from tests.support.world import World
 
 

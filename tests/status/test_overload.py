@@ -28,8 +28,8 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import WaitSnapshot
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.fleets import Wired, fleet_of
-from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
+from tests.support.fleets import NetworkedNode, fleet_of
+from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02 as cluster_with_guests
 from tests.support.world import World
 
 SECTIONS = (GUESTS, HEALTH, CERTIFICATES, HA, REPLICATION, ROOM)
@@ -51,7 +51,7 @@ def codes(report: ClusterReport) -> list[tuple[str, str]]:
 
 
 @dataclass
-class Watched(Wired):
+class Watched(NetworkedNode):
     """A node that logs the timeout of each command, and can stop answering after the first."""
 
     timeouts: list[float] = field(default_factory=list)

@@ -24,14 +24,14 @@ from pvefleet.replication.status_and_list import replication_report
 from pvefleet.replication.status_command import replication_status
 from pvefleet.status.reports import status_report
 from tests.support.replication_world import HOUR
-from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
+from tests.support.scenarios.status_reports import REPORTS, ReplicationHaWorld, render_text_and_json
 
 EVERYTHING = frozenset(all_sections().values())
 
 
-def faulty_cluster() -> Cluster:
+def faulty_cluster() -> ReplicationHaWorld:
     """Return a cluster with findings for every report, including dead, hung, unparsable and untrusted nodes."""
-    world = Cluster(5)
+    world = ReplicationHaWorld(5)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n\n[s1]\ncores: 1\nsnaptime: 1794990000\n", status="running")
     world.ct(101, "pve02", "lock: backup\nmemory: 64\n")
@@ -56,7 +56,7 @@ def test_every_report_replayed_from_a_recording_equals_the_live_report(command: 
     replayed = cluster.assemble(recording.load(tmp_path / "rec", EVERYTHING))
 
     make = REPORTS[command]
-    assert printed(make(replayed)) == printed(make(cluster.assemble(poll)))
+    assert render_text_and_json(make(replayed)) == render_text_and_json(make(cluster.assemble(poll)))
 
 
 def fleet_of(directory: Path) -> Any:
@@ -74,7 +74,7 @@ def test_a_replay_keeps_the_node_selection_of_the_recorded_command(tmp_path: Pat
 
 
 def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path) -> None:
-    world = Cluster(3)
+    world = ReplicationHaWorld(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02")
     recording.save(world.poll(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
@@ -85,7 +85,7 @@ def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path
 
 
 def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) -> None:
-    world = Cluster(3)
+    world = ReplicationHaWorld(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
     recording.save(world.poll(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
 
@@ -96,7 +96,7 @@ def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) ->
 
 
 def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path: Path) -> None:
-    world = Cluster(3)
+    world = ReplicationHaWorld(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     recording.save(world.poll(REPLICATION), tmp_path / "rec")
     full_log = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
@@ -108,7 +108,7 @@ def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path
 
 
 def test_replaying_an_older_recording_warns_about_a_missing_source(tmp_path: Path) -> None:
-    poll = Cluster(2).poll(GUESTS)
+    poll = ReplicationHaWorld(2).poll(GUESTS)
     for outcome in poll.outcomes:
         assert outcome.value is not None
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]

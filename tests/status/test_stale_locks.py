@@ -14,9 +14,9 @@ from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
 from pvefleet.status.stale_locks import suspected_locks
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.machine_states import failed_start, machine_states_answer
-from tests.support.pasting import refusals
+from tests.support.pasting import refusals_for_command
 from tests.support.snapshot_stage import SnapshotWorld
 
 INCOMPLETE = "\n[half]\nsnapstate: delete\n"
@@ -44,7 +44,7 @@ def test_status_warns_about_a_stale_rollback_lock_and_advises_repeating_the_roll
     (finding,) = report.findings
     assert (report.exit_code, finding.code) == (ExitCode.WARNING, "GST-W-0004")
     assert finding.commands == ("fab snapshot.rollback 104 good --start",)
-    assert not refusals(world, finding.commands[0])
+    assert not refusals_for_command(world, finding.commands[0])
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_stale_lock_advice_ends_with_a_start_only_for_a_complete_onboot_guest(co
     (finding,) = findings_of(locked(config))
 
     assert finding.commands == tuple(f"fab {command}" for command in commands)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 @pytest.mark.parametrize("case", ["running", "HA"])

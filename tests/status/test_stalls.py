@@ -12,8 +12,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.sources import Source, compose_script, decode_answers
 from pvefleet.facts.stalls import parse_stalls
 from pvefleet.status.reports import status_report
-from tests.support.sources import NONCE, WELL
-from tests.support.waiting import HANGS, wait_until
+from tests.support.local_sources import NONCE, PASSING_PROBE
+from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
 from tests.support.world import World
 
 STOPPED, BLOCKED = "T (stopped)", "D (disk sleep)"
@@ -68,15 +68,17 @@ def test_a_responding_pmxcfs_is_not_reported_as_hung_despite_blocked_samples() -
 
 
 def test_the_poll_script_for_a_busy_node_detects_a_stopped_daemon_process(tmp_path: Path) -> None:
-    script = compose_script([Source("wait", "sleep 0.05", HANGS)], WELL, slowdown=2)
+    script = compose_script([Source("wait", "sleep 0.05", HANG_TIMEOUT_SECONDS)], PASSING_PROBE, slowdown=2)
     for name in ("pve-cluster.pid", "corosync.pid"):
         script = script.replace(f"/run/{name}", str(tmp_path / name))
-    with subprocess.Popen(["sleep", str(HANGS)]) as daemon:
+    with subprocess.Popen(["sleep", str(HANG_TIMEOUT_SECONDS)]) as daemon:
         try:
             (tmp_path / "pve-cluster.pid").write_text(f"{daemon.pid}\n")
             daemon.send_signal(signal.SIGSTOP)
             wait_until(lambda: STOPPED in Path(f"/proc/{daemon.pid}/status").read_text())
-            output = subprocess.check_output(["/bin/sh", "-s", "--", NONCE], input=script.encode(), timeout=HANGS)
+            output = subprocess.check_output(
+                ["/bin/sh", "-s", "--", NONCE], input=script.encode(), timeout=HANG_TIMEOUT_SECONDS
+            )
         finally:
             daemon.kill()
 

@@ -12,14 +12,14 @@ from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
-from tests.support.disk_faults import host_with_disks, thin_pool
+from tests.support.default_usage import GIB, statistics
+from tests.support.disk_faults import host_with_disks, set_thin_pool_usage
 from tests.support.fleets import fleet_of
 from tests.support.host_storage import mount_share, with_share
-from tests.support.kernel_faults import silent_task
+from tests.support.kernel_faults import add_silent_task
 from tests.support.machine_states import machine_states_answer
-from tests.support.swept import SAMPLING
+from tests.support.sweep_sampling import SAMPLING
 from tests.support.timeouts import Timeouts
-from tests.support.usual_usage import GIB, statistics
 from tests.support.world import NOW, World
 
 TIMEOUT = (124, "", "")
@@ -54,7 +54,7 @@ def test_status_does_not_run_pvesm_on_a_healthy_cluster(world: World) -> None:
 def test_a_share_that_blocks_pvestatd_is_reported_with_the_stalled_backup_task(world: World, tmp_path: Path) -> None:
     del world["pve01"].overrides["mounts"]
     world["pve01"].overrides["statistics"] = statistics(world["pve01"], {"nas": (GIB, 0)}, age=200)
-    silent_task(world, silent=70)
+    add_silent_task(world, silent=70)
 
     assert keys(world) == [("STO-W-0006", "nas"), ("TSK-W-0001", "pve01")]
     live = status(world, tmp_path / "recording")
@@ -64,13 +64,13 @@ def test_a_share_that_blocks_pvestatd_is_reported_with_the_stalled_backup_task(w
 
 def test_a_hung_mount_is_reported_with_the_stalled_backup_task(world: World) -> None:
     mount_share(world["pve01"])
-    silent_task(world, silent=70)
+    add_silent_task(world, silent=70)
     assert keys(world) == [("STO-W-0002", "nas"), ("TSK-W-0001", "pve01")]
 
 
 def test_a_share_that_pvestatd_omits_is_reported_only_if_pvesm_confirms_the_fault(world: World) -> None:
     del world["pve01"].overrides["room-storages"], world["pve01"].overrides["statistics"]
-    silent_task(world, silent=70)
+    add_silent_task(world, silent=70)
     assert keys(world) == []
     world["pve01"].overrides["room-storages"] = OFFLINE
     assert keys(world) == [("STO-W-0002", "nas")]
@@ -159,7 +159,7 @@ def test_status_skips_pvesm_if_the_report_is_already_critical(world: World) -> N
 def test_a_thin_pool_is_read_and_named_once_it_has_paused_a_vm(source: str) -> None:
     world = host_with_disks()
     if source == "dmsetup":
-        thin_pool(world, metadata=100, mode="ro")
+        set_thin_pool_usage(world, metadata=100, mode="ro")
     else:
         world["pve01"].overrides["lvs-thin-pools"] = (0, "  vm-data vm-data twi-aotzM- 95.37g 61.00  100.00\n", "")
     assert keys(world) == []

@@ -9,8 +9,8 @@ import re
 import pytest
 
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.device import Device
-from tests.support.presented import before_next, fitting, present
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.report_output import lines_that_must_fit, present, without_next_line
 from tests.support.world import World
 
 
@@ -31,7 +31,7 @@ def faulty_cluster() -> World:
 
 
 def test_status_prints_the_expected_text_for_a_faulty_cluster_at_80_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert before_next(text(status_report(faulty_cluster().facts()), monkeypatch)) == (
+    assert without_next_line(text(status_report(faulty_cluster().facts()), monkeypatch)) == (
         """\
 CRITICAL  lab: pve02 appears to be down, and 1 more
 
@@ -83,7 +83,7 @@ def test_no_line_of_the_status_nodes_or_links_report_is_wider_than_the_terminal(
     report = build(faulty_cluster().facts())  # type: ignore[operator]
     # A command is never wrapped, so that it can be pasted.
     commands = {command for finding in report.findings for command in finding.commands}
-    lines = [line for line in fitting(text(report, monkeypatch, width)) if line.strip() not in commands]
+    lines = [line for line in lines_that_must_fit(text(report, monkeypatch, width)) if line.strip() not in commands]
 
     assert max(len(line) for line in lines) <= width
     assert not [line for line in lines if line != line.rstrip()]
@@ -146,7 +146,7 @@ def test_status_json_is_one_document_with_null_for_unknown_values() -> None:
 
 def test_status_prints_separate_lines_for_the_qdevice_and_for_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(2)
-    world.device = Device(states={"pve02": "Connecting"})
+    world.device = QDeviceModel(states={"pve02": "Connecting"})
     world.expected = 2
 
     printed = text(status_report(world.facts()), monkeypatch, 100)

@@ -14,8 +14,8 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
 from tests.support.ha_world import HaWorld
-from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
+from tests.support.report_output import present
 
 BOUND = "HAV-W-0034"
 

@@ -16,7 +16,7 @@ from pvefleet.status.check import check_report
 from tests.support.guest_world import GuestWorld
 from tests.support.world import WorldNode
 
-POLLED = int(datetime.fromisoformat("2026-11-21T03:21:04Z").timestamp())
+POLLED_AT = int(datetime.fromisoformat("2026-11-21T03:21:04Z").timestamp())
 """The time at which the cluster model is polled."""
 HOUR, DAY = 3600, 86400
 
@@ -42,8 +42,8 @@ class BackupWorld(GuestWorld):
 
     def attempt(self, node: str, vmid: int | str, status: str, *, age: int = 60, storage: str = "pbs") -> None:
         """Add the result of a finished task; *vmid* is ``-`` if the task reached no guest."""
-        upid = f"UPID:{node}:00000BAD:00001234:{POLLED - age - 5:08X}:vzdump::root@pam:"
-        self.attempts.setdefault(node, []).append(f"{upid} {POLLED - age:08X} {storage} {vmid} {status}\n")
+        upid = f"UPID:{node}:00000BAD:00001234:{POLLED_AT - age - 5:08X}:vzdump::root@pam:"
+        self.attempts.setdefault(node, []).append(f"{upid} {POLLED_AT - age:08X} {storage} {vmid} {status}\n")
 
     def snapshots(self, vmid: int, number: int, name: str = "manual{}") -> None:
         """Add a VM with *number* snapshots on pve01."""
@@ -73,11 +73,11 @@ class BackupWorld(GuestWorld):
             else "local:backup/vzdump-qemu-{0}-{1:%Y_%m_%d-%H_%M_%S}.vma.zst vma.zst backup    1048576 {0}\n"
         )
         backups = ((vmid, age) for (location, vmid), age in self.backups.items() if location == place)
-        rows = (row.format(vmid, datetime.fromtimestamp(POLLED - age, UTC)) for vmid, age in backups)
-        return f"{''.join(rows)}listed {storage} {POLLED - self.listing_age}\n"
+        rows = (row.format(vmid, datetime.fromtimestamp(POLLED_AT - age, UTC)) for vmid, age in backups)
+        return f"{''.join(rows)}listed {storage} {POLLED_AT - self.listing_age}\n"
 
 
-def backed_up(guests: int = 3) -> BackupWorld:
+def make_backed_up_world(guests: int = 3) -> BackupWorld:
     """Return three nodes with VMs numbered from 100, which one job backed up to ``pbs`` three hours ago."""
     world = BackupWorld()
     world.jobs["nightly"] = "all 1;storage pbs"
@@ -87,6 +87,6 @@ def backed_up(guests: int = 3) -> BackupWorld:
     return world
 
 
-def of_backups(**objectives: Any) -> Callable[[BackupWorld], Sequence[Finding]]:
+def backup_checker(**objectives: Any) -> Callable[[BackupWorld], Sequence[Finding]]:
     """Return a function that returns the findings of ``cluster.check`` under these objectives."""
     return lambda world: check_report(world.backup_facts(), objectives=GuestObjectives(**objectives)).findings

@@ -8,7 +8,7 @@ from lab import ceph_faults
 from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import LabSpec
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK
 
 TIMEOUT = 1200
@@ -22,7 +22,7 @@ def lab_with_ceph(directories: pytest.TempPathFactory, *, osds: int, guests: int
         spec = LabSpec(block=free_block(FIRST_BLOCK), ceph=osds, guests=guests)
         return Lab.of(spec, directories.mktemp("ceph"), tied=True)
 
-    return shared(f"ceph-{osds}-{guests}", start)
+    return shared_lab(f"ceph-{osds}-{guests}", start)
 
 
 def noout(lab: Lab) -> tuple[bool, str]:

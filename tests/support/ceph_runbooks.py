@@ -25,7 +25,7 @@ from pvefleet.runbooks.run_command import start_run
 from pvefleet.runbooks.run_report import awaited_confirmation
 from pvefleet.runbooks.values import cluster_values
 from pvefleet.status.check_command import run_checks
-from tests.support.paper import follow
+from tests.support.paper_runbook import follow_printed_runbook
 
 _MAX_STEP_SECONDS = 150.0
 _MARKERS = 4
@@ -99,4 +99,7 @@ def run_by_paper(lab: Lab, report: PaperReport, declined: Collection[int]) -> li
     for number in declined:
         page, count = re.subn(rf"(?ms)^## {number}\. (?:(?!^## ).)*\*\*Decide:(?:(?!^## ).)*", "", page)
         assert count == 1
-    return [int(number) for number in follow(lab, page, {step.id: step.lab for step in report.copies[0].steps})]
+    return [
+        int(number)
+        for number in follow_printed_runbook(lab, page, {step.id: step.lab for step in report.copies[0].steps})
+    ]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from pvefleet.core.node import CommandResult
-from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
+from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.stage import Stage
 from tests.support.world import World
 
@@ -88,9 +88,9 @@ class CertificateStage(Stage):
 
     def issue(self, node: str) -> None:
         """Emulate ``pvecm updatecerts --force``: issue a new node certificate, and create the CA if it is missing."""
-        if not self.fingerprint_of(node, AUTHORITY):
-            self.file(node, AUTHORITY).write_text(self.next())
-        self.file(node, NODE).write_text(f"{self.next()} {self.fingerprint_of(node, AUTHORITY)}")
+        if not self.fingerprint_of(node, CA_CERTIFICATE):
+            self.file(node, CA_CERTIFICATE).write_text(self.next())
+        self.file(node, NODE_CERTIFICATE).write_text(f"{self.next()} {self.fingerprint_of(node, CA_CERTIFICATE)}")
 
     def next(self) -> str:
         """Return two hex digits that no certificate uses yet."""
@@ -100,7 +100,9 @@ class CertificateStage(Stage):
     def reload(self, node: str) -> None:
         """Emulate ``systemctl reload-or-restart pveproxy``."""
         if node not in self.ignores_reload or node not in self.served:
-            self.served[node] = self.fingerprint_of(node, CUSTOM) or self.fingerprint_of(node, NODE)
+            self.served[node] = self.fingerprint_of(node, CUSTOM_CERTIFICATE) or self.fingerprint_of(
+                node, NODE_CERTIFICATE
+            )
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, with its paths redirected so that the real /etc/pve is never touched."""
@@ -119,25 +121,25 @@ class CertificateStage(Stage):
         acme += "".join(f"plugin dns {path.name[7:]}\n" for path in self.pve.glob("priv/plugin-*"))
         for name, node in self.world.nodes.items():
             files = "".join(
-                shown(path, mark=self.fingerprint_of(name, path))
+                openssl_output(path, mark=self.fingerprint_of(name, path))
                 if self.fingerprint_of(name, path)
-                else ("" if path == CUSTOM else f"missing={path}\n")
-                for path in (CUSTOM, NODE, AUTHORITY)
+                else ("" if path == CUSTOM_CERTIFICATE else f"missing={path}\n")
+                for path in (CUSTOM_CERTIFICATE, NODE_CERTIFICATE, CA_CERTIFICATE)
             )
-            node_certificate = self.file(name, NODE).read_text().split()
+            node_certificate = self.file(name, NODE_CERTIFICATE).read_text().split()
             node.overrides |= {
                 "certificates": (0, files, ""),
                 "acme": (0, acme, ""),
-                "certificate-served": (0, shown("", mark=self.served[name]), ""),
+                "certificate-served": (0, openssl_output("", mark=self.served[name]), ""),
                 "certificate-signed": (
                     0,
-                    "yes\n" if node_certificate[1] == self.fingerprint_of(name, AUTHORITY) else "no\n",
+                    "yes\n" if node_certificate[1] == self.fingerprint_of(name, CA_CERTIFICATE) else "no\n",
                     "",
                 ),
             }
 
 
-def effects(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_certificate_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the certificates."""
     assert isinstance(stage, CertificateStage)
     if argv == ["pvecm", "updatecerts", "--force"]:
@@ -146,6 +148,6 @@ def effects(stage: Stage, name: str, argv: list[str]) -> None:
         stage.reload(name)
 
 
-def staged(directory: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
+def make_certificate_stage(directory: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
     """Return an in-memory cluster of three nodes, each with its own certificate."""
-    return CertificateStage(directory, World(3), effects, ignores_reload=deaf, terms=terms)
+    return CertificateStage(directory, World(3), apply_certificate_command, ignores_reload=deaf, terms=terms)

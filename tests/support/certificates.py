@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 DISTANT_EXPIRY = "Nov 21 03:14:07 2028 GMT"
-NODE, CUSTOM, AUTHORITY = (
+NODE_CERTIFICATE, CUSTOM_CERTIFICATE, CA_CERTIFICATE = (
     "/etc/pve/local/pve-ssl.pem",
     "/etc/pve/local/pveproxy-ssl.pem",
     "/etc/pve/pve-root-ca.pem",
@@ -11,7 +11,7 @@ NODE, CUSTOM, AUTHORITY = (
 ISSUER = "O=PVE Cluster Manager CA,OU=11111111-2222-3333-4444-555555555555,CN=Proxmox Virtual Environment"
 
 
-def shown(
+def openssl_output(
     path: str, *, ends: str = DISTANT_EXPIRY, mark: str = "AB", issuer: str = ISSUER, name: str = "pve01.lab.test"
 ) -> str:
     """Return the text that the certificate source prints for one certificate.
@@ -23,7 +23,7 @@ def shown(
         issuer: the issuer's distinguished name.
         name: the host name in the subject.
     """
-    subject = ISSUER if path == AUTHORITY else f"CN={name},O=Proxmox Virtual Environment,OU=PVE Cluster Node"
+    subject = ISSUER if path == CA_CERTIFICATE else f"CN={name},O=Proxmox Virtual Environment,OU=PVE Cluster Node"
     return (
         (f"file={path}\n" if path else "")
         + f"subject={subject}\nissuer={issuer}\nnotAfter={ends}\n"

@@ -13,7 +13,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.facts import fallback
 from tests.support.corosync_world import cmap_text, read_conf
 from tests.support.stage import Stage
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _SYSTEMCTL = """\
 #!/bin/sh
@@ -122,7 +122,7 @@ class ConfStage(Stage):
         if conf is not None:
             self._previous_conf, self._running_conf = self._running_conf, corosync_conf.serialise(conf)
             links = sorted({link for node in conf.nodes for link, _ in node.addresses})
-            self.world.carried = {
+            self.world.link_addresses = {
                 link: {node.name or "": dict(node.addresses)[link] for node in conf.nodes} for link in links
             }
         self.update_world(())
@@ -169,6 +169,6 @@ class ConfStage(Stage):
         shell = shell.replace("/var/lib/pvefleet", str(self.node(name) / "pvefleet"))
         environment = self.environment(name) | {"PATH": f"{self.root / 'shims'}:/usr/sbin:/usr/bin:/sbin:/bin"}
         result = subprocess.run(
-            ["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=HANGS, check=False
+            ["/bin/sh", "-c", shell], capture_output=True, env=environment, timeout=HANG_TIMEOUT_SECONDS, check=False
         )
         return result.stdout.decode()

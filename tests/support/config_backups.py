@@ -10,13 +10,13 @@ from lab.pve.pmxcfs.store import Store
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.disk import AUTHORITY, SECRET, STORAGE
-from tests.support.scenarios.backup_command import Disk
+from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG
+from tests.support.scenarios.backup_command import DirectoryNode
 
 PBS_KEY = json.dumps({"data": SECRET.decode()}).encode()
 
 
-def install(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, ...] = ()) -> None:
+def create_node_files(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, ...] = ()) -> None:
     """Create the files of a node that is named after *root*. *extra* are further files in /etc/pve."""
     for path, data, mode in (
         ("etc/corosync/authkey", authkey, 0o400),
@@ -34,7 +34,7 @@ def install(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, ...] = ())
     tree = Memdb()
     for directory in ("ha", "priv", "priv/storage"):
         tree.mkdir(directory, 1, 0)
-    files = {"storage.cfg": STORAGE, "pve-root-ca.pem": AUTHORITY, "priv/storage/pbs.enc": PBS_KEY}
+    files = {"storage.cfg": STORAGE_CFG, "pve-root-ca.pem": CA_PEM, "priv/storage/pbs.enc": PBS_KEY}
     for path, data in (files | dict.fromkeys(extra, b"x")).items():
         tree.create(path, 1, 0)
         tree.write(path, 1, 0, data, 0, truncate=True)
@@ -46,5 +46,5 @@ def install(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, ...] = ())
 def fleet_of(directory: Path, *names: str) -> Fleet:
     """Return a fleet whose nodes have their root directories in *directory*."""
     entries = tuple(NodeEntry(name, name, "lab", Endpoint("", 0)) for name in names)
-    nodes = tuple(Disk(name, directory / name) for name in names)
+    nodes = tuple(DirectoryNode(name, directory / name) for name in names)
     return Fleet(Environment({}, False), "lab", entries, entries, nodes, Policy())

@@ -61,7 +61,7 @@ def write_database(path: Path, files: Mapping[str, bytes], at: int = WRITTEN_AT)
     store.close()
 
 
-def load(path: Path) -> Memdb:
+def load_database(path: Path) -> Memdb:
     """Load a copy of a database and its WAL as pmxcfs does. Raise CannotLoad if it refuses."""
     scratch = path.with_name("scratch")
     shutil.rmtree(scratch, ignore_errors=True)
@@ -73,7 +73,7 @@ def load(path: Path) -> Memdb:
 
 
 def files_in(path: Path) -> dict[str, bytes]:
-    return {name: entry.data for name, entry in load(path).walk() if not entry.is_dir}
+    return {name: entry.data for name, entry in load_database(path).walk() if not entry.is_dir}
 
 
 def plain_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -134,7 +134,7 @@ class Host:
             target.write_bytes(gzip.compress("\n".join(connection.iterdump()).encode()))
         return target
 
-    def carry_out(self, order: SwapOrder) -> None:
+    def execute_order(self, order: SwapOrder) -> None:
         swap = Swap(order, self.root, self.run, lambda _seconds: None)
         (swap.undo if order.method == UNDO else swap.repair)()
 
@@ -171,7 +171,7 @@ class Host:
         if not self.database.exists():
             write_database(self.database, FILES if self.peers_supply else {"corosync.conf": CONF})
         try:
-            memdb = load(self.database)
+            memdb = load_database(self.database)
         except CannotLoad:
             return False
         if self.refuses_to_start:
@@ -225,7 +225,7 @@ def _run_task(stage: Stage, name: str, argv: list[str]) -> None:
     def end() -> None:
         status, output = 0, "starting pmxcfs"
         try:
-            stage.host.carry_out(order)
+            stage.host.execute_order(order)
         except Unchanged as error:
             status, output = EXIT_UNCHANGED, f"error: {error}"
         answers["detached-tasks"] = (0, f"task repair-db\nunit inactive\nexit {status}\nsaid {output}\n", "")
@@ -234,7 +234,7 @@ def _run_task(stage: Stage, name: str, argv: list[str]) -> None:
     stage.call_later(4.0, end)
 
 
-def staged(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
+def make_database_stage(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
     """Return a cluster of three, or a standalone node, in which pmxcfs on pve02 is stopped and has this fault."""
     world = World(3)
     for vmid in range(100, 130):

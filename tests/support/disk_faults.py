@@ -56,21 +56,21 @@ def host_with_disks() -> GuestWorld:
         _device("sdf", "disk", _device("sdf1", "part", fstype="zfs_member", label="rpool"), serial="5PHAUL7F"),
         _device("nvme0n1", "disk", _device("vm--data-vm--data_tdata", "lvm")),
     ]
-    answer(world, "block-devices", json.dumps({"blockdevices": disks}))
-    pool(world, "ONLINE", mirror("ONLINE       0     0     0", state="ONLINE"))
-    raid(world, "sdb1[1] sda1[0]", "[2/2] [UU]")
-    disk(world, "sdf", smart=ata())
-    san(world, "A", "A")
+    set_source_output(world, "block-devices", json.dumps({"blockdevices": disks}))
+    set_pool_state(world, "ONLINE", mirror_status("ONLINE       0     0     0", state="ONLINE"))
+    set_raid_state(world, "sdb1[1] sda1[0]", "[2/2] [UU]")
+    set_disk_state(world, "sdf", smart=ata_smart_output())
+    set_san_paths(world, "A", "A")
     return world
 
 
-def check(world: World, *more: Section) -> Sequence[Finding]:
+def disk_findings(world: World, *more: Section) -> Sequence[Finding]:
     """Return the findings of ``cluster.check --only DSK``."""
     sections = {section for health_check in DISK_CHECKS for section in (*health_check.reads, *health_check.optional)}
     return check_report(world.facts(GUESTS, *sections, *more), only=("DSK",)).findings
 
 
-def answer(world: World, source: str, text: str) -> None:
+def set_source_output(world: World, source: str, text: str) -> None:
     world["pve01"].overrides[source] = (0, text, "")
 
 
@@ -78,7 +78,7 @@ def _probes(script: str, key: str = "", output: str = "", status: int = 0) -> st
     return f"{script}\n@probe 0 script\n" + (f"{output}\n@probe {status} {key}\n" if key else "")
 
 
-def mirror(second: str, *, state: str = "DEGRADED", errors: str = "No known data errors", more: str = "") -> str:
+def mirror_status(second: str, *, state: str = "DEGRADED", errors: str = "No known data errors", more: str = "") -> str:
     """Return the ``zpool status -p`` of a mirror. *second* is the row of its second disk, from the state onwards."""
     return (
         f"  pool: rpool\n state: {state}\nconfig:\n\n\tNAME        STATE     READ WRITE CKSUM\n"
@@ -87,20 +87,20 @@ def mirror(second: str, *, state: str = "DEGRADED", errors: str = "No known data
     )
 
 
-def pool(world: World, state: str, output: str = "", *, status: int = 0, name: str = "rpool") -> None:
+def set_pool_state(world: World, state: str, output: str = "", *, status: int = 0, name: str = "rpool") -> None:
     """Set the state of a pool. *output* is its ``zpool status``, or the kernel log if the pool has stopped."""
-    answer(world, "pool-states", f"{state} {name}\n")
+    set_source_output(world, "pool-states", f"{state} {name}\n")
     probed = _probes("", f"pool.{name}", output, status)
-    answer(world, "pool-errors", probed if state == "ONLINE" else _probes(""))
-    answer(world, "pool-faults", {"ONLINE": _probes(""), "DEGRADED": probed}.get(state, _probes(output)))
+    set_source_output(world, "pool-errors", probed if state == "ONLINE" else _probes(""))
+    set_source_output(world, "pool-faults", {"ONLINE": _probes(""), "DEGRADED": probed}.get(state, _probes(output)))
 
 
-def raid(world: World, members: str, state: str, progress: str = "", *, kind: str = "active raid1") -> None:
+def set_raid_state(world: World, members: str, state: str, progress: str = "", *, kind: str = "active raid1") -> None:
     array = f"md0 : {kind} {members}\n      8192 blocks super 1.2 {state}\n{progress}      \n"
-    answer(world, "mdstat", f"Personalities : [raid1] \n{array}unused devices: <none>\n")
+    set_source_output(world, "mdstat", f"Personalities : [raid1] \n{array}unused devices: <none>\n")
 
 
-def ata(*, passed: bool = True, pending: int = 0, pending_name: str = "Current_Pending_Sector") -> str:
+def ata_smart_output(*, passed: bool = True, pending: int = 0, pending_name: str = "Current_Pending_Sector") -> str:
     table = [
         {"id": id_, "name": name, "when_failed": when, "raw": {"value": value, "string": str(value)}}
         for id_, name, when, value in (
@@ -111,53 +111,61 @@ def ata(*, passed: bool = True, pending: int = 0, pending_name: str = "Current_P
     return json.dumps({"smart_status": {"passed": passed}, "ata_smart_attributes": {"table": table}})
 
 
-def nvme(critical_warning: int) -> str:
+def nvme_smart_output(critical_warning: int) -> str:
     log = {"critical_warning": critical_warning}
     return json.dumps({"smart_status": {"passed": not critical_warning}, "nvme_smart_health_information_log": log})
 
 
-def disk(world: World, name: str, state: str = "running", *, smart: str | None = None, status: int = 0) -> None:
-    answer(world, "disk-health", _probes(f"{name} {state}\n", "" if smart is None else name, smart or "", status))
+def set_disk_state(
+    world: World, name: str, state: str = "running", *, smart: str | None = None, status: int = 0
+) -> None:
+    set_source_output(
+        world, "disk-health", _probes(f"{name} {state}\n", "" if smart is None else name, smart or "", status)
+    )
 
 
-def thin_pool(world: World, *, data: int = 61, metadata: int = 3, mode: str = "rw", flag: str = "-") -> None:
+def set_thin_pool_usage(world: World, *, data: int = 61, metadata: int = 3, mode: str = "rw", flag: str = "-") -> None:
     """Set the usage of the thin pool, in percent."""
     status = f"2 {metadata * 10}/1000 {data * 10}/1000 - {mode} no_discard_passdown queue_if_no_space {flag} 256 "
-    answer(world, "dm-status", f"vm--data-vm--data-tpool: 0 32768 thin-pool {status}\n")
+    set_source_output(world, "dm-status", f"vm--data-vm--data-tpool: 0 32768 thin-pool {status}\n")
 
 
-def san(world: World, *paths: str, sessions: tuple[str, str] = ("LOGGED_IN", "LOGGED_IN")) -> None:
+def set_san_paths(world: World, *paths: str, sessions: tuple[str, str] = ("LOGGED_IN", "LOGGED_IN")) -> None:
     """Set the state of both iSCSI sessions, and of both paths: A or F. Without *paths*, there is no multipath."""
     rows = (f"{state} {TARGET} 192.0.2.{8 + index} sd{'de'[index]}\n" for index, state in enumerate(sessions))
-    answer(world, "iscsi-sessions", "".join(rows))
+    set_source_output(world, "iscsi-sessions", "".join(rows))
     status = f"2 0 0 0 1 1 A 0 2 2 8:48 {paths[0]} 0 0 1 8:64 {paths[1]} 1 0 1 " if paths else ""
     devices = f"mpatha: 0 32768 multipath {status}\n" if paths else "No devices found\n"
-    answer(world, "dm-status", f"disk 8:48 sdd\ndisk 8:64 sde\n{devices}")
+    set_source_output(world, "dm-status", f"disk 8:48 sdd\ndisk 8:64 sde\n{devices}")
 
 
 FAULTS: dict[str, Callable[[World], None]] = {
-    "DSK-W-0001": lambda world: pool(world, "DEGRADED", mirror("FAULTED      1    29     4  too many errors")),
-    "DSK-E-0002": lambda world: pool(world, "SUSPENDED"),
-    "DSK-W-0003": lambda world: pool(world, "ONLINE", mirror("ONLINE       0     0  1500", state="ONLINE")),
-    "DSK-E-0004": lambda world: pool(
+    "DSK-W-0001": lambda world: set_pool_state(
+        world, "DEGRADED", mirror_status("FAULTED      1    29     4  too many errors")
+    ),
+    "DSK-E-0002": lambda world: set_pool_state(world, "SUSPENDED"),
+    "DSK-W-0003": lambda world: set_pool_state(
+        world, "ONLINE", mirror_status("ONLINE       0     0  1500", state="ONLINE")
+    ),
+    "DSK-E-0004": lambda world: set_pool_state(
         world,
         "ONLINE",
-        mirror("ONLINE       0     0     4", state="ONLINE", errors="2 data errors, use '-v' for a list"),
+        mirror_status("ONLINE       0     0     4", state="ONLINE", errors="2 data errors, use '-v' for a list"),
     ),
-    "DSK-W-0005": lambda world: pool(world, "ONLINE", status=137),
-    "DSK-W-0006": lambda world: raid(world, "sdb1[1](F) sda1[0]", "[2/1] [U_]"),
-    "DSK-W-0007": lambda world: disk(world, "sdf", smart=ata(passed=False), status=24),
-    "DSK-W-0008": lambda world: disk(world, "sdf", smart=ata(pending=8)),
-    "DSK-E-0009": lambda world: disk(world, "nvme0n1", "dead"),
-    "DSK-W-0010": lambda world: disk(world, "sdf", smart="", status=137),
-    "DSK-E-0011": lambda world: thin_pool(world, data=100, mode="out_of_data_space"),
-    "DSK-W-0012": lambda world: thin_pool(world, metadata=90),
-    "DSK-E-0013": lambda world: thin_pool(world, mode="ro", flag="needs_check"),
-    "DSK-W-0014": lambda world: san(world, "A", "F", sessions=("LOGGED_IN", "FAILED")),
-    "DSK-E-0015": lambda world: san(world, "F", "F"),
-    "DSK-E-0016": lambda world: san(world, sessions=("FAILED", "LOGGED_IN")),
-    "DSK-W-0017": lambda world: pool(world, "ONLINE", status=1),
-    "DSK-E-0018": lambda world: raid(world, "sdb1[1](F) sda1[0]", "[2/1] [U_]", kind="broken raid1"),
-    "DSK-I-0019": lambda world: answer(world, "disk-health", _probes("sdf running\nskipped sdf raid\n")),
+    "DSK-W-0005": lambda world: set_pool_state(world, "ONLINE", status=137),
+    "DSK-W-0006": lambda world: set_raid_state(world, "sdb1[1](F) sda1[0]", "[2/1] [U_]"),
+    "DSK-W-0007": lambda world: set_disk_state(world, "sdf", smart=ata_smart_output(passed=False), status=24),
+    "DSK-W-0008": lambda world: set_disk_state(world, "sdf", smart=ata_smart_output(pending=8)),
+    "DSK-E-0009": lambda world: set_disk_state(world, "nvme0n1", "dead"),
+    "DSK-W-0010": lambda world: set_disk_state(world, "sdf", smart="", status=137),
+    "DSK-E-0011": lambda world: set_thin_pool_usage(world, data=100, mode="out_of_data_space"),
+    "DSK-W-0012": lambda world: set_thin_pool_usage(world, metadata=90),
+    "DSK-E-0013": lambda world: set_thin_pool_usage(world, mode="ro", flag="needs_check"),
+    "DSK-W-0014": lambda world: set_san_paths(world, "A", "F", sessions=("LOGGED_IN", "FAILED")),
+    "DSK-E-0015": lambda world: set_san_paths(world, "F", "F"),
+    "DSK-E-0016": lambda world: set_san_paths(world, sessions=("FAILED", "LOGGED_IN")),
+    "DSK-W-0017": lambda world: set_pool_state(world, "ONLINE", status=1),
+    "DSK-E-0018": lambda world: set_raid_state(world, "sdb1[1](F) sda1[0]", "[2/1] [U_]", kind="broken raid1"),
+    "DSK-I-0019": lambda world: set_source_output(world, "disk-health", _probes("sdf running\nskipped sdf raid\n")),
 }
 """One fault for each finding."""

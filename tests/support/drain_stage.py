@@ -19,7 +19,7 @@ from tests.support.guest_world import Place
 from tests.support.stage import Stage
 from tests.support.world import WorldNode
 
-ROUND = 10.0
+CRM_ROUND_SECONDS = 10.0
 """The time between two rounds of the CRM."""
 _MIGRATION_TASK = "task guest-{}\nunit active\nsaid\n"
 REBOOT_SECONDS = 60.0
@@ -42,7 +42,7 @@ class DrainWorld(FailoverWorld):
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
         self.nodes["pve02"].unreachable, self.nodes["pve02"].corosync = None, "running"
-        self.ha.agent_ages.clear()
+        self.ha.lrm_ages.clear()
         self.boots = dict.fromkeys(self.nodes, 1)
         self.models: dict[str, str] = {}
         self.ceph: Ceph | None = None
@@ -55,7 +55,7 @@ class DrainWorld(FailoverWorld):
         model = self.models.get(node.name, "Xeon 1")
         return 0, f"{super()._room_machinery(node)[1]}model {model}\n", ""
 
-    def asks_ceph(self, node: str, argv: list[str]) -> tuple[int, str, str]:
+    def run_ceph(self, node: str, argv: list[str]) -> tuple[int, str, str]:
         """Run ``ceph`` on a node that has Ceph daemons. The command times out if the monitors have no quorum."""
         alive = {member.name for member in self.nodes.values() if member.unreachable is None}
         answer = self.ceph.run(argv, alive) if self.ceph else None
@@ -66,7 +66,7 @@ class DrainWorld(FailoverWorld):
 
     def _monitor(self, node: WorldNode, *argv: str) -> tuple[int, str, str]:
         has_monitor = self.ceph is not None and node.name in self.ceph.mons
-        return self.asks_ceph(node.name, list(argv)) if has_monitor else (0, "", "")
+        return self.run_ceph(node.name, list(argv)) if has_monitor else (0, "", "")
 
     def _ceph_daemons(self, node: WorldNode) -> tuple[int, str, str]:
         monitor = f"mon {node.name}\n" if self.ceph and node.name in self.ceph.mons else ""
@@ -93,7 +93,7 @@ class DrainWorld(FailoverWorld):
 
     def _ceph_stop_osds(self, node: WorldNode) -> tuple[int, str, str]:
         osds = self._osds(node)
-        return self.asks_ceph(node.name, ["osd", "ok-to-stop", *osds]) if osds else (0, "", "")
+        return self.run_ceph(node.name, ["osd", "ok-to-stop", *osds]) if osds else (0, "", "")
 
     def _ceph_stop_monitors(self, node: WorldNode) -> tuple[int, str, str]:
         code, out, err = self._monitor(node, "mon", "ok-to-stop", node.name)
@@ -118,7 +118,7 @@ class DrainStage(FailoverStage):
     dead: set[str] = field(default_factory=set)
     held: set[str] = field(default_factory=set)
     stays_down: set[str] = field(default_factory=set)
-    down_with: list[tuple[str, int]] = field(default_factory=list)
+    running_at_shutdown: list[tuple[str, int]] = field(default_factory=list)
     leaving: dict[int, str] = field(default_factory=dict)
     shutdown_seconds: dict[int, int] = field(default_factory=dict)
     killed: list[int] = field(default_factory=list)
@@ -248,7 +248,7 @@ class DrainStage(FailoverStage):
             for vmid in node.containers:
                 node.vms.pop(vmid, None)
 
-    def maintain(self, node: str, *, begins: bool) -> None:
+    def apply_maintenance(self, node: str, *, begins: bool) -> None:
         """Apply a maintenance request, or its end, in a CRM round. The guests move in the next round."""
         ha, requests = self.cluster.ha, self.manager.setdefault("node_request", {})
         if begins:
@@ -262,7 +262,7 @@ class DrainStage(FailoverStage):
         self.manager.setdefault("node_status", dict.fromkeys(self.world.nodes, "online"))
         self.manager["node_status"][node] = "maintenance" if begins else "online"
         self.manager.setdefault("service_status", {})
-        self.call_later(ROUND, partial(self._evacuate if begins else self._fail_back, node))
+        self.call_later(CRM_ROUND_SECONDS, partial(self._evacuate if begins else self._fail_back, node))
 
     def _evacuate(self, node: str) -> None:
         targets = [name for name, state in self.manager["node_status"].items() if state == "online"]
@@ -290,7 +290,7 @@ class DrainStage(FailoverStage):
     def _services(self) -> list[tuple[str, dict[str, object]]]:
         return sorted(self.manager["service_status"].items())  # type: ignore[arg-type]
 
-    def go(self, sid: str, target: str) -> None:
+    def migrate_by_ha(self, sid: str, target: str) -> None:
         """Make HA migrate a guest on its own initiative."""
         self._start_ha_migration(sid, self.manager["service_status"][sid], target)  # type: ignore[index]
 
@@ -323,17 +323,17 @@ class DrainStage(FailoverStage):
         """Shut down a node. With *again*, the node reboots, unless it is in ``stays_down``."""
         world_node = self.world[node]
         for guests in (world_node.vms, world_node.containers):
-            self.down_with += [(node, vmid) for vmid, status in guests.items() if status == "running"]
+            self.running_at_shutdown += [(node, vmid) for vmid, status in guests.items() if status == "running"]
             guests.update(dict.fromkeys(guests, "stopped"))
         world_node.unreachable, world_node.corosync = UnreachableReason.TIMEOUT, "stopped"
         self.world.ring += 4
         if again and node not in self.stays_down:
-            self.call_later(REBOOT_SECONDS, partial(self.boots_again, node))
+            self.call_later(REBOOT_SECONDS, partial(self.boot_node, node))
         if not again:
             # The script that powers off the node removes its lease first.
             (self.root / "nodes" / node / "pvefleet" / "lease").unlink()
 
-    def boots_again(self, node: str) -> None:
+    def boot_node(self, node: str) -> None:
         """Bring a node back online with a new boot ID."""
         world_node = self.world[node]
         world_node.unreachable, world_node.corosync = None, "running"
@@ -342,21 +342,21 @@ class DrainStage(FailoverStage):
         self.world.ring += 4
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_drain_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the cluster model."""
     assert isinstance(stage, DrainStage)
     if argv[:3] == ["ha-manager", "crm-command", "node-maintenance"]:
-        stage.call_later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
+        stage.call_later(CRM_ROUND_SECONDS, partial(stage.apply_maintenance, argv[4], begins=argv[3] == "enable"))
     elif argv[:3] == ["ha-manager", "rules", "set"]:
         stage.cluster.ha.rules = _with_options(stage.cluster.ha.rules or "", argv[4], argv[5:])
-        stage.call_later(ROUND, stage.enforce_negative_affinity)
+        stage.call_later(CRM_ROUND_SECONDS, stage.enforce_negative_affinity)
     elif argv[:2] == ["ha-manager", "groupset"]:
         stage.cluster.ha.groups = _with_options(stage.cluster.ha.groups or "", argv[2], argv[3:])
     elif argv[0] == "ha-manager":
         stage.cluster.apply_ha_manager(argv)
-        stage.call_later(ROUND, partial(stage.apply_ha_state, argv[2]))
+        stage.call_later(CRM_ROUND_SECONDS, partial(stage.apply_ha_state, argv[2]))
     elif argv[0] == "ceph":
-        stage.cluster.asks_ceph(name, argv[1:])  # type: ignore[attr-defined]
+        stage.cluster.run_ceph(name, argv[1:])  # type: ignore[attr-defined]
     elif argv[0] == "systemd-run":
         stage.call_later(3.0, partial(stage.shut_down_node, name, again=argv[-1] == "reboot"))
     elif argv[0] in ("qm", "pct") and argv[1] == "migrate":
@@ -371,7 +371,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         key = argv[3].removeprefix("--")
         path.write_text(re.sub(rf"^{key}: .*$", f"{key}: {argv[4]}", path.read_text(), flags=re.MULTILINE))
     else:
-        failover_stage.does(stage, name, argv)
+        failover_stage.apply_failover_command(stage, name, argv)
 
 
 def _with_options(text: str, name: str, arguments: list[str]) -> str:
@@ -397,24 +397,24 @@ def _shutdown(stage: DrainStage, argv: list[str]) -> None:
     timeout = float(argv[argv.index("--timeout") + 1]) if "--timeout" in argv else HA_SHUTDOWN_TIMEOUT
     if stage.is_managed(sid):
         stage.cluster.apply_ha_manager(["ha-manager", "set", sid, "--state", "stopped"])
-        stage.call_later(ROUND, partial(stage.apply_ha_state, sid, timeout))
+        stage.call_later(CRM_ROUND_SECONDS, partial(stage.apply_ha_state, sid, timeout))
     else:
         stage.shut_down(int(argv[2]), timeout, force="--forceStop" in argv)
 
 
-CONF = "memory: 512\nscsi0: nas:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
+SHARED_DISK_CONF = "memory: 512\nscsi0: nas:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
 
 
-def inhabited(count: int = 3) -> DrainWorld:
+def make_drain_world(count: int = 3) -> DrainWorld:
     """Return a cluster model with guests on shared storage.
 
     pve02 runs VM 100, CT 102 and the HA resource VM 103, and has the stopped VM 101. pve01 runs VM 110.
     """
     world = DrainWorld(count)
     for vmid, status in ((100, "running"), (101, "stopped"), (103, "running")):
-        world.vm(vmid, "pve02", CONF.format(vmid), status=status)
+        world.vm(vmid, "pve02", SHARED_DISK_CONF.format(vmid), status=status)
     world.ct(102, "pve02", "memory: 512\nrootfs: nas:102/vm-102-disk-0.raw,size=4G\n", status="running")
-    world.vm(110, "pve01", CONF.format(110), status="running")
+    world.vm(110, "pve01", SHARED_DISK_CONF.format(110), status="running")
     world.add("vm:103", "pve02")
     return with_storages(world)
 
@@ -427,19 +427,19 @@ def with_storages(world: DrainWorld) -> DrainWorld:
     return world
 
 
-def cluster(directory: Path) -> DrainStage:
+def make_drain_stage(directory: Path) -> DrainStage:
     """Return an in-memory cluster with the guests of :func:`make_drain_world`."""
-    return DrainStage(directory, inhabited(), does)
+    return DrainStage(directory, make_drain_world(), apply_drain_command)
 
 
-def with_ceph(count: int = 3) -> DrainWorld:
+def make_ceph_world(count: int = 3) -> DrainWorld:
     """Return :func:`make_drain_world` with two OSDs on every node, and a monitor on the first three nodes."""
-    world = inhabited(count)
+    world = make_drain_world(count)
     names = list(world.nodes)
     world.ceph = Ceph(names[:3], {str(number): names[number // 2] for number in range(2 * count)})
     return world
 
 
-def ceph_cluster(directory: Path) -> DrainStage:
+def make_ceph_stage(directory: Path) -> DrainStage:
     """Return an in-memory cluster for :func:`make_ceph_world`."""
-    return DrainStage(directory, with_ceph(), does)
+    return DrainStage(directory, make_ceph_world(), apply_drain_command)

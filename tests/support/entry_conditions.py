@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pvefleet.core.node import CommandResult
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World
 
 
@@ -31,7 +31,7 @@ def evaluate_condition(world: World, name: str, line: str) -> CommandResult:
             ["/bin/sh", "-c", f"PATH={shlex.quote(directory)}\n{local_line}"],
             cwd=root,
             capture_output=True,
-            timeout=HANGS,
+            timeout=HANG_TIMEOUT_SECONDS,
             check=False,
         )
     return CommandResult(result.returncode, result.stdout, result.stderr)

@@ -79,7 +79,7 @@ class FailedRun:
         self.accept = tuple(f"{risk.code}:{risk.subject}={risk.reason}" for risk in risks)
         self.fault = NativeFault(self.stage, call, leftover, kill_pvefleet=lambda: self.operator.process.die())
         self.advice = self.operator.change(scenario.procedure, self.accept)
-        assert self.fault.has_struck
+        assert self.fault.was_triggered
 
     @property
     def transcript(self) -> str:
@@ -96,7 +96,7 @@ class FailedRun:
         typed: list[tuple[str, State]] = []
         command, listed = self.advice, self.operator.listed
         while True:
-            self.stage.pass_time(_TYPING_SECONDS)
+            self.stage.advance_time(_TYPING_SECONDS)
             if not (remaining := self.deviations(*acceptable)):
                 return [line for line, _ in typed]
             command = command or (listed.pop(0) if listed else "")

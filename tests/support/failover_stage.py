@@ -21,10 +21,10 @@ from pvefleet.findings.catalogue import kind_by_code
 from tests.support.failover_world import FailoverWorld
 from tests.support.guest_world import Place
 from tests.support.ha_world import HA_MANAGER
-from tests.support.queued import python3
-from tests.support.replication_stage import copied, pvesr
+from tests.support.replication_stage import add_replicas, apply_pvesr
 from tests.support.stage import Stage
-from tests.support.waiting import HANGS
+from tests.support.task_queue_shim import python3_shim
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _TYPES = {directory: kind for kind, directory in _CONFIG_DIRECTORIES.items()}
@@ -51,7 +51,7 @@ _LOGGING_SHIM = f'#!/bin/sh\n{_FAIL_IF_MATCHED}echo "${{0##*/}} $*" >>"$STAGE_AS
 _MV_SHIM = f'#!/bin/sh\n{_FAIL_IF_MATCHED}exec /bin/mv "$@"\n'
 
 
-def proof(node: str, *, suffices: bool = True) -> Proof:
+def make_proof(node: str, *, suffices: bool = True) -> Proof:
     """Return the proof that *node* is down, or, unless *suffices*, an assessment that shows signs of life."""
     findings = (
         () if suffices else (kind_by_code("EVD-E-0001").finding(node, f"{node} is not down: it shows signs of life"),)
@@ -59,7 +59,7 @@ def proof(node: str, *, suffices: bool = True) -> Proof:
     return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_failover_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effect of a native command to the cluster model."""
     assert isinstance(stage, FailoverStage)
     world, program, verb = stage.cluster, argv[0], argv[1]
@@ -85,7 +85,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         stage.call_later(1.0, partial(stage.migrated, int(argv[2]), name, argv[3]))
     elif program == "ha-manager":
         world.apply_ha_manager(argv)
-    pvesr(stage, name, argv)
+    apply_pvesr(stage, name, argv)
 
 
 @dataclass
@@ -104,7 +104,7 @@ class FailoverStage(Stage):
         """Write the shims, and provide the proof that pve02 is down."""
         Stage.__post_init__(self)
         texts = {
-            "python3": python3(),
+            "python3": python3_shim(),
             "sleep": "#!/bin/sh\n",
         }
         texts |= (
@@ -115,7 +115,7 @@ class FailoverStage(Stage):
         for name, text in texts.items():
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
-        self.proofs = self.proofs or (proof("pve02"),)
+        self.proofs = self.proofs or (make_proof("pve02"),)
 
     @property
     def cluster(self) -> FailoverWorld:
@@ -244,12 +244,12 @@ class FailoverStage(Stage):
         shell = detached.SOURCES[0].shell.replace("/var/lib/pvefleet", str(self.root / "nodes" / name / "pvefleet"))
         path = f"{self.root / 'shims'}:/usr/bin:/bin"
         result = subprocess.run(
-            ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=HANGS, check=False
+            ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=HANG_TIMEOUT_SECONDS, check=False
         )
         return result.stdout.decode()
 
 
-def returned(directory: Path) -> FailoverStage:
+def make_failback_stage(directory: Path) -> FailoverStage:
     """Return a cluster to which pve02 has returned after a failover.
 
     Its guests run on pve03, and replication to pve02 is disabled. The old disk of VM 100 has unreplicated data.
@@ -259,6 +259,6 @@ def returned(directory: Path) -> FailoverStage:
     for vmid in (100, 101):
         world.vm(vmid, "pve03", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         world.job(f"{vmid}-0", "pve02", on="pve03", exists=False, disable=True)
-        copied(world, vmid, "pve02", "pve03")
+        add_replicas(world, vmid, "pve02", "pve03")
     world.pools.volume("pve02", "vm-100-disk-0", written=5 * 2**20)
-    return FailoverStage(directory, world, does, dead=set())
+    return FailoverStage(directory, world, apply_failover_command, dead=set())

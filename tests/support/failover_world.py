@@ -32,7 +32,7 @@ SECTIONS = frozenset(
     }
 )
 """The fact sections that a failover reads."""
-DEAD_FOR = 600
+SECONDS_SINCE_FAILURE = 600
 """The time since pve02 was last a member."""
 
 
@@ -41,9 +41,9 @@ class FailoverWorld(ReplicationWorld, HaWorld):
 
     def __init__(self, count: int = 3, **options: object) -> None:
         super().__init__(count, **options)
-        self.changed_at = int(NOW) - DEAD_FOR
+        self.changed_at = int(NOW) - SECONDS_SINCE_FAILURE
         self.kill("pve02")
-        self.ha.agent_ages["pve02"] = DEAD_FOR
+        self.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE
 
     @property
     def fingerprint(self) -> str:
@@ -82,9 +82,9 @@ class FailoverWorld(ReplicationWorld, HaWorld):
 
     def replicated(self, vmid: int, disk: int, age: int, *nodes: str, job: int = 0) -> None:
         """Add the snapshot of a replication run, started *age* seconds before the failure, to a disk on *nodes*."""
-        started_at = int(NOW) - DEAD_FOR - age
+        started_at = int(NOW) - SECONDS_SINCE_FAILURE - age
         name = f"__replicate_{vmid}-{job}_{started_at}__"
-        self.pools.snapshot(f"vm-{vmid}-disk-{disk}", name, DEAD_FOR + age, *nodes)
+        self.pools.snapshot(f"vm-{vmid}-disk-{disk}", name, SECONDS_SINCE_FAILURE + age, *nodes)
 
     def failover_facts(self) -> ClusterFacts:
         """Collect the facts that a failover reads."""

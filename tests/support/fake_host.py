@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pvefleet.facts.sources import Answers, Source
-from tests.support.sources import run
-from tests.support.waiting import HANGS
+from tests.support.local_sources import run_sources
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _REDIRECTED = re.compile(
     r"(?=/proc/spl/|/proc/mdstat|/sys/block/|/sys/class/|/dev/mapper/|/dev/\$name|/run/pvefleet-probe)"
@@ -40,4 +40,6 @@ class FakeHost:
         return f"PATH={self.root}/bin:/usr/bin:/bin\n{_REDIRECTED.sub(str(self.root), source.shell)}"
 
     def run(self, *sources: Source) -> Answers:
-        return run(*(replace(source, shell=self.shell(source), seconds=HANGS) for source in sources))
+        return run_sources(
+            *(replace(source, shell=self.shell(source), seconds=HANG_TIMEOUT_SECONDS) for source in sources)
+        )

@@ -10,7 +10,7 @@ from invoke.exceptions import ParseError
 from fabfile import ns
 from pvefleet.core.advice import NextStep, NextStepKind, fix_parts
 from pvefleet.core.finding import Finding
-from tests.support.parsed import parse
+from tests.support.command_line_parser import parse_command_line
 
 _PROGRAMS = frozenset(
     "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg echo grep "  # noqa: SIM905 - a table
@@ -40,7 +40,7 @@ def last_command(finding: Finding) -> str:
     return finding.commands[-1] if finding.commands and finding.fix.endswith(finding.commands[-1]) else ""
 
 
-def objection(finding: Finding) -> str:
+def fix_problem(finding: Finding) -> str:
     """Return what is wrong with the fix of *finding*, or an empty string.
 
     Every command must be marked (it is in ``commands``) and valid, and the fix must end in a command to paste.
@@ -83,7 +83,7 @@ def _step_problem(step: NextStep) -> str:
 def _parse_problem(command: str) -> str:
     """Return why pvefleet rejects a ``fab`` command line, or an empty string."""
     try:
-        parse(shlex.split(command)[1:])
+        parse_command_line(shlex.split(command)[1:])
     except (ParseError, ValueError) as error:
         return f"{command}: {error}"
     return ""

@@ -13,7 +13,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.network import Network
-from tests.support.world import NOW, World, _Scripted
+from tests.support.world import NOW, World, WorldConnection
 
 
 class WorldEnvironment(Environment):
@@ -27,7 +27,7 @@ class WorldEnvironment(Environment):
 
 
 @dataclass
-class Wired(_Scripted):
+class NetworkedNode(WorldConnection):
     """A node that answers the facts script from the cluster model, and connectivity tests from *network*."""
 
     network: Network = field(default_factory=Network)
@@ -37,7 +37,7 @@ class Wired(_Scripted):
         if argv == ("true",):
             return CommandResult(0, b"", b"")
         if argv[0] != "python3":
-            return _Scripted.run(self, argv, timeout=timeout, stdin=stdin)
+            return WorldConnection.run(self, argv, timeout=timeout, stdin=stdin)
         request = json.loads(argv[-1])
         names = {request["me"]: self.name} | {peer["at"]: peer["name"] for peer in request["peers"]}
         participants = [Participant(names[index], names[index], "", (), member=False) for index in sorted(names)]
@@ -58,8 +58,8 @@ def fleet_of(world: World, *targets: str, network: Network | None = None) -> Fle
     )
     chosen = tuple(entry for entry in entries if entry.name in targets) or entries
 
-    def open_nodes(selected: Sequence[NodeEntry]) -> tuple[Wired, ...]:
-        return tuple(Wired(world, entry.name, network=network or Network()) for entry in selected)
+    def open_nodes(selected: Sequence[NodeEntry]) -> tuple[NetworkedNode, ...]:
+        return tuple(NetworkedNode(world, entry.name, network=network or Network()) for entry in selected)
 
     environment, policy = WorldEnvironment({}, False), Policy()
     return Fleet(

@@ -19,7 +19,7 @@ from pathlib import Path
 from select import select
 from typing import Any
 
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 _idle: dict[str, list[subprocess.Popen[str]]] = {"fab": [], "pvefleet": []}
@@ -27,13 +27,13 @@ _idle: dict[str, list[subprocess.Popen[str]]] = {"fab": [], "pvefleet": []}
 
 
 @dataclass(frozen=True)
-class Ran:
+class ProcessResult:
     exit: int
     out: str
     err: str
 
 
-def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = HANGS) -> Ran:
+def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float = HANG_TIMEOUT_SECONDS) -> ProcessResult:
     """Run a ``fab`` or ``pvefleet`` command line. With *head*, the reader closes the pipe after the first line."""
     try:
         loaded = _idle[argv[0]].pop()
@@ -54,10 +54,10 @@ def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float =
     _idle[argv[0]].append(loaded)
     if reply.pop("late"):
         raise subprocess.TimeoutExpired(argv, seconds, reply["out"], reply["err"])
-    return Ran(**reply)
+    return ProcessResult(**reply)
 
 
-def pvefleet(*argv: str, columns: int = 80, head: bool = False, **variables: str) -> Ran:
+def pvefleet(*argv: str, columns: int = 80, head: bool = False, **variables: str) -> ProcessResult:
     """Run ``pvefleet`` with only PATH, COLUMNS and *variables* in its environment."""
     return run("pvefleet", *argv, env={"PATH": os.environ["PATH"], "COLUMNS": str(columns), **variables}, head=head)
 

@@ -5,6 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 
-def name_of(check: Callable[..., object]) -> str:
+def check_name(check: Callable[..., object]) -> str:
     """Return the name of a check function, which may be wrapped in ``functools.partial``."""
     return str(getattr(check, "func", check).__name__)

@@ -8,13 +8,15 @@ from pvefleet.guests.selector import parse
 from tests.support.guest_world import GuestWorld
 
 
-def listed(world: GuestWorld, selector: str = "@all", *, on: tuple[str, ...] = (), here: str = "") -> GuestListReport:
+def list_guests(
+    world: GuestWorld, selector: str = "@all", *, on: tuple[str, ...] = (), here: str = ""
+) -> GuestListReport:
     return guest_list(world.guest_facts(here=here), parse(selector), on)
 
 
-def row(report: GuestListReport, vmid: int) -> ListedGuest:
+def guest_row(report: GuestListReport, vmid: int) -> ListedGuest:
     return next(guest for guest in report.guests if guest.vmid == vmid)
 
 
-def codes(report: GuestListReport) -> list[tuple[str, str]]:
+def codes_and_subjects(report: GuestListReport) -> list[tuple[str, str]]:
     return [(finding.code, finding.subject) for finding in report.findings]

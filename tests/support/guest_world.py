@@ -19,7 +19,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from tests.support.machine_states import machine_states_answer
 from tests.support.pools import Pools
-from tests.support.world import World, WorldNode, _Scripted
+from tests.support.world import World, WorldConnection, WorldNode
 
 Place = tuple[str, str, int]
 """The location of a guest configuration: the node, ``qemu`` or ``lxc``, and the VMID."""
@@ -59,7 +59,7 @@ class GuestWorld(World):
         self.tasks: dict[str, list[str]] = {}
         self.syncing: dict[str, set[int]] = {}
         """The VMIDs that are being replicated, by node."""
-        self.asked_again: list[str] = []
+        self.polled_again: list[str] = []
         self.pools = Pools()
         self.storage_contents: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
         """The volumes on each node's non-ZFS storages, by storage name and type.
@@ -100,7 +100,7 @@ class GuestWorld(World):
         facts = cluster_facts.assemble(poll)
 
         def ask(name: str, question: cluster_facts.FactsScript) -> Outcome[cluster_facts.NodeReading]:
-            self.asked_again.append(name)
+            self.polled_again.append(name)
             return self._outcome(
                 name,
                 lambda node: cluster_facts.read_node(node, question, nonce="feedface", clock=lambda: 0.0),  # type: ignore[arg-type]
@@ -194,4 +194,4 @@ class GuestWorld(World):
         return 0, '{\n"version": 24,\n"ids": {\n' + ",\n".join(rows) + "}\n\n}\n", ""
 
 
-__all__ = ["Copy", "GuestWorld", "Place", "_Scripted", "archive"]
+__all__ = ["Copy", "GuestWorld", "Place", "WorldConnection", "archive"]

@@ -60,7 +60,7 @@ class _Files(Files):
         yield
 
 
-def staged(directory: Path, world: HaCluster) -> Stage:
+def make_ha_stage(directory: Path, world: HaCluster) -> Stage:
     """Return an in-memory cluster for *world*. Its CRM acts 15 seconds, or two rounds, after a command."""
     return Stage(directory, world, _apply_ha_command)
 
@@ -94,6 +94,6 @@ def _run_crm_round(world: HaCluster) -> None:
         node.vms[vmid] = "running" if is_running else "stopped"
 
 
-def asked(stage: Stage) -> list[str]:
+def ha_manager_commands(stage: Stage) -> list[str]:
     """Return every ``ha-manager`` command line that was run."""
     return [line for _, line in stage.commands_run if line.startswith("ha-manager")]

@@ -26,7 +26,7 @@ class HaState:
     manager: dict[str, Any] = field(default_factory=dict)
     manager_age: float = 4
     lrm_statuses: dict[str, dict[str, Any]] = field(default_factory=dict)
-    agent_ages: dict[str, float] = field(default_factory=dict)
+    lrm_ages: dict[str, float] = field(default_factory=dict)
     commands: str = ""
     commands_age: float = 3
     datacenter: str = ""
@@ -123,7 +123,7 @@ class HaWorld(World):
     def die(self, name: str, *, seconds: float = 60, state: str = "unknown") -> None:
         """Make a node fail *seconds* ago. The CRM reports the node in *state*."""
         self.kill(name)
-        self.ha.agent_ages[name] = seconds
+        self.ha.lrm_ages[name] = seconds
         self.ha.manager["node_status"][name] = state
         self.armed.discard(name)
 
@@ -166,7 +166,7 @@ class HaWorld(World):
         if ha.commands:
             files["ha/crm_commands"] = (ha.commands, ha.commands_age)
         for name, lrm in ha.lrm_statuses.items():
-            age = ha.agent_ages.get(name, 3)
+            age = ha.lrm_ages.get(name, 3)
             files[f"nodes/{name}/lrm_status"] = (json.dumps(lrm | self._stamp(name, age)), 0)
         return 0, files_answer(files, NOW + node.clock, datacenter=ha.datacenter, fence=ha.fence), ""
 
@@ -206,7 +206,7 @@ echo "$line" >>"$STAGE_ASKED"
 """An ``ha-manager`` shim that rejects changes to a resource in ``error`` until the CRM has seen it disabled."""
 
 
-def in_error(root: Path, sid: str, *, rounds: int | None = 2) -> None:
+def put_in_error_state(root: Path, sid: str, *, rounds: int | None = 2) -> None:
     """Make the ``ha-manager`` shim of an in-memory cluster treat a resource as being in the ``error`` state.
 
     Args:

@@ -70,7 +70,7 @@ def cut_off_by_firewall(world: World) -> None:
     world["pve01"].partition = 1
 
 
-def of_network(world: World) -> list[Finding]:
+def network_findings(world: World) -> list[Finding]:
     """Return the NET findings of ``cluster.check``."""
     report = check_report(world.facts(NETWORK, FIREWALL, GUESTS, GUEST_CONFIGS))
     return [finding for finding in report.findings if finding.code.startswith("NET")]

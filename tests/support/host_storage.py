@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from tests.support.default_usage import ROOT_MOUNT
 from tests.support.guest_world import GuestWorld
-from tests.support.usual_usage import ROOT_MOUNT
 from tests.support.world import WorldNode
 
 STORAGE_CFG = (

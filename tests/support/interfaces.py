@@ -7,7 +7,7 @@ import json
 from tests.support.world import World
 
 
-def lay_links(world: World, *interfaces: str) -> None:
+def set_link_interfaces(world: World, *interfaces: str) -> None:
     """Put the corosync links of every node on *interfaces*, which has one interface name per link."""
     for node in world.nodes.values():
         entries = [

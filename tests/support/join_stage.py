@@ -8,8 +8,8 @@ from pathlib import Path
 
 from pvefleet.core.node import CommandResult
 from tests.support.corosync_world import read_conf
-from tests.support.device import Device
 from tests.support.member_stage import MemberStage
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Stage
 from tests.support.world import World
 
@@ -181,7 +181,7 @@ class JoinStage(MemberStage):
         self._reloaded(version, read_conf(text))
 
 
-def joins(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_join_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the effects of ``pvecm add``, ``updatecerts``, ``qdevice setup`` and a corosync restart."""
     assert isinstance(stage, JoinStage)
     world, node = stage.world, stage.world[name]
@@ -233,7 +233,7 @@ def joins(stage: Stage, name: str, argv: list[str]) -> None:
 
 def finish_qdevice_setup(stage: JoinStage, name: str) -> None:
     """Finish the QDevice setup, after which the QDevice votes on every node."""
-    stage.world.device = Device()
+    stage.world.device = QDeviceModel()
     assert stage.world.expected is not None
     stage.world.expected += 1
     stage.rewrite()
@@ -250,10 +250,12 @@ def start_corosync(stage: JoinStage, name: str) -> None:
     stage.call_later(2.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
-def staged(directory: Path, members: int, *newcomers: str, device: bool = False, **breaks_off: str) -> JoinStage:
+def make_join_stage(
+    directory: Path, members: int, *newcomers: str, device: bool = False, **breaks_off: str
+) -> JoinStage:
     """Return a cluster of *members* nodes, optionally with a QDevice, and the standalone nodes *newcomers*."""
     world = World(members)
-    world.device = Device() if device else None
+    world.device = QDeviceModel() if device else None
     for name in newcomers:
         world.add_standalone_node(name)
-    return JoinStage(directory, world, joins, interruptions=breaks_off)
+    return JoinStage(directory, world, apply_join_command, interruptions=breaks_off)

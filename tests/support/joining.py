@@ -11,7 +11,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster
-from tests.support.join_stage import JoinStage, joins, staged
+from tests.support.join_stage import JoinStage, apply_join_command, make_join_stage
 from tests.support.network import Network
 from tests.support.stage import Killed, Process
 
@@ -19,7 +19,7 @@ RUN = "20261121-032104-0001"
 WORKSTATION_KEY = "ssh-ed25519 AAAAours me@here"
 
 
-def join(stage: JoinStage, *names: str) -> JoinCluster:
+def join_procedure(stage: JoinStage, *names: str) -> JoinCluster:
     """Return the join procedure for the nodes *names*, with the addresses that hosts.toml would give."""
     world = stage.world
     candidates = tuple(
@@ -29,10 +29,10 @@ def join(stage: JoinStage, *names: str) -> JoinCluster:
     return JoinCluster(candidates, login=WORKSTATION_KEY)
 
 
-def planned(
+def plan_join(
     process: Process, *names: str, accepts: tuple[Accept, ...] = (), network: Network | None = None
 ) -> planning.Planned:
-    procedure = join(process.stage, *names)  # type: ignore[arg-type]
+    procedure = join_procedure(process.stage, *names)  # type: ignore[arg-type]
     facts = process.run_context().observe(procedure.reads)
     if network:
         pairs = supplement_from_facts(facts, network.probe_all_pairs(select_participants(facts, procedure.joiners)))
@@ -40,26 +40,26 @@ def planned(
     return planning.plan(procedure, facts, accepts)
 
 
-def start(process: Process, *names: str, accepts: tuple[Accept, ...] = ()) -> RunReport:
-    plan = planned(process, *names, accepts=accepts)
+def start_join(process: Process, *names: str, accepts: tuple[Accept, ...] = ()) -> RunReport:
+    plan = plan_join(process, *names, accepts=accepts)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 
 
-def added(stage: JoinStage) -> list[str]:
+def nodes_that_ran_pvecm_add(stage: JoinStage) -> list[str]:
     return [name for name, line in stage.commands_run if line.startswith("pvecm add")]
 
 
-def members(stage: JoinStage) -> list[str]:
+def member_names(stage: JoinStage) -> list[str]:
     return [node.name for node in stage.world.nodelist]
 
 
-def phases(report: RunReport | None) -> dict[str, str]:
+def step_phases(report: RunReport | None) -> dict[str, str]:
     assert report is not None
     return {step.id: step.phase for step in report.steps}
 
 
-def whole(stage: JoinStage) -> bool:
+def is_fully_joined(stage: JoinStage) -> bool:
     """Check that every listed node has quorum, a writable /etc/pve and a certificate from the cluster CA."""
     return all(
         stage.world._quorum(node)[0] == 0 and node.pmxcfs == "running" and node.name in stage.certified
@@ -67,21 +67,21 @@ def whole(stage: JoinStage) -> bool:
     )
 
 
-def has_a_guest(stage: JoinStage) -> None:
+def add_guest_to_pve03(stage: JoinStage) -> None:
     stage.world["pve03"].vms[100] = "stopped"
 
 
-def left_by(directory: Path, interruption: str, *others: str) -> JoinStage:
+def make_manual_join_stage(directory: Path, interruption: str, *others: str) -> JoinStage:
     """Return a cluster with a QDevice after a manual ``pvecm add`` on pve03, which ignores the QDevice.
 
     *interruption* is a value of ``JoinStage.breaks_off``, or empty for a join that completes.
     """
-    stage = staged(directory, 2, "pve03", *others, device=True, pve03=interruption)
-    joins(stage, "pve03", ["pvecm", "add"])
-    stage.pass_time(20.0)
+    stage = make_join_stage(directory, 2, "pve03", *others, device=True, pve03=interruption)
+    apply_join_command(stage, "pve03", ["pvecm", "add"])
+    stage.advance_time(20.0)
     return stage
 
 
-def kill_once(condition: object) -> None:
+def kill_if(condition: object) -> None:
     if condition:
         raise Killed

@@ -21,7 +21,7 @@ from pvefleet.facts.network import NETWORK
 from pvefleet.facts.pressure import PRESSURE
 from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.status.check import check_report
-from tests.support import sources
+from tests.support import local_sources
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW, World
 
@@ -59,13 +59,13 @@ def busy_host() -> ReplicationWorld:
     return world
 
 
-def check(world: World, only: Sequence[str] = ("KRN", "TSK")) -> Sequence[Finding]:
+def kernel_findings(world: World, only: Sequence[str] = ("KRN", "TSK")) -> Sequence[Finding]:
     """Return the findings of ``cluster.check`` in these areas."""
     facts = world.facts(KERNEL_LOG, PRESSURE, SILENT_TASKS, GUESTS, MACHINE_STATES, NETWORK, *guests_at_risk.SECTIONS)
     return check_report(facts, only=only).findings
 
 
-def log(world: World, *messages: Message, exit_status: int = 0) -> None:
+def set_kernel_log(world: World, *messages: Message, exit_status: int = 0) -> None:
     """Give pve01 these kernel messages, oldest first. Only ``oom-kill:`` lines have priority info."""
     entries = [f"{NOW - age:.6f} pve01 kernel: {text}\n" for age, text in messages]
     victims = "".join(entry for entry in entries if " oom-kill:" in entry)
@@ -75,7 +75,9 @@ def log(world: World, *messages: Message, exit_status: int = 0) -> None:
         cases = f"*'-p warning'*) cat {warnings.name} ;; *) printf %s {shlex.quote(victims)} ;;"
         journalctl = f'journalctl() {{ case "$*" in {cases} esac; return {exit_status}; }}\n'
         (source,) = KERNEL_LOG.sources
-        answer = sources.run(replace(source, shell=journalctl + source.shell, seconds=60)).by_name[source.name]
+        answer = local_sources.run_sources(replace(source, shell=journalctl + source.shell, seconds=60)).by_name[
+            source.name
+        ]
     assert answer.exit is not None
     world["pve01"].overrides[source.name] = (answer.exit, answer.stdout.decode(), answer.stderr.decode())
 
@@ -91,7 +93,7 @@ def oom_kill(age: float, cgroup: str, name: str = "kvm", *, limit: str = "", pid
     )
 
 
-def pressure(
+def set_pressure(
     world: World, *, memory: float = 0, io: float = 0, container: float = 0, free_gib: int = 32, latency_ms: int = 0
 ) -> None:
     """Give pve01 and CT 101 this pressure. With *latency_ms*, sdb is busy all the time."""
@@ -109,7 +111,7 @@ def pressure(
     world["pve01"].overrides["pressure"] = (0, "".join(f"{line}\n" for line in lines), "")
 
 
-def silent_task(world: World, **changes: object) -> None:
+def add_silent_task(world: World, **changes: object) -> None:
     """Give pve01 a backup job that has been idle for an hour, with *changes* to its sample."""
     sample = {"upid": UPID, "silent": 3600, "ticks": 0, "bytes": 900, "blocked": []}
     sample |= {"last": "INFO: creating vzdump archive", "backup": "INFO: Starting Backup of VM 101 (lxc)"}
@@ -117,20 +119,20 @@ def silent_task(world: World, **changes: object) -> None:
 
 
 FAULTS: dict[str, Callable[[World], None]] = {
-    "KRN-W-0001": lambda world: log(world, *oom_kill(60, "/qemu.slice/100.scope")),
-    "KRN-W-0002": lambda world: log(world, *oom_kill(60, "/lxc/101/ns/.lxc", "apt-get", limit="/lxc/101")),
-    "KRN-W-0003": lambda world: log(world, (60, HUNG_TASK)),
-    "KRN-W-0004": lambda world: log(world, (60, MEDIUM_ERROR)),
-    "KRN-W-0005": lambda world: log(world, (60, EXT4_ERROR)),
-    "KRN-W-0006": lambda world: log(world, (60, PCIE_ERROR)),
-    "KRN-W-0007": lambda world: log(world, *((age, CORRECTED) for age in range(6000, 0, -600))),
-    "KRN-W-0008": lambda world: log(world, (60, E1000E_HANG)),
-    "KRN-W-0009": lambda world: log(world, (60, SOFT_LOCKUP)),
-    "KRN-I-0010": lambda world: log(world, (90000, MEDIUM_ERROR)),
-    "KRN-I-0011": lambda world: log(world, *[(60, "ACPI Error: AE_NOT_EXIST")] * 20000),
-    "KRN-W-0012": lambda world: pressure(world, memory=40, free_gib=1),
-    "KRN-W-0013": lambda world: pressure(world, memory=12, container=80),
-    "KRN-W-0014": lambda world: pressure(world, io=60, latency_ms=400),
-    "TSK-W-0001": silent_task,
+    "KRN-W-0001": lambda world: set_kernel_log(world, *oom_kill(60, "/qemu.slice/100.scope")),
+    "KRN-W-0002": lambda world: set_kernel_log(world, *oom_kill(60, "/lxc/101/ns/.lxc", "apt-get", limit="/lxc/101")),
+    "KRN-W-0003": lambda world: set_kernel_log(world, (60, HUNG_TASK)),
+    "KRN-W-0004": lambda world: set_kernel_log(world, (60, MEDIUM_ERROR)),
+    "KRN-W-0005": lambda world: set_kernel_log(world, (60, EXT4_ERROR)),
+    "KRN-W-0006": lambda world: set_kernel_log(world, (60, PCIE_ERROR)),
+    "KRN-W-0007": lambda world: set_kernel_log(world, *((age, CORRECTED) for age in range(6000, 0, -600))),
+    "KRN-W-0008": lambda world: set_kernel_log(world, (60, E1000E_HANG)),
+    "KRN-W-0009": lambda world: set_kernel_log(world, (60, SOFT_LOCKUP)),
+    "KRN-I-0010": lambda world: set_kernel_log(world, (90000, MEDIUM_ERROR)),
+    "KRN-I-0011": lambda world: set_kernel_log(world, *[(60, "ACPI Error: AE_NOT_EXIST")] * 20000),
+    "KRN-W-0012": lambda world: set_pressure(world, memory=40, free_gib=1),
+    "KRN-W-0013": lambda world: set_pressure(world, memory=12, container=80),
+    "KRN-W-0014": lambda world: set_pressure(world, io=60, latency_ms=400),
+    "TSK-W-0001": add_silent_task,
 }
 """For each finding, a fault of :func:`busy_host` that causes only this finding."""

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from tests.support.stage import Stage
-from tests.support.swept import SAMPLE, SAMPLING, SWEPT, moments
+from tests.support.sweep_sampling import SAMPLE, SAMPLING, SWEPT, moments
 
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})
 """Deliberately not imported from the product, whose judgement is under test."""
@@ -51,7 +51,7 @@ class KillPoints:
     """The kill points of an uninterrupted run. Run the procedure with ``process``, then iterate over ``each()``."""
 
     def __init__(self, stage: Stage) -> None:
-        self.process = stage.process("one", at_moment=self._record)
+        self.process = stage.process("one", on_kill_point=self._record)
         self._stage = stage
         self._earlier_runs = _runs_on_nodes(stage).keys()
         self._before = _snapshot(stage)

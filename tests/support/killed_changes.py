@@ -8,23 +8,29 @@ from pathlib import Path
 from typing import Any
 
 from lab.client import Lab
-from tests.support.bystander import bystander
-from tests.support.changing import Changing
-from tests.support.corosync_lab import as_made, be_left_alone, fall_asleep, with_one_link, world
+from tests.support.corosync_lab import (
+    corosync_snapshot,
+    keep_only_first_link,
+    kill_all_but_pve01,
+    make_pve03_stale,
+    restore_original_conf,
+)
+from tests.support.fab_process import FabProcess
+from tests.support.quorum_monitor import monitor_quorum
 
 
 def _prepare_stale_node(lab: Lab) -> None:
-    as_made(lab)
-    fall_asleep(lab)
+    restore_original_conf(lab)
+    make_pve03_stale(lab)
 
 
 def _prepare_single_survivor(lab: Lab) -> None:
-    as_made(lab)
-    be_left_alone(lab)
+    restore_original_conf(lab)
+    kill_all_but_pve01(lab)
 
 
 def _prepare_second_address(lab: Lab) -> None:
-    as_made(lab)
+    restore_original_conf(lab)
     lab.exec("pve03", ["ip", "addr", "replace", "10.78.0.23/24", "dev", "eth1"])
 
 
@@ -41,7 +47,7 @@ class Change:
 
     argv: tuple[str, ...]
     steps: tuple[str, ...]
-    before: Callable[[Lab], None] = as_made
+    before: Callable[[Lab], None] = restore_original_conf
     majority: bool = True
 
 
@@ -50,7 +56,7 @@ NEW_ADDRESS = ("cluster.change-link", "--link", "1", "--address", "pve03=10.78.0
 _EDIT_STEPS = ("stage/", "arm/", "write/", "cancel/")
 CHANGES = {
     "set-totem": Change(("cluster.set-totem", "--set", "token=1380", "--yes"), (*_EDIT_STEPS, "reload/")),
-    "add-link": Change(ADD_LINK, _EDIT_STEPS, with_one_link),
+    "add-link": Change(ADD_LINK, _EDIT_STEPS, keep_only_first_link),
     "remove-link": Change(("cluster.remove-link", "--link", "1", "--yes"), _EDIT_STEPS),
     "change-link": Change(NEW_ADDRESS, _EDIT_STEPS * 2, _prepare_second_address),
     "test-link": Change(("cluster.test-link", "--link", "0", "--node", "pve02", "--yes"), ("drop/", "restore/")),
@@ -59,14 +65,14 @@ CHANGES = {
         ("cluster.expected", "1", "--confirm", "expected 1"), ("expect/",), _prepare_single_survivor, majority=False
     ),
 }
-EDITS = tuple(name for name, change in CHANGES.items() if change.steps[:4] == _EDIT_STEPS)
+UNDOABLE_CHANGES = tuple(name for name, change in CHANGES.items() if change.steps[:4] == _EDIT_STEPS)
 """The changes that can be undone. The others can only be resumed."""
 _POLLING_STEPS = ("write/", "reload/", "drop/", "start/")
 """The steps that poll the cluster after their commands, for long enough to be killed while they wait."""
 
 
 @dataclass(frozen=True)
-class Point:
+class LabKillPoint:
     """The point at which a change is killed.
 
     Attributes:
@@ -85,10 +91,10 @@ class Point:
         return f"{self.name} {self.at + 1} {CHANGES[self.name].steps[self.at].strip('/')} {self.phase}"
 
 
-def points(names: Iterable[str], *phases: str) -> list[Point]:
+def lab_kill_points(names: Iterable[str], *phases: str) -> list[LabKillPoint]:
     """Return a kill point for each step of the changes *names* in each of the *phases* that the step has."""
     return [
-        Point(name, index, phase)
+        LabKillPoint(name, index, phase)
         for name in names
         for index, step in enumerate(CHANGES[name].steps)
         for phase in phases
@@ -96,10 +102,10 @@ def points(names: Iterable[str], *phases: str) -> list[Point]:
     ]
 
 
-def start_and_kill(hosts: Path, directory: Path, point: Point) -> str:
+def start_and_kill(hosts: Path, directory: Path, point: LabKillPoint) -> str:
     """Start the change, kill its process at *point*, and return the run ID."""
     change = CHANGES[point.name]
-    fab = Changing(hosts, directory, *change.argv)
+    fab = FabProcess(hosts, directory, *change.argv)
     for step in change.steps[: point.at]:
         fab.until(step, "done")
     step = change.steps[point.at]
@@ -111,7 +117,7 @@ def start_and_kill(hosts: Path, directory: Path, point: Point) -> str:
 _uninterrupted_results: dict[tuple[Path, str], dict[str, Any]] = {}
 
 
-def undisturbed(lab: Lab, directory: Path, name: str, tidy: Callable[[Lab], None]) -> dict[str, Any]:
+def uninterrupted_result(lab: Lab, directory: Path, name: str, tidy: Callable[[Lab], None]) -> dict[str, Any]:
     """Return the corosync snapshot after an uninterrupted change. The change runs only once per lab.
 
     Args:
@@ -123,14 +129,14 @@ def undisturbed(lab: Lab, directory: Path, name: str, tidy: Callable[[Lab], None
     key = (lab.hosts_toml, name)
     if key not in _uninterrupted_results:
         CHANGES[name].before(lab)
-        code, lines, err = Changing(lab.hosts_toml, directory, *CHANGES[name].argv).end()
+        code, lines, err = FabProcess(lab.hosts_toml, directory, *CHANGES[name].argv).end()
         assert code == 0, (lines[-1:], err)
-        _uninterrupted_results[key] = world(lab)
+        _uninterrupted_results[key] = corosync_snapshot(lab)
         tidy(lab)
     return _uninterrupted_results[key]
 
 
-def taken_up(lab: Lab, directory: Path, point: Point, task: str) -> dict[str, Any]:
+def kill_and_take_over(lab: Lab, directory: Path, point: LabKillPoint, task: str) -> dict[str, Any]:
     """Kill a change, resume or undo it from another workstation, and return the resulting corosync snapshot.
 
     Args:
@@ -139,9 +145,9 @@ def taken_up(lab: Lab, directory: Path, point: Point, task: str) -> dict[str, An
         point: the point at which the change is killed.
         task: ``run.resume`` or ``run.undo``.
     """
-    with bystander(lab) as quorum_losses:
+    with monitor_quorum(lab) as quorum_losses:
         run = start_and_kill(lab.hosts_toml, directory / "one", point)
-        code, lines, err = Changing(lab.hosts_toml, directory / "two", task, run, "--yes").end()
+        code, lines, err = FabProcess(lab.hosts_toml, directory / "two", task, run, "--yes").end()
     assert code == 0, (lines[-1:], err)
     assert not CHANGES[point.name].majority or quorum_losses == []
-    return world(lab)
+    return corosync_snapshot(lab)

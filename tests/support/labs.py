@@ -25,12 +25,12 @@ rm -rf /var/lib/pvefleet /etc/pve/priv/lock/pvefleet
 """
 
 
-def shared(name: str, start: Callable[[], Lab]) -> Lab:
+def shared_lab(name: str, start: Callable[[], Lab]) -> Lab:
     """Stop all other shared labs, and return the lab *name*. Start it if it is not running or must be replaced.
 
     A failed start is retried once, because tests/lab covers the start of a lab and these tests do not.
     """
-    end(but="" if name in _to_replace else name)
+    stop_shared_labs(but="" if name in _to_replace else name)
     if name not in _running:
         try:
             _running[name] = start()
@@ -39,52 +39,52 @@ def shared(name: str, start: Callable[[], Lab]) -> Lab:
     return _running[name]
 
 
-def end(*, but: str = "") -> None:
+def stop_shared_labs(*, but: str = "") -> None:
     """Stop every shared lab except the one named *but*."""
     for name in [name for name in _running if name != but]:
         _to_replace.discard(name)
         _running.pop(name).down()
 
 
-def replace_later() -> None:
+def mark_lab_for_replacement() -> None:
     """Replace the running lab before the next test, because a failed test leaves it in an unknown state."""
     _to_replace.update(_running)
 
 
-def is_sick(lab: Lab) -> bool:
+def will_be_replaced(lab: Lab) -> bool:
     """Check whether the lab will be replaced before the next test, in which case it needs no repair."""
     return any(_running.get(name) is lab for name in _to_replace)
 
 
-def seen_whole(lab: Lab) -> None:
+def mark_healthy(lab: Lab) -> None:
     """Record that the lab is healthy now."""
     _disturbances_when_healthy[lab.state.path] = lab.disturbed
 
 
-def undisturbed(lab: Lab) -> bool:
+def is_undisturbed(lab: Lab) -> bool:
     """Check that no test has disturbed the lab's nodes or links since :func:`mark_healthy`."""
     return _disturbances_when_healthy.get(lab.state.path) == lab.disturbed
 
 
-def at_rest(lab: Lab) -> bool:
+def clean_if_healthy(lab: Lab) -> bool:
     """Check that the lab is undisturbed and that every node sees all others. If so, remove the state of past runs."""
-    if not undisturbed(lab):
+    if not is_undisturbed(lab):
         return False
     argv = ("sh", "-c", _CHECK_AND_CLEAN, "at-rest", str(len(lab.names)))
     try:
-        return all(code == 0 for code, _, _ in everywhere(lab, *argv))
+        return all(code == 0 for code, _, _ in run_on_all_nodes(lab, *argv))
     except (LabError, TimeoutError):
         # pvefleet itself has powered off a node.
         return False
 
 
-def everywhere(lab: Lab, *argv: str) -> list[tuple[int, bytes, bytes]]:
+def run_on_all_nodes(lab: Lab, *argv: str) -> list[tuple[int, bytes, bytes]]:
     """Run a command on all nodes in parallel. Return each node's exit status, standard output and standard error."""
     with ThreadPoolExecutor(len(lab.names)) as pool:
         return list(pool.map(lambda name: lab.exec(name, argv), lab.names))
 
 
-def look_rarely() -> None:
+def slow_down_polling() -> None:
     """Lengthen the poll interval of the running labs, whose nodes share two cores with all other tests."""
     for lab in _running.values():
         if "poll_seconds" not in (text := lab.hosts_toml.read_text()):

@@ -35,6 +35,6 @@ pct list | awk 'NR > 1 {print $1, $2}'
 """
 
 
-def settings(lab: Lab) -> set[str]:
+def cluster_settings(lab: Lab) -> set[str]:
     """Return each node's view of the cluster's identity, HA and jobs, and the state of its guests."""
     return {f"{node}: {line}" for node in lab.names for line in shell(lab, node, _SETTINGS).splitlines()}

@@ -15,7 +15,7 @@ from pathlib import Path
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import mentions
 from tests.support.conf_stage import ConfStage
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _QUORATE = """\
 #!/bin/sh
@@ -155,7 +155,7 @@ class MemberStage(ConfStage):
     def refresh_mentions(self) -> None:
         """Update the ``mentions`` source of every node by running its real shell fragment."""
         shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(self.pve))
-        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=True)
+        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=True)
         for node in self.world.nodes.values():
             node.overrides["mentions"] = (0, result.stdout.decode(), "")
 

@@ -12,7 +12,7 @@ from typing import Any
 from pvefleet.core.node import CommandResult
 from tests.support import replication_stage
 from tests.support.native_leftovers import MISSING_SNAPSHOT_ERROR, Call, Ending, Leftover
-from tests.support.snapshot_stage import Job, SnapshotStage
+from tests.support.snapshot_stage import SnapshotStage, SnapshotTask
 
 BOOT_SECONDS = 60.0
 TASK_SECONDS = 300.0
@@ -66,7 +66,7 @@ class NativeFault:
     call: str
     leftover: Leftover
     kill_pvefleet: Callable[[], object] = lambda: None
-    has_struck: bool = False
+    was_triggered: bool = False
     lost_power: set[int] = field(default_factory=set)
     commands_during_task: list[str] = field(default_factory=list)
     _task_runs: bool = False
@@ -112,9 +112,9 @@ class NativeFault:
         if argv[0] == _MARK:
             self._after_script.append(partial(self._end_task, node, argv[1:]))
         elif self._deletes_missing_snapshot(node, argv):
-            job = stage.guests.jobs[node][argv[1]] = Job(argv[1], argv[3:], int(argv[2]), ended=True)
+            job = stage.guests.jobs[node][argv[1]] = SnapshotTask(argv[1], argv[3:], int(argv[2]), ended=True)
             job.failure = MISSING_SNAPSHOT_ERROR
-        elif self.has_struck or native_call(argv) != self.call:
+        elif self.was_triggered or native_call(argv) != self.call:
             if argv[:2] == ["pvesr", "schedule-now"]:
                 self._forget_dead_replication(node)
             self._effects(stage, node, argv)
@@ -125,11 +125,11 @@ class NativeFault:
             if self.leftover.ending is Ending.POWER_CUT:
                 stage.call_later(BOOT_SECONDS, partial(self._boot_joining_node, node))
         elif argv[0] == "pvesr":
-            stage.call_later(replication_stage.PASS, partial(self._apply_leftover, node, argv))
+            stage.call_later(replication_stage.SCHEDULER_INTERVAL_SECONDS, partial(self._apply_leftover, node, argv))
         else:
-            job = stage.guests.jobs[node][argv[1]] = Job(argv[1], argv[3:], int(argv[2]), runs=True)
+            job = stage.guests.jobs[node][argv[1]] = SnapshotTask(argv[1], argv[3:], int(argv[2]), runs=True)
             self._after_script.append(partial(self._end_task, node, job.argv, job))
-        self.has_struck = True
+        self.was_triggered = True
 
     def _forget_dead_replication(self, node: str) -> None:
         """Remove the PID of an interrupted job. Otherwise the simulated ``pvesr`` treats the guest as locked."""
@@ -149,16 +149,16 @@ class NativeFault:
         if self.leftover.ending is Ending.POWER_CUT:
             self._cut_power(node)
 
-    def _end_task(self, node: str, argv: list[str], job: Job | None = None) -> None:
+    def _end_task(self, node: str, argv: list[str], job: SnapshotTask | None = None) -> None:
         # The commands that the node has started before this one complete first.
-        self.stage.pass_time(2.0)
+        self.stage.advance_time(2.0)
         self._apply_leftover(node, argv)
         if self.leftover.ending is Ending.STILL_RUNS:
             self._keep_running(node, argv, job)
         elif job is not None:
             self._end_job(node, job)
 
-    def _end_job(self, node: str, job: Job) -> None:
+    def _end_job(self, node: str, job: SnapshotTask) -> None:
         """End a task of a :class:`SnapshotStage`, which does not run the cleanup script of a failed deletion."""
         assert isinstance(self.stage, SnapshotStage)
         job.runs, job.failure = False, self.leftover.error or "unexpected status"
@@ -167,7 +167,7 @@ class NativeFault:
         if job.ended and job.argv[1] == "delsnapshot":
             self.stage.started(node, [job.argv[0], "unlock", job.argv[2]])
 
-    def _keep_running(self, node: str, argv: list[str], job: Job | None) -> None:
+    def _keep_running(self, node: str, argv: list[str], job: SnapshotTask | None) -> None:
         world, vmid = self.stage.world, argv[2]
         kind = "qmrestore" if argv[0] == "qmrestore" else f"{'qm' if argv[0] == 'qm' else 'vz'}{argv[1]}"
         world.task(node, kind.replace("qmm", "qm"), vmid)

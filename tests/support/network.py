@@ -27,7 +27,7 @@ class Network:
     """The node and TCP port of each port that refuses connections."""
     lost: set[Route] = field(default_factory=set)
     """The routes on which corosync's datagrams are lost."""
-    mute: set[Route] = field(default_factory=set)
+    no_ping_reply: set[Route] = field(default_factory=set)
     """The routes on which ping gets no reply."""
     small_mtu: set[Route] = field(default_factory=set)
     """The routes on which packets of the full MTU are dropped."""
@@ -89,7 +89,7 @@ class Network:
         }
 
     def _ping(self, route: Route) -> tuple[float | None, bool, int, int]:
-        if route in self.mute:
+        if route in self.no_ping_reply:
             return None, False, 0, 5
         return self.latency.get(route, 0.2), route not in self.small_mtu, 5, 7 if route in self.lossy else 5
 

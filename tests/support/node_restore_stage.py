@@ -98,7 +98,7 @@ def host_files(files: Mapping[str, str], *, nodeid: int = 2) -> HostFiles:
     return HostFiles(NODE, "pve-manager/9.2.11/14a22df3", FINGERPRINT, 5000, content, {}, (), {}, True)
 
 
-def backup_of(world: RebuildWorld, files: Mapping[str, str] | None = None, **changes: Any) -> Backup:
+def make_backup(world: RebuildWorld, files: Mapping[str, str] | None = None, **changes: Any) -> Backup:
     """Return a backup with secrets, with further *files* in /etc/pve."""
     pve = {f"nodes/{node}/qemu-server/{vmid}.conf": text for (node, _, vmid), text in world.shared.confs.items()}
     pve |= {"corosync.conf": world._conf(3), "storage.cfg": STORAGES, "priv/pve-root-ca.key": "old CA key"}
@@ -109,7 +109,7 @@ def backup_of(world: RebuildWorld, files: Mapping[str, str] | None = None, **cha
     return replace(backup, **changes)
 
 
-def restoring(backup: Backup, inputs: Mapping[str, Any] | None = None, **options: Any) -> RestoreNode:
+def make_node_restore(backup: Backup, inputs: Mapping[str, Any] | None = None, **options: Any) -> RestoreNode:
     live = {f"etc/corosync/{name}": BackupFile(b"live") for name in ("authkey", "corosync.conf")}
     given = Inputs(backup, live, **(inputs or {}))
     return RestoreNode(NODE, backup.made_at, backup.fingerprint.authorities, "first", int(NOW), inputs=given, **options)
@@ -171,14 +171,14 @@ def _effects(stage: Stage, name: str, argv: list[str]) -> None:
         stage.world.record = files.read(hold_program.RECORD)
 
 
-def reinstalled(directory: Path, *names: str) -> RebuildStage:
+def stage_with_reinstalled_node(directory: Path, *names: str) -> RebuildStage:
     """Return a cluster in which pve02, and the nodes in *names*, are fresh installations."""
     world = RebuildWorld()
     world.reinstall(NODE, *names)
     return RebuildStage(directory, world, _effects)
 
 
-def with_held_guest(directory: Path) -> RebuildStage:
+def stage_with_held_guest(directory: Path) -> RebuildStage:
     """Return a healthy cluster in which VM 100 is held, although its disk is back."""
     world = RebuildWorld()
     world.hold(100)

@@ -84,14 +84,14 @@ class OutageWorld(GuestWorld):
         self[node].uptime = 3600 - back
         return self
 
-    def peers_log(self, lines: Sequence[Line] = LEFT_WITHOUT_NOTICE) -> OutageWorld:
+    def with_peer_log(self, lines: Sequence[Line] = LEFT_WITHOUT_NOTICE) -> OutageWorld:
         for peer in ("pve01", "pve03"):
             for source in ("membership-log", "peer-log-1", "operations-log"):
                 source_lines = [line for line in lines if (line[1] == "pvefleet") == (source == "operations-log")]
                 self.set_output(peer, source, journal(source_lines, self[peer].clock))
         return self
 
-    def bmc_logs(self, *events: tuple[float, str], ahead: float = 0.0, read: float = 0.0) -> OutageWorld:
+    def with_bmc_events(self, *events: tuple[float, str], ahead: float = 0.0, read: float = 0.0) -> OutageWorld:
         """Make ipmitool on pve02 list *events*.
 
         The BMC's clock is *ahead* seconds fast, and ipmitool ends *read* seconds before the poll.
@@ -108,7 +108,7 @@ class OutageWorld(GuestWorld):
         )
         return self
 
-    def pstore_holds(self, when: float, *lines: str) -> OutageWorld:
+    def with_pstore_record(self, when: float, *lines: str) -> OutageWorld:
         record = "".join(f"line {line}\n" for line in lines)
         self.set_output("pve02", "pstore", f"backend efi_pstore\nrecord {END + when:.10f}\n{record}")
         return self

@@ -23,14 +23,14 @@ def pip(*argv: str | Path) -> None:
     assert result.returncode == 0, result.stderr
 
 
-def wheel(directory: Path, *, source: Path = ROOT) -> Path:
+def build_wheel(directory: Path, *, source: Path = ROOT) -> Path:
     """Build the wheel in *directory*, as ``make package`` does, and return its path."""
     pip("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", directory, source)
     (wheel_path,) = directory.glob("*.whl")
     return wheel_path
 
 
-def empty_environment(directory: Path) -> Path:
+def create_empty_environment(directory: Path) -> Path:
     """Create an empty virtual environment, and return its Python interpreter."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], timeout=_TIMEOUT_SECONDS, check=True)
     return directory / "bin/python"

@@ -44,8 +44,8 @@ from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.report import RunbookReport
 from tests.support.entry_conditions import evaluate_condition
-from tests.support.failover_stage import proof
-from tests.support.fleets import Wired, WorldEnvironment, fleet_of
+from tests.support.failover_stage import make_proof
+from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
 from tests.support.world import NOW, World
 
 WORKSTATION = "office"
@@ -84,7 +84,7 @@ class Pasted:
     findings: tuple[Finding, ...] = ()
 
 
-def refusals(world: World, command: str) -> tuple[str, ...]:
+def refusals_for_command(world: World, command: str) -> tuple[str, ...]:
     """Return why *command* would be refused in *world*. A native command is never refused."""
     return paste(world, command).refusals if command.startswith(f"{PROGRAM} ") else ()
 
@@ -111,7 +111,7 @@ def paste(world: World, command: str) -> Pasted:
     """
     depth, tokens = depth_of(command), _split(command)[1]
     try:
-        report = report_of(world, command)
+        report = run_pasted_command(world, command)
     except PvefleetError as error:
         return Pasted(depth, (error.message,))
     reasons = _refusals_in(report)
@@ -121,7 +121,7 @@ def paste(world: World, command: str) -> Pasted:
     return Pasted(depth, reasons, tuple(getattr(report, "findings", ())))
 
 
-def report_of(world: World, command: str) -> Any:
+def run_pasted_command(world: World, command: str) -> Any:
     """Return the plan or report of the pvefleet *command*, or raise its error. See :func:`paste`."""
     with task_result(world, command) as (fleet, result, accept):
         if not ns[_split(command)[1][0]].changes:
@@ -134,7 +134,7 @@ def task_result(world: World, command: str) -> Iterator[tuple[Fleet, Any, tuple[
     """Yield the command's fleet, the report or procedure that its task returns, and the values of ``--accept``."""
     hosts, tokens = _split(command)
     options = dict(ChildCommands(ns).parse(tokens))
-    with in_memory(selected_world(world, command)) as base:
+    with in_memory_fleet(selected_world(world, command)) as base:
         fleet, result = _run_task(base, tokens[0], hosts, options, depth_of(command))
         yield fleet, result, tuple(options.get("accept") or ())
 
@@ -184,7 +184,7 @@ def _entries(world: World) -> tuple[NodeEntry, ...]:
     return tuple(replace(entry, **overrides.get(entry.name, {})) for entry in fleet_of(world).entries)
 
 
-class _Node(Wired):
+class _Node(NetworkedNode):
     def connect_in_background(self) -> None:
         pass
 
@@ -254,7 +254,7 @@ class _Workstation(WorldEnvironment):
 
 
 @contextmanager
-def in_memory(world: World) -> Iterator[Fleet]:
+def in_memory_fleet(world: World) -> Iterator[Fleet]:
     """Replace SSH, the liveness probes and the QNetd server. Yield the fleet from which a task's fleet is built."""
 
     other: Any = getattr(world, "other", None)
@@ -272,7 +272,9 @@ def in_memory(world: World) -> Iterator[Fleet]:
 
     def proofs(_fleet: Fleet, facts: ClusterFacts, *_: object) -> tuple[Proof, ...]:
         nodes = (world[name] for name in offline_nodes(facts) if name in world.listed)
-        return tuple(proof(node.name, suffices=bool(node.unreachable) and node.corosync != "running") for node in nodes)
+        return tuple(
+            make_proof(node.name, suffices=bool(node.unreachable) and node.corosync != "running") for node in nodes
+        )
 
     def probe_qnetd(address: str, _fan_out: object) -> QnetdFacts:
         server = QnetdServer("witness", installed=True, runs=True)

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.support import drain_stage
-from tests.support.drain_stage import CONF, ROUND, DrainStage, DrainWorld
+from tests.support.drain_stage import CRM_ROUND_SECONDS, SHARED_DISK_CONF, DrainStage, DrainWorld
 from tests.support.machine_states import machine_states_answer
 from tests.support.stage import Stage
 from tests.support.world import WorldNode
@@ -53,7 +53,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     verb = argv[1] if argv[0] in ("qm", "pct") else ""
     if argv[:3] == ["ha-manager", "crm-command", "stop"]:
         stage.world.ha.commands = f"stop {argv[3]} {argv[4]}\n"
-        stage.call_later(ROUND, partial(_stop_ha_resource, stage, argv[3], float(argv[4])))
+        stage.call_later(CRM_ROUND_SECONDS, partial(_stop_ha_resource, stage, argv[3], float(argv[4])))
     elif verb == "stop":
         stage.shut_down(int(argv[2]), 0, force=True)
     elif verb == "reboot":
@@ -61,32 +61,32 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     elif verb == "resume":
         stage.world.qemu_states.pop(int(argv[2]), None)
     else:
-        drain_stage.does(stage, name, argv)
+        drain_stage.apply_drain_command(stage, name, argv)
 
 
-def guests(directory: Path, status: str = "running") -> DrainStage:
+def make_power_stage(directory: Path, status: str = "running") -> DrainStage:
     """Return an in-memory cluster with VMs 100 and 101 on pve01, and CT 102 and the HA resource vm:103 on pve02.
 
     VM 101 starts first and has a startup delay, and CT 102 starts second. The other guests have no startup order.
     """
     world = PowerWorld()
-    world.vm(100, "pve01", CONF.format(100), status=status)
-    world.vm(101, "pve01", CONF.format(101) + "startup: order=1,up=20,down=300\n", status=status)
+    world.vm(100, "pve01", SHARED_DISK_CONF.format(100), status=status)
+    world.vm(101, "pve01", SHARED_DISK_CONF.format(101) + "startup: order=1,up=20,down=300\n", status=status)
     world.ct(102, "pve02", "memory: 512\nstartup: order=2\n", status=status)
-    world.vm(103, "pve02", CONF.format(103), status=status)
+    world.vm(103, "pve02", SHARED_DISK_CONF.format(103), status=status)
     state = "started" if status == "running" else "stopped"
     world.add("vm:103", "pve02", state=state, wanted=state, running=status == "running")
     return DrainStage(directory, drain_stage.with_storages(world), apply_command)
 
 
-def stopped_guests(directory: Path) -> DrainStage:
+def stage_with_stopped_guests(directory: Path) -> DrainStage:
     """Return the cluster of :func:`make_power_stage` with all guests stopped."""
-    return guests(directory, "stopped")
+    return make_power_stage(directory, "stopped")
 
 
-def paused_vm(directory: Path) -> DrainStage:
+def stage_with_paused_vm(directory: Path) -> DrainStage:
     """Return the cluster of :func:`make_power_stage` with VM 100 paused."""
-    stage = guests(directory)
+    stage = make_power_stage(directory)
     assert isinstance(stage.world, PowerWorld)
     stage.world.qemu_states[100] = "paused"
     return stage

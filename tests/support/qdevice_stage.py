@@ -11,9 +11,9 @@ from pathlib import Path
 
 from pvefleet.core.node import CommandResult
 from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
-from tests.support.device import Device
 from tests.support.join_stage import JoinStage, Task
-from tests.support.stage import _NOTE, Stage
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.stage import RECORD_COMMAND, Stage
 from tests.support.world import World
 
 HOST = "192.0.2.100"
@@ -25,7 +25,7 @@ _SYSTEMD_RUN = f"""\
 while [ "${{1#pvefleet-task-}}" = "$1" ]; do shift; done
 echo "task ${{1#pvefleet-task-}}" >>"$STAGE_ASKED"
 shift 3
-{_NOTE.replace(_NOTE.splitlines()[0], "line=run")}
+{RECORD_COMMAND.replace(RECORD_COMMAND.splitlines()[0], "line=run")}
 """
 
 _DISABLE = """\
@@ -49,7 +49,7 @@ class QdeviceStage(JoinStage):
     server: QnetdServer = QnetdServer("witness", installed=True, runs=True)  # noqa: RUF009 - frozen
     lacking: set[str] = field(default_factory=set)
     port_blocked: set[str] = field(default_factory=set)
-    strangers_to: set[str] = field(default_factory=set)
+    login_denied: set[str] = field(default_factory=set)
     fails: str = ""
     units: dict[str, list[Task]] = field(default_factory=dict)
 
@@ -61,14 +61,14 @@ class QdeviceStage(JoinStage):
         first, _, rest = (shims / "systemctl").read_text().partition("\n")
         (shims / "systemctl").write_text(f"{first}\n{_DISABLE}{rest}")
         if self.world.device:
-            self.give_keys()
+            self.distribute_keys()
             self.start_daemons()
 
     def key_directory(self, name: str) -> Path:
         """Return the directory with the QDevice keys of a node."""
         return self.node(name) / "corosync" / "qdevice" / "net" / "nssdb"
 
-    def give_keys(self) -> None:
+    def distribute_keys(self) -> None:
         """Create the QDevice keys on every node."""
         for name in self.world.nodes:
             self.key_directory(name).mkdir(parents=True, exist_ok=True)
@@ -83,7 +83,7 @@ class QdeviceStage(JoinStage):
         return QnetdFacts(HOST, tuple(self._side(name) for name in self.world.nodes))
 
     def _side(self, name: str) -> QnetdSide:
-        trusted = name not in self.strangers_to
+        trusted = name not in self.login_denied
         return QnetdSide(
             node=name,
             installed=name not in self.lacking,
@@ -142,7 +142,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
         stage.call_later(seconds, action)  # type: ignore[arg-type]
 
     if "pvecm qdevice setup" in command:
-        later(1.0, stage.give_keys)
+        later(1.0, stage.distribute_keys)
         if stage.fails == "keys":
             stage.fails = ""
             later(2.0, lambda: stage.end(task, 255, "command 'ssh' failed: exit code 255"))
@@ -156,7 +156,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
 
 def _configure_qdevice(stage: QdeviceStage) -> None:
     stage.start_daemons()
-    stage.world.device = Device(states=dict.fromkeys(stage.world.nodes, "Connecting") if stage.fails else {})
+    stage.world.device = QDeviceModel(states=dict.fromkeys(stage.world.nodes, "Connecting") if stage.fails else {})
     stage.fails = ""
     assert stage.world.expected is not None
     stage.world.expected += 1
@@ -171,8 +171,8 @@ def _change_packages(stage: QdeviceStage, name: str, command: str) -> None:
         stage.lacking.discard(name)
 
 
-def staged(directory: Path, count: int = 2, *, device: bool = False, **options: object) -> QdeviceStage:
+def make_qdevice_stage(directory: Path, count: int = 2, *, device: bool = False, **options: object) -> QdeviceStage:
     """Return an in-memory cluster of *count* nodes. With *device*, the cluster has a working QDevice."""
     world = World(count)
-    world.device = Device() if device else None
+    world.device = QDeviceModel() if device else None
     return QdeviceStage(directory, world, apply_command, **options)  # type: ignore[arg-type]

@@ -21,7 +21,7 @@ from pvefleet.evidence.watch import BackgroundQuery
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
 from tests.support import waiting
-from tests.support.waiting import HANGS, UNTIMED_PROGRAMS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS, UNTIMED_PROGRAMS
 
 _MARKERS = ("lab", "clocked", "alone")
 _NODE_PATH = "/usr/local/sbin:/usr/local/bin:"
@@ -41,7 +41,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
             patch.setattr(LocalNode, "run", _run_locally_untimed)
             patch.setattr(Fleet, "fan_out", _fan_out_untimed)
             patch.setattr(BackgroundQuery, "wake", _refuse_probes)
-            patch.setattr(waiting, "MIN_SECONDS", HANGS)
+            patch.setattr(waiting, "MIN_SECONDS", HANG_TIMEOUT_SECONDS)
         return (yield)
 
 
@@ -65,11 +65,13 @@ def _run_process_untimed(args: Any, **options: Any) -> subprocess.CompletedProce
 
 
 def _run_locally_untimed(node: LocalNode, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> Any:
-    return _run_locally(node, tuple(map(_untimed, argv)), timeout=max(timeout, HANGS), stdin=_untimed(stdin))
+    return _run_locally(
+        node, tuple(map(_untimed, argv)), timeout=max(timeout, HANG_TIMEOUT_SECONDS), stdin=_untimed(stdin)
+    )
 
 
 def _fan_out_untimed(*arguments: Any, seconds: float, **options: Any) -> Any:
-    return _fan_out(*arguments, seconds=max(seconds, HANGS), **options)
+    return _fan_out(*arguments, seconds=max(seconds, HANG_TIMEOUT_SECONDS), **options)
 
 
 def _refuse_probes(*_arguments: Any, **_options: Any) -> None:

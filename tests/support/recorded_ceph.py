@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.drain_stage import DrainWorld, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world
 
 _FIXTURES = Path(__file__).parents[1] / "fixtures/ceph-18.2/ok-to-stop"
 
@@ -16,9 +16,9 @@ def ok_to_stop(state: str, daemons: str) -> tuple[int, str, str]:
     return int(code), out, err
 
 
-def recorded(state: str) -> DrainWorld:
+def world_from_recording(state: str) -> DrainWorld:
     """Return a cluster whose monitors give the recorded status and OSD map. Every node may stop."""
-    world = with_ceph()
+    world = make_ceph_world()
     assert world.ceph is not None
     world.ceph.osds = {str(osd): name for osd, name in enumerate(world.nodes)}
     for source in ("status", "osds"):
@@ -30,7 +30,7 @@ def recorded(state: str) -> DrainWorld:
     return world
 
 
-def edited(world: DrainWorld, source: str, old: str, new: str) -> DrainWorld:
+def edit_recording(world: DrainWorld, source: str, old: str, new: str) -> DrainWorld:
     """Replace *old* in the recorded answer of *source*, for a state that was not recorded."""
     for node in world.nodes.values():
         code, text, error = node.overrides[source]
@@ -41,7 +41,7 @@ def edited(world: DrainWorld, source: str, old: str, new: str) -> DrainWorld:
 
 def without_quorum() -> DrainWorld:
     """Return a cluster in which every query times out, as it does while two of the three monitors are stopped."""
-    world = recorded("healthy")
+    world = world_from_recording("healthy")
     for node in world.nodes.values():
         node.overrides |= dict.fromkeys(("ceph-status", "ceph-osds", "ceph-tree", "ceph-noout"), (124, "", ""))
     return world
@@ -50,10 +50,12 @@ def without_quorum() -> DrainWorld:
 def with_other_error() -> DrainWorld:
     """Return a cluster with a HEALTH_ERR that has no finding of its own."""
     old = '"MGR_MODULE_DEPENDENCY":{"severity":"HEALTH_WARN"'
-    return edited(recorded("healthy"), "ceph-status", old, '"MON_DISK_CRIT":{"severity":"HEALTH_ERR"')
+    return edit_recording(
+        world_from_recording("healthy"), "ceph-status", old, '"MON_DISK_CRIT":{"severity":"HEALTH_ERR"'
+    )
 
 
 def degraded_with_all_osds_up() -> DrainWorld:
     """Return a cluster that is recovering after an OSD has come back."""
-    world = edited(recorded("osd-down"), "ceph-status", '"num_up_osds":2', '"num_up_osds":3')
-    return edited(world, "ceph-osds", '"up":0', '"up":1')
+    world = edit_recording(world_from_recording("osd-down"), "ceph-status", '"num_up_osds":2', '"num_up_osds":3')
+    return edit_recording(world, "ceph-osds", '"up":0', '"up":1')

@@ -14,42 +14,42 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Stage
 from tests.support.world import NOW
 
-PASS = 60.0
+SCHEDULER_INTERVAL_SECONDS = 60.0
 """The seconds until the scheduler's next pass."""
-TAKES = 20.0
+REPLICATION_SECONDS = 20.0
 """The duration of one replication run."""
 
 
-def cluster(directory: Path, world: ReplicationWorld | None = None) -> Stage:
+def make_replication_stage(directory: Path, world: ReplicationWorld | None = None) -> Stage:
     """Return an in-memory cluster. By default, VM 100 on pve01 has a healthy replication job to pve02."""
     if world is None:
         world = ReplicationWorld(3)
         world.job("100-0", "pve02")
-        copied(world, 100, "pve01", "pve02")
-    return Stage(directory, world, pvesr)
+        add_replicas(world, 100, "pve01", "pve02")
+    return Stage(directory, world, apply_pvesr)
 
 
-def copied(world: ReplicationWorld, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
+def add_replicas(world: ReplicationWorld, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
     """Give *nodes* a volume of the guest with a common replication snapshot."""
     world.pools.snapshot(f"vm-{vmid}-disk-{disk}", f"__replicate_{vmid}-0_{int(NOW - age)}__", age, *nodes)
 
 
-def jobs(stage: Stage) -> dict[str, Job]:
+def configured_jobs(stage: Stage) -> dict[str, Job]:
     """Return the jobs in replication.cfg."""
     return config.parse(_world(stage).cfg or "")
 
 
-def options(stage: Stage, job: str) -> dict[str, str]:
+def job_options(stage: Stage, job: str) -> dict[str, str]:
     """Return the options of one job in replication.cfg."""
-    return jobs(stage)[job].options
+    return configured_jobs(stage)[job].options
 
 
-def commands(stage: Stage) -> list[str]:
+def native_commands(stage: Stage) -> list[str]:
     """Return every native command that was run."""
     return [line for _, line in stage.commands_run]
 
 
-def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_pvesr(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a ``pvesr`` command on node *name* to the cluster model."""
     if argv[0] != "pvesr":
         return
@@ -57,11 +57,11 @@ def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
     if command == "schedule-now":
         # The command does nothing on a node other than the job's source, and exits with 0. It also does nothing while
         # another job of the guest holds the lock.
-        states = _world(stage).states.get(name, {}).get(str(jobs(stage)[job].guest), {})
-        if name == jobs(stage)[job].source and not any("pid" in state for state in states.values()):
-            stage.call_later(PASS, partial(run, stage, job))
+        states = _world(stage).states.get(name, {}).get(str(configured_jobs(stage)[job].guest), {})
+        if name == configured_jobs(stage)[job].source and not any("pid" in state for state in states.values()):
+            stage.call_later(SCHEDULER_INTERVAL_SECONDS, partial(run_replication_job, stage, job))
         return
-    all_jobs = jobs(stage)
+    all_jobs = configured_jobs(stage)
     if command == "create-local-job" and job not in all_jobs:
         target, *arguments = arguments
         all_jobs[job] = Job(job, {"target": target, "source": _owner(stage, job)})
@@ -80,7 +80,7 @@ def _change_job(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, 
             del all_jobs[job]
             return
         changes = {"remove_job": "local" if "keep" in changes else "full"}
-        stage.call_later(PASS, partial(_finish_removal, stage, job))
+        stage.call_later(SCHEDULER_INTERVAL_SECONDS, partial(_finish_removal, stage, job))
     for name in changes.pop("delete", "").split(","):
         current.pop(name, None)
     current |= changes
@@ -88,9 +88,9 @@ def _change_job(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, 
         del current["disable"]
 
 
-def run(stage: Stage, job: str, *, error: str = "") -> None:
+def run_replication_job(stage: Stage, job: str, *, error: str = "") -> None:
     """Start a replication run. The job's state shows it as running immediately, and has the result when it ends."""
-    all_jobs = jobs(stage)
+    all_jobs = configured_jobs(stage)
     if job not in all_jobs or all_jobs[job].is_disabled:
         return
     world, started_at = _world(stage), int(stage.now)
@@ -102,17 +102,17 @@ def run(stage: Stage, job: str, *, error: str = "") -> None:
     def end() -> None:
         del state["pid"], state["ptime"]
         world.processes.clear()
-        state["duration"] = TAKES
+        state["duration"] = REPLICATION_SECONDS
         if error:
             state.update(error=error, fail_count=state["fail_count"] + 1)
         else:
             state.update(last_sync=started_at, fail_count=0)
 
-    stage.call_later(TAKES, end)
+    stage.call_later(REPLICATION_SECONDS, end)
 
 
 def _finish_removal(stage: Stage, job: str) -> None:
-    all_jobs = jobs(stage)
+    all_jobs = configured_jobs(stage)
     if job in all_jobs and all_jobs[job].removal:
         del all_jobs[job]
         _world(stage).cfg = config.text(all_jobs)

@@ -24,7 +24,7 @@ STORAGES = (
     "nfs: chain\n\tpath /mnt/pve/chain\n\tserver 192.0.2.9\n\tsnapshot-as-volume-chain 1\n\n"
     "lvm: san\n\tvgname san\n\tshared 1\n\tsnapshot-as-volume-chain 1\n\n"
 )
-PREFIX = (
+SSH_ERROR_PREFIX = (
     "command '/usr/bin/ssh -e none -o 'BatchMode=yes' -o 'HostKeyAlias=pve02' root@10.77.0.2 -- pvesr prepare-local-job"
 )
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from lab import scenes
 from lab.client import Lab
-from tests.system.conftest import CHANGE_SECONDS, Operator, Ran
+from tests.system.conftest import CHANGE_SECONDS, CommandResult, Operator
 
 
-class Site:
+class RestoreLab:
     """Backs up and restores nodes on a dedicated lab, because a restore changes a lab permanently."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
@@ -21,7 +21,7 @@ class Site:
     def sh(self, node: str, text: str, stdin: str = "") -> str:
         return scenes.shell(self.lab, node, text, stdin=stdin)
 
-    def fab(self, *argv: str, exit_: int = 0) -> Ran:
+    def fab(self, *argv: str, exit_: int = 0) -> CommandResult:
         ran = self.operator.fab(*argv, seconds=CHANGE_SECONDS)
         print("$", *argv, f"\n{ran.out}{ran.err}")
         assert ran.exit == exit_
@@ -32,7 +32,7 @@ class Site:
         self.fab("cluster.backup", "--to", str(self.directory / "backups"), *options)
         return next(self.directory.glob(f"backups/**/{node}.tar.gz*"))
 
-    def restore(self, node: str, backup: Path, *options: str, exit_: int = 0) -> Ran:
+    def restore(self, node: str, backup: Path, *options: str, exit_: int = 0) -> CommandResult:
         argv = ("node.restore", node, str(backup), "--passphrase-file", str(self.passphrase))
         return self.fab(*argv, "--confirm", f"restore {node}", *options, exit_=exit_)
 

@@ -11,7 +11,7 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned
 from pvefleet.facts.section import Section
-from tests.support.failover_stage import proof
+from tests.support.failover_stage import make_proof
 from tests.support.restore_stage import RestoreWorld
 
 GIB = 2**30
@@ -20,7 +20,7 @@ GIB = 2**30
 def plan(world: RestoreWorld, guests: str, *accepts: Accept, down: bool = True, **options: Any) -> Planned:
     procedure = world.restore(guests, **options)
     facts = world.facts(*(section for section in procedure.reads if isinstance(section, Section)))
-    proofs = tuple(proof(node, suffices=down) for node in procedure.down)
+    proofs = tuple(make_proof(node, suffices=down) for node in procedure.down)
     return planning.plan(procedure, replace(facts, proofs=proofs), accepts)
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.recovery.guest_restore.listing_command import list_backups
-from tests.support.backup_world import HOUR, POLLED
+from tests.support.backup_world import HOUR, POLLED_AT
 from tests.support.fleets import fleet_of
 from tests.support.guest_world import GuestWorld
 from tests.support.world import WorldNode
@@ -35,7 +35,7 @@ class RestorePointWorld(GuestWorld):
         self, place: str, vmid: int, *, age: int = HOUR, config: str = "", container: bool = False, **listed: Any
     ) -> str:
         """Add a backup with further keys of its listing, and return its volume ID. Without *config* it is damaged."""
-        taken, guest_type = datetime.fromtimestamp(POLLED - age, UTC), "lxc" if container else "qemu"
+        taken, guest_type = datetime.fromtimestamp(POLLED_AT - age, UTC), "lxc" if container else "qemu"
         if place == "pbs":
             group = "ct" if container else "vm"
             backup_format, volid = f"pbs-{group}", f"pbs:backup/{group}/{vmid}/{taken:%Y-%m-%dT%H:%M:%SZ}"
@@ -43,7 +43,7 @@ class RestorePointWorld(GuestWorld):
             backup_format = "tar.zst" if container else "vma.zst"
             volid = f"local:backup/vzdump-{guest_type}-{vmid}-{taken:%Y_%m_%d-%H_%M_%S}.{backup_format}"
         item = {"volid": volid, "vmid": vmid, "format": backup_format, "subtype": guest_type, "size": 1 << 30}
-        self.contents.setdefault(place, []).append(item | {"ctime": POLLED - age} | listed)
+        self.contents.setdefault(place, []).append(item | {"ctime": POLLED_AT - age} | listed)
         self.archive_configs[volid] = config
         return volid
 
@@ -74,6 +74,6 @@ def with_restore_point() -> RestorePointWorld:
     return world
 
 
-def of_restore_points(world: RestorePointWorld) -> Sequence[Finding]:
+def restore_point_findings(world: RestorePointWorld) -> Sequence[Finding]:
     """Return the findings of ``guest.backups``."""
     return list_backups(fleet_of(world), "@all").findings

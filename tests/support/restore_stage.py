@@ -22,10 +22,10 @@ from pvefleet.recovery.guest_restore.options import RestoreOptions
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings
 from tests.support import drain_stage
-from tests.support.drain_stage import ROUND, DrainStage, DrainWorld
+from tests.support.drain_stage import CRM_ROUND_SECONDS, DrainStage, DrainWorld
 from tests.support.pools import DATA, Volume
-from tests.support.queued import python3
 from tests.support.stage import Stage
+from tests.support.task_queue_shim import python3_shim
 from tests.support.world import NOW, WorldNode
 
 KEY = "20261121032104"
@@ -174,7 +174,7 @@ class RestoreStage(DrainStage):
         queue = self.root / "shims" / "queue"
         python = f'#!/bin/sh\n[ "$3" != -c ] || exec {sys.executable} "$@"\nexec {queue} "$@"\n'
         shims = {"zfs": _ZFS, "zstd": _ZSTD, "pvesm": _PVESM, "perl": _LIST_VOLUMES, "qmrestore": _QMRESTORE}
-        for name, text in (shims | {"python3": python, "queue": python3()}).items():
+        for name, text in (shims | {"python3": python, "queue": python3_shim()}).items():
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
         for name, text in (("qm", _QM_CREATE), ("pct", _OVERRIDES + _PCT_RESTORE)):
@@ -230,7 +230,7 @@ class RestoreStage(DrainStage):
         if (edited := (self.pve / "ha" / "resources.cfg").read_text()) != resources:
             world.ha.resources = edited
             for vmid in re.findall(r"^vm: (\d+)", edited, re.MULTILINE):
-                self.call_later(ROUND, partial(self.apply_ha_state, f"vm:{vmid}"))
+                self.call_later(CRM_ROUND_SECONDS, partial(self.apply_ha_state, f"vm:{vmid}"))
         self.read_cluster()
         world.pools.volumes[name] = {
             f"{DATA}/{volume}": self._volumes.get(origin) or Volume() for volume, origin in self.data(name).items()
@@ -285,6 +285,6 @@ def damaged_container_world() -> RestoreWorld:
     return world
 
 
-def staged(directory: Path, world: RestoreWorld | None = None) -> RestoreStage:
+def make_restore_stage(directory: Path, world: RestoreWorld | None = None) -> RestoreStage:
     """Return an in-memory cluster for *world*, by default :func:`damaged_world`."""
-    return RestoreStage(directory, world or damaged_world(), drain_stage.does)
+    return RestoreStage(directory, world or damaged_world(), drain_stage.apply_drain_command)

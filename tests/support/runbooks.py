@@ -14,12 +14,12 @@ from pvefleet.runbooks.values import cluster_values
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
 
-FRONT = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
+FRONT_MATTER = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
 """The front matter and title. They take six lines if no further keys are inserted."""
 
 
-def written(body: str, front: str = "") -> Runbook:
-    return grammar.parse_runbook(FRONT.format(front) + body, name="own", language="en", file="own.md")
+def parse_test_runbook(body: str, front: str = "") -> Runbook:
+    return grammar.parse_runbook(FRONT_MATTER.format(front) + body, name="own", language="en", file="own.md")
 
 
 def with_a_dead_node() -> FailoverWorld:
@@ -48,7 +48,7 @@ def with_a_recovered_guest(
     return world
 
 
-def filled(
+def fill_test_runbook(
     runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None
 ) -> FilledRunbook:
     world = world or with_a_dead_node()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pvefleet.core.node import CommandResult
 from tests.support import drain_stage
-from tests.support.drain_stage import CONF, DrainStage, DrainWorld, inhabited
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, DrainWorld, make_drain_world
 from tests.support.stage import Stage
 from tests.support.world import NOW
 
@@ -61,7 +61,7 @@ class SiteStage(DrainStage):
                 self.cluster.armed.add(str(service["node"]))
 
     @property
-    def is_dark(self) -> bool:
+    def all_nodes_are_off(self) -> bool:
         """Whether every node is powered off."""
         return all(node.unreachable is not None for node in self.world.nodes.values())
 
@@ -75,14 +75,14 @@ class SiteStage(DrainStage):
         """Power on the nodes in *names*, or all nodes. Each node starts its non-HA guests that have ``onboot``."""
         for name in names or tuple(self.world.nodes):
             if self.world[name].unreachable is not None:
-                self.boots_again(name)
+                self.boot_node(name)
                 for (node, kind, vmid), text in self.cluster.shared.confs.items():
                     managed = self.is_managed(f"{'vm' if kind == 'qemu' else 'ct'}:{vmid}")
                     if node == name and "onboot: 1" in text and not managed:
                         self.statuses(vmid)[vmid] = "running"
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, SiteStage)
     if argv[:3] == ["ha-manager", "crm-command", "disarm-ha"]:
@@ -90,26 +90,26 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     elif argv[:3] == ["ha-manager", "crm-command", "arm-ha"]:
         stage.call_later(_ARM_SECONDS, stage.arm)
     else:
-        drain_stage.does(stage, name, argv)
+        drain_stage.apply_drain_command(stage, name, argv)
 
 
-def world(count: int = 3) -> DrainWorld:
+def make_site_world(count: int = 3) -> DrainWorld:
     """Return a cluster with the default guests. The database VM 110 starts before VM 100, and VM 104 has ``onboot``."""
-    model = inhabited(count)
+    model = make_drain_world(count)
     model.shared.confs["pve01", "qemu", 110] += "startup: order=1,up=30,down=240\n"
     model.shared.confs["pve02", "qemu", 100] += "startup: order=2\n"
-    model.vm(104, "pve03" if count > 2 else "pve01", f"{CONF.format(104)}onboot: 1\n", status="running")
+    model.vm(104, "pve03" if count > 2 else "pve01", f"{SHARED_DISK_CONF.format(104)}onboot: 1\n", status="running")
     return model
 
 
-def site(directory: Path) -> SiteStage:
+def make_site_stage(directory: Path) -> SiteStage:
     """Return an in-memory site with the guests of :func:`make_site_world`."""
-    return SiteStage(directory, world(), does)
+    return SiteStage(directory, make_site_world(), apply_command)
 
 
-def site_back(directory: Path) -> SiteStage:
+def site_after_power_on(directory: Path) -> SiteStage:
     """Return the default site after it was powered on again. HA is disarmed, and the guests are stopped."""
-    stage = site(directory)
+    stage = make_site_stage(directory)
     stage.disarm("ignore")
     for node in stage.world.nodes.values():
         for guests in (node.vms, node.containers):

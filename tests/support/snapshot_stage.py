@@ -19,9 +19,9 @@ from tests.support import replication_stage
 from tests.support.guest_world import Place
 from tests.support.ha_world import HA_MANAGER, HaWorld
 from tests.support.pools import Volume
-from tests.support.queued import python3
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Stage
+from tests.support.task_queue_shim import python3_shim
 from tests.support.world import NOW
 
 # Record the command line in the format of queued tasks. The limit 0 means that the task is not queued.
@@ -42,7 +42,7 @@ _SYSTEMCTL = """\
 
 
 @dataclass
-class Job:
+class SnapshotTask:
     """A snapshot task of a guest. ``most`` is the limit of parallel tasks on the node, or 0 for no limit."""
 
     task: str
@@ -71,7 +71,7 @@ class SnapshotWorld(ReplicationWorld, HaWorld):
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
-        self.jobs: dict[str, dict[str, Job]] = {name: {} for name in self.nodes}
+        self.jobs: dict[str, dict[str, SnapshotTask]] = {name: {} for name in self.nodes}
 
     @property
     def fingerprint(self) -> str:
@@ -121,7 +121,7 @@ class SnapshotStage(Stage):
     def __post_init__(self) -> None:
         """Create the shims that start tasks."""
         Stage.__post_init__(self)
-        texts = {"systemd-run": _SYSTEMD_RUN, "python3": python3(noted=True), "systemctl": _SYSTEMCTL}
+        texts = {"systemd-run": _SYSTEMD_RUN, "python3": python3_shim(record_only=True), "systemctl": _SYSTEMCTL}
         texts |= {name: f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n' for name in ("qm", "pct", "pvesr")}
         texts |= {"ha-manager": HA_MANAGER, "sleep": "#!/bin/sh\n"}
         for name, text in texts.items():
@@ -164,7 +164,7 @@ class SnapshotStage(Stage):
             conf.options.pop("lock", None)
             self.guests.write(int(argv[2]), conf)
         if argv[0] == "task":
-            job = Job(argv[1], argv[3:], int(argv[2]))
+            job = SnapshotTask(argv[1], argv[3:], int(argv[2]))
             self.guests.jobs[node][job.task] = job
             self._next(node)
         if argv[0] == "ha-manager":
@@ -176,9 +176,11 @@ class SnapshotStage(Stage):
                 state = {"state": "started", "running": 1} if running else {"state": "error"}
                 self.guests.ha.manager["service_status"][argv[2]] = {"node": node, "uid": argv[2], **state}
         if argv[0] == "pvesr":
-            replication_stage.pvesr(self, node, argv)
+            replication_stage.apply_pvesr(self, node, argv)
             vmid = int(argv[2].partition("-")[0])
-            self.call_later(replication_stage.PASS + 1, lambda: self._add_replication_snapshot(vmid, node))
+            self.call_later(
+                replication_stage.SCHEDULER_INTERVAL_SECONDS + 1, lambda: self._add_replication_snapshot(vmid, node)
+            )
 
     def _statuses(self, node: str, vmid: int) -> dict[int, str]:
         return self.guests[node].containers if vmid in self.guests[node].containers else self.guests[node].vms
@@ -191,7 +193,7 @@ class SnapshotStage(Stage):
     def _add_replication_snapshot(self, vmid: int, node: str) -> None:
         """Add the replication snapshot on the source. A run creates it first, named after the run's start time."""
         (state,) = self.guests.states[node][str(vmid)].values()
-        replication_stage.copied(self.guests, vmid, node, age=int(NOW) - state["last_try"])
+        replication_stage.add_replicas(self.guests, vmid, node, age=int(NOW) - state["last_try"])
 
     def _next(self, node: str) -> None:
         jobs = self.guests.jobs[node]
@@ -203,14 +205,14 @@ class SnapshotStage(Stage):
                 self.most[node] = max(self.most[node], running + 1)
                 self._begin(node, job)
 
-    def _config_write_error(self, node: str, job: Job) -> str:
+    def _config_write_error(self, node: str, job: SnapshotTask) -> str:
         """Return the error of a command that cannot write the guest's configuration, or an empty string if it can."""
         if self.guests[node].pmxcfs == "running":
             return ""
         directory = "qemu-server" if job.argv[0] == "qm" else "lxc"
         return f"unable to open file '/etc/pve/nodes/{node}/{directory}/{job.vmid}.conf.tmp.1503' - Permission denied"
 
-    def _begin(self, node: str, job: Job) -> None:
+    def _begin(self, node: str, job: SnapshotTask) -> None:
         conf = self.guests.conf(job.vmid)
         name = job.argv[3]
         planned_error = self.fails.get(job.vmid, "")
@@ -235,7 +237,7 @@ class SnapshotStage(Stage):
         self.guests.write(job.vmid, conf)
         self.call_later(self.seconds, lambda: self._done(node, job))
 
-    def _done(self, node: str, job: Job) -> None:
+    def _done(self, node: str, job: SnapshotTask) -> None:
         if job.vmid in self.dies:
             job.runs, job.killed = False, True
             self._next(node)
@@ -268,7 +270,7 @@ class SnapshotStage(Stage):
         self.guests.write(job.vmid, conf)
         self._end(node, job, failure)
 
-    def _end(self, node: str, job: Job, failure: str) -> None:
+    def _end(self, node: str, job: SnapshotTask, failure: str) -> None:
         job.runs, job.ended, job.failure = False, True, failure
         if not failure and job.most:
             del self.guests.jobs[node][job.task]
@@ -288,6 +290,6 @@ class SnapshotStage(Stage):
             volume.snapshots[:] = [snapshot for snapshot in volume.snapshots if snapshot[0] != name]
 
 
-def staged(directory: Path, world: SnapshotWorld, **options: object) -> SnapshotStage:
+def make_snapshot_stage(directory: Path, world: SnapshotWorld, **options: object) -> SnapshotStage:
     """Return an in-memory cluster for *world*."""
     return SnapshotStage(directory, world, lambda stage, node, argv: stage.started(node, argv), **options)  # type: ignore

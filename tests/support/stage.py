@@ -26,8 +26,8 @@ from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
 from tests.support.pending_imports import with_fake_proc
-from tests.support.waiting import HANGS
-from tests.support.world import NOW, World, _Scripted
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
+from tests.support.world import NOW, World, WorldConnection
 
 T = TypeVar("T")
 
@@ -47,7 +47,7 @@ def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
     return _FACTS_CACHE[key]
 
 
-_NOTE = """\
+RECORD_COMMAND = """\
 line=${0##*/}
 for word in "$@"; do
   case $word in "" | *" "*) line="$line '$word'" ;; *) line="$line $word" ;; esac
@@ -114,7 +114,7 @@ class Stage:
         silent = ("logger", "sync", "python3")
         native = ("systemctl", "ha-manager", "corosync-cfgtool", "corosync-quorumtool", "pvesr")
         for name in (*silent, *native):
-            (shims / name).write_text(f"#!/bin/sh\n{'' if name in silent else _NOTE}")
+            (shims / name).write_text(f"#!/bin/sh\n{'' if name in silent else RECORD_COMMAND}")
             (shims / name).chmod(0o755)
         (shims / "sha256sum").write_text(_SHA256SUM)
         (shims / "sha256sum").chmod(0o755)
@@ -138,7 +138,7 @@ class Stage:
             refusal = f'[ ! -d {lock} ] || {{ echo "{error}" >&2; exit 17; }}'
             shim.write_text(shim.read_text().replace("\n", f"\n{refusal}\n", 1))
 
-    def pass_time(self, seconds: float) -> None:
+    def advance_time(self, seconds: float) -> None:
         """Advance the simulated clock, and run the scheduled actions that become due."""
         end = self.now + seconds
         while due := [scheduled for scheduled in self._due if scheduled[0] <= end]:
@@ -149,10 +149,10 @@ class Stage:
         self.now = end
 
     def process(
-        self, name: str, *, kill_at: int | None = None, at_moment: Callable[[int], None] | None = None
+        self, name: str, *, kill_at: int | None = None, on_kill_point: Callable[[int], None] | None = None
     ) -> Process:
         """Return a simulated pvefleet process on the workstation *name*, which has its own state directory."""
-        return Process(self, self.root / f"machine-{name}", kill_at=kill_at, at_moment=at_moment)
+        return Process(self, self.root / f"machine-{name}", kill_at=kill_at, on_kill_point=on_kill_point)
 
     def environment(self, name: str) -> dict[str, str]:
         """Return the environment of a node's shims: its name, its directory, and the file that records commands."""
@@ -177,9 +177,14 @@ class Stage:
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
         argv = [self.shell if argument == "/bin/sh" else argument for argument in argv]
         result = subprocess.run(
-            argv, input=text.encode(), capture_output=True, env=self.environment(name), timeout=HANGS, check=False
+            argv,
+            input=text.encode(),
+            capture_output=True,
+            env=self.environment(name),
+            timeout=HANG_TIMEOUT_SECONDS,
+            check=False,
         )
-        self.pass_time(0.05)
+        self.advance_time(0.05)
         if command_log.exists():
             lines = command_log.read_text().splitlines()
             command_log.unlink()
@@ -201,7 +206,7 @@ class Process:
     stage: Stage
     runs_directory: Path
     kill_at: int | None = None
-    at_moment: Callable[[int], None] | None = None
+    on_kill_point: Callable[[int], None] | None = None
     kill_points_passed: int = 0
     events: list[RunEvent] = field(default_factory=list)
     _dead: bool = False
@@ -216,8 +221,8 @@ class Process:
         """Pass one kill point, or raise :class:`Killed` if the process is killed here or is already dead."""
         if self._dead or self.kill_points_passed == self.kill_at:
             self.die()
-        if self.at_moment is not None:
-            self.at_moment(self.kill_points_passed)
+        if self.on_kill_point is not None:
+            self.on_kill_point(self.kill_points_passed)
         self.kill_points_passed += 1
 
     def run_context(self) -> RunContext:
@@ -270,7 +275,7 @@ class Process:
         """Advance the simulated clock by twice the requested time, so that a wait needs fewer polls."""
         if self._dead:
             raise Killed
-        self.stage.pass_time(2 * seconds)
+        self.stage.advance_time(2 * seconds)
 
     def timestamp(self) -> str:
         """Return a timestamp that is only suitable for display."""
@@ -286,24 +291,24 @@ class Process:
 class StageNode:
     """The connection from one simulated process to one node."""
 
-    reached_by: Process
+    owner_process: Process
     name: str
     via: str = "stage"
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         """Answer the facts script from the cluster model, and run any other script."""
-        stage = self.reached_by.stage
+        stage = self.owner_process.stage
         if stage.world[self.name].unreachable is not None:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=UnreachableReason.TIMEOUT)
         if b"\nnames='" in stdin:
-            return _Scripted(stage.world, self.name).run(argv, timeout=timeout, stdin=stdin)
-        return self.reached_by.script(self.name, argv, stdin.decode())
+            return WorldConnection(stage.world, self.name).run(argv, timeout=timeout, stdin=stdin)
+        return self.owner_process.script(self.name, argv, stdin.decode())
 
     def close(self) -> None:
         """Do nothing, because no connection is open."""
 
 
-def restarts(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_corosync_restart(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply ``systemctl restart corosync``: the node leaves, rejoins after 2 s, and has a writable pmxcfs after 6 s."""
     if argv != ["systemctl", "restart", "corosync"]:
         return

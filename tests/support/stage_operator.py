@@ -32,9 +32,9 @@ from pvefleet.failover import command as failover_command
 from pvefleet.maintenance import command as drain_command
 from pvefleet.views.headline import headline
 from tests.support.stage import Killed, Process, Stage
-from tests.support.staged_fleet import fleet_on
+from tests.support.staged_fleet import fleet_for_stage
 from tests.support.standby import SiteWorld, with_other_cluster
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import NOW
 
 _NATIVE = re.compile(r"on (\w+): (.*)")
@@ -66,7 +66,7 @@ class StageOperator:
     _plan: PlanReport | None = None
 
     def __post_init__(self) -> None:
-        self.fleet = fleet_on(self.stage, self.stage.root / "state")
+        self.fleet = fleet_for_stage(self.stage, self.stage.root / "state")
         if isinstance(self.stage.world, SiteWorld):
             self.fleet = with_other_cluster(self.fleet, self.stage.world)
         self.process = self.stage.process("operator")
@@ -168,5 +168,7 @@ class StageOperator:
             node.overrides.pop("held-run", None)
             if (directory / "lease").exists():
                 script = held_run.SOURCES[0].shell.replace(held_run.FOLDER, str(directory))
-                result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, timeout=HANGS, check=False)
+                result = subprocess.run(
+                    ["/bin/sh", "-c", script], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+                )
                 node.overrides["held-run"] = (0, result.stdout.decode(), "")

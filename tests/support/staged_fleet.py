@@ -31,10 +31,10 @@ class StageEnvironment(Environment):
 
     def pause(self, seconds: float) -> None:
         """Advance the simulated clock."""
-        self.stage.pass_time(seconds)
+        self.stage.advance_time(seconds)
 
 
-def fleet_on(stage: Stage, directory: Path) -> Fleet:
+def fleet_for_stage(stage: Stage, directory: Path) -> Fleet:
     """Return a Fleet for the nodes of *stage*. *directory* is the workstation's state directory."""
     entries = tuple(NodeEntry(name, name, "lab", Endpoint("127.0.0.1", 1)) for name in stage.world.listed)
     environment = StageEnvironment({"PVEFLEET_STATE": str(directory)}, False)

@@ -29,11 +29,11 @@ from tests.support.restore_stage import HOUR, KEY, RestoreStage, RestoreWorld, v
 from tests.support.stage import Process
 from tests.support.world import NOW, WorldNode
 
-TABLE = Standby("prod", "nas", bridges=(("vmbr1", "vmbr0"),))
-OFF = "--off @prod=fire"
+STANDBY_OF_PROD = Standby("prod", "nas", bridges=(("vmbr1", "vmbr0"),))
+PROD_IS_OFF = "--off @prod=fire"
 
 
-def vm_of(vmid: int, more: str = "", *, bridge: str = "vmbr1", uuid: str = "") -> str:
+def vm_config_with_identity(vmid: int, more: str = "", *, bridge: str = "vmbr1", uuid: str = "") -> str:
     """Return the configuration of a VM with a UUID and a network device, without its name."""
     uuid = uuid or f"00000000-0000-0000-0000-{vmid:012d}"
     device = f"virtio=BC:24:11:00:{uuid[:2]}:{vmid % 100:02d},bridge={bridge}"
@@ -41,8 +41,8 @@ def vm_of(vmid: int, more: str = "", *, bridge: str = "vmbr1", uuid: str = "") -
 
 
 CONFIGS = {
-    100: "name: web\n" + vm_of(100, "onboot: 1\nstartup: order=2\n"),
-    101: "name: db\n" + vm_of(101, "startup: order=1\n"),
+    100: "name: web\n" + vm_config_with_identity(100, "onboot: 1\nstartup: order=2\n"),
+    101: "name: db\n" + vm_config_with_identity(101, "startup: order=1\n"),
     102: (
         "hostname: dns\nmemory: 512\nnet0: name=eth0,bridge=vmbr1,hwaddr=BC:24:11:00:01:02\nonboot: 1\n"
         "rootfs: local-zfs:subvol-102-disk-0,size=4G\n"
@@ -156,7 +156,7 @@ class SiteWorld(RestoreWorld):
     def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
         if not any(isinstance(item, OtherCluster) for item in reads):
             return facts
-        with pasting.in_memory(self) as base:
+        with pasting.in_memory_fleet(self) as base:
             fleet = fleet_for_task(base, ns["cluster.status"], Selection())
             return OtherClusters(fleet, self.statements).add_to(facts, reads)
 
@@ -167,7 +167,7 @@ class SiteWorld(RestoreWorld):
 def two_clusters() -> SiteWorld:
     """Return the empty standby, which has a one-hour-old backup of each guest that prod is running."""
     standby, prod = SiteWorld("dr", "vmbr0"), SiteWorld("prod", "vmbr1")
-    standby.other, standby.standby, prod.other = prod, (TABLE,), standby
+    standby.other, standby.standby, prod.other = prod, (STANDBY_OF_PROD,), standby
     prod.add("vm:101", "pve01")
     for vmid, text in CONFIGS.items():
         prod.add_guest(vmid, text)
@@ -190,12 +190,12 @@ def restored_without_start() -> SiteWorld:
     return standby
 
 
-def typed(world: SiteWorld, arguments: str) -> Any:
+def command_report(world: SiteWorld, arguments: str) -> Any:
     """Return the plan or report of a command."""
-    return pasting.report_of(world, f"{PROGRAM} {arguments}")
+    return pasting.run_pasted_command(world, f"{PROGRAM} {arguments}")
 
 
-def codes(report: Any) -> set[str]:
+def problem_codes(report: Any) -> set[str]:
     """Return the codes of a report's warnings and errors."""
     return {finding.code for finding in report.findings if "-I-" not in finding.code}
 
@@ -217,10 +217,10 @@ def _effects(stage: Any, node: str, argv: list[str]) -> None:
     if argv[0] in ("qm", "pct") and argv[1] == "stop":
         stage.shut_down(int(argv[2]), 0, force=True)
     else:
-        drain_stage.does(stage, node, argv)
+        drain_stage.apply_drain_command(stage, node, argv)
 
 
-def staged(directory: Path, world: SiteWorld) -> RestoreStage:
+def make_standby_stage(directory: Path, world: SiteWorld) -> RestoreStage:
     """Return an in-memory cluster for *world*, with files for its held guests and takeover records."""
     stage = RestoreStage(directory, world, _effects)
     if world.holds:
@@ -231,7 +231,7 @@ def staged(directory: Path, world: SiteWorld) -> RestoreStage:
     return stage
 
 
-def run(process: Process, arguments: str) -> RunReport:
+def run_standby_command(process: Process, arguments: str) -> RunReport:
     """Run a pvefleet command that changes the in-memory cluster of *process*."""
     world, number = process.stage.world, int(process.nonce(), 16)
     assert isinstance(world, SiteWorld)

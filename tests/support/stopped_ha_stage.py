@@ -14,14 +14,14 @@ from pathlib import Path
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.core.node import CommandResult
 from tests.support.ha_world import HaWorld
-from tests.support.stage import Stage, restarts
+from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.world import WorldNode
 
-AGENT, MANAGER = "pve-ha-lrm", "pve-ha-crm"
+LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"
 ROUND = 10.0
 
 
-class StoppableHa(HaWorld):
+class StoppableHaWorld(HaWorld):
     """Three nodes. The HA resource vm:100 runs on pve02, and the master CRM runs on pve01.
 
     Attributes:
@@ -33,7 +33,7 @@ class StoppableHa(HaWorld):
     def __init__(self, count: int = 3, *, version: str = "9.1.4") -> None:
         super().__init__(count)
         self.add("vm:100", "pve02")
-        self.states = {(name, unit): "active" for name in self.nodes for unit in (AGENT, MANAGER)}
+        self.states = {(name, unit): "active" for name in self.nodes for unit in (LRM_UNIT, CRM_UNIT)}
         self.enabled = set(self.states)
         self.stuck: set[str] = set()
         self.keeps = False
@@ -42,7 +42,7 @@ class StoppableHa(HaWorld):
             node.version = version
 
     def _ha_units(self, node: WorldNode) -> tuple[int, str, str]:
-        return 3, f"active\n{self.states[node.name, MANAGER]}\n{self.states[node.name, AGENT]}\n", ""
+        return 3, f"active\n{self.states[node.name, CRM_UNIT]}\n{self.states[node.name, LRM_UNIT]}\n", ""
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         code, text, stderr = super()._ha_files(node)
@@ -52,7 +52,7 @@ class StoppableHa(HaWorld):
     @property
     def managers(self) -> list[str]:
         """The nodes whose CRM is running."""
-        return [name for name in self.nodes if self.states[name, MANAGER] == "active"]
+        return [name for name in self.nodes if self.states[name, CRM_UNIT] == "active"]
 
     def elect(self) -> None:
         """Make one of the running CRMs the master, if there is any."""
@@ -65,22 +65,22 @@ class StoppableHa(HaWorld):
         self.ha.manager_age = 4 if self.managers else 300
 
     def _busy(self, name: str) -> bool:
-        return self.states[name, AGENT] != "inactive" and self.ha.lrm_statuses[name]["state"] == "active"
+        return self.states[name, LRM_UNIT] != "inactive" and self.ha.lrm_statuses[name]["state"] == "active"
 
     def end(self, name: str) -> None:
         """Complete the stop of a node's LRM, unless it is stuck or no CRM is running."""
-        if self.states[name, AGENT] != "deactivating" or name in self.stuck or not self.managers:
+        if self.states[name, LRM_UNIT] != "deactivating" or name in self.stuck or not self.managers:
             return
         for service in self.ha.manager["service_status"].values():
             if service["node"] == name:
                 service["state"] = "freeze"
-        self.states[name, AGENT], self.ha.agent_ages[name] = "inactive", 300
+        self.states[name, LRM_UNIT], self.ha.lrm_ages[name] = "inactive", 300
         if self.ha.manager["master_node"] != name:
             self.armed.discard(name)
 
     def thaw(self, name: str) -> None:
         """Unfreeze the HA resources of a node whose LRM is running again."""
-        if self.states[name, AGENT] != "active":
+        if self.states[name, LRM_UNIT] != "active":
             return
         for service in self.ha.manager["service_status"].values():
             if service["node"] == name and service["state"] == "freeze":
@@ -91,11 +91,11 @@ class StoppableHa(HaWorld):
     def boot(self, name: str) -> None:
         """Reboot a node, after which only its enabled HA services run."""
         self.armed.discard(name)
-        for unit in (MANAGER, AGENT):
+        for unit in (CRM_UNIT, LRM_UNIT):
             self.states[name, unit] = "active" if (name, unit) in self.enabled else "inactive"
-        if self.states[name, AGENT] == "active":
+        if self.states[name, LRM_UNIT] == "active":
             self.ha.lrm_statuses[name]["mode"] = "active"
-            self.ha.agent_ages.pop(name, None)
+            self.ha.lrm_ages.pop(name, None)
             self.thaw(name)
         self.elect()
 
@@ -113,7 +113,7 @@ class StoppedHaStage(Stage):
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Write the HA files from the cluster model, and run the script."""
         world, directory = self.world, self.root / "ha"
-        assert isinstance(world, StoppableHa)
+        assert isinstance(world, StoppableHaWorld)
         (directory / "resources.cfg").write_text(world.ha.resources)
         (directory / "manager_status").write_text(json.dumps(world.ha.manager))
         result = super().run_script(name, argv, text.replace("/etc/pve/ha ", f"{directory} "))
@@ -121,19 +121,19 @@ class StoppedHaStage(Stage):
         return result
 
 
-def staged(directory: Path, *, version: str = "9.1.4") -> StoppedHaStage:
+def make_stopped_ha_stage(directory: Path, *, version: str = "9.1.4") -> StoppedHaStage:
     """Return an in-memory cluster with a :class:`StoppableHaWorld`."""
-    return StoppedHaStage(directory, StoppableHa(version=version), orders)
+    return StoppedHaStage(directory, StoppableHaWorld(version=version), apply_ha_service_command)
 
 
-def orders(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_ha_service_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply ``systemctl`` and ``ha-manager set``. Disabling an LRM blocks for two HA rounds while the LRM stops."""
-    restarts(stage, name, argv)
+    apply_corosync_restart(stage, name, argv)
     world = stage.world
-    assert isinstance(world, StoppableHa)
+    assert isinstance(world, StoppableHaWorld)
     if argv[:2] == ["ha-manager", "set"]:
         world.apply_ha_manager(argv)
-    if argv[0] != "systemctl" or argv[-1] not in (AGENT, MANAGER):
+    if argv[0] != "systemctl" or argv[-1] not in (LRM_UNIT, CRM_UNIT):
         return
     verb, unit = argv[1], argv[-1]
     key = (name, unit)
@@ -143,12 +143,12 @@ def orders(stage: Stage, name: str, argv: list[str]) -> None:
         world.enabled.add(key)
         if world.states[key] != "active":
             world.states[key] = "active"
-            if unit == AGENT:
+            if unit == LRM_UNIT:
                 world.ha.lrm_statuses[name]["mode"] = "active"
-                world.ha.agent_ages.pop(name, None)
+                world.ha.lrm_ages.pop(name, None)
                 stage.call_later(2 * ROUND, partial(world.thaw, name))
         world.elect()
-    elif unit == MANAGER:
+    elif unit == CRM_UNIT:
         world.states[key] = "inactive"
         world.elect()
     elif world.states[key] == "active":
@@ -156,6 +156,6 @@ def orders(stage: Stage, name: str, argv: list[str]) -> None:
         if world.ha.lrm_statuses[name]["mode"] != "maintenance":
             world.ha.lrm_statuses[name]["mode"] = "restart"
         stage.call_later(2 * ROUND, partial(world.end, name))
-    if verb == "disable" and unit == AGENT and world.states[key] == "deactivating":
-        stage.pass_time(2 * ROUND)
+    if verb == "disable" and unit == LRM_UNIT and world.states[key] == "deactivating":
+        stage.advance_time(2 * ROUND)
         world.end(name)

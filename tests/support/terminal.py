@@ -42,7 +42,7 @@ class Terminal:
     def shows(self, *lines: str, seconds: float = 20) -> bool:
         """Wait up to *seconds* for the screen to show exactly *lines*, and return whether it did."""
         with self._output_changed:
-            return self._output_changed.wait_for(lambda: shown(self.written) == list(lines), seconds)
+            return self._output_changed.wait_for(lambda: render_screen(self.written) == list(lines), seconds)
 
     def close(self) -> None:
         """Read the remaining output, and close both ends."""
@@ -59,7 +59,7 @@ class Terminal:
                     self._output_changed.notify_all()
 
 
-def shown(written: str) -> list[str]:
+def render_screen(written: str) -> list[str]:
     """Return the lines on the screen after the output *written*.
 
     Newline, carriage return, cursor up and the sequences that erase a line are interpreted.
@@ -86,7 +86,7 @@ def shown(written: str) -> list[str]:
 
 
 @contextmanager
-def terminal(columns: int = 80) -> Iterator[Terminal]:
+def open_terminal(columns: int = 80) -> Iterator[Terminal]:
     """Yield a pseudo-terminal, and close it afterwards."""
     pty = Terminal(columns)
     try:
@@ -96,10 +96,10 @@ def terminal(columns: int = 80) -> Iterator[Terminal]:
 
 
 @contextmanager
-def standard_error(columns: int = 80) -> Iterator[Terminal]:
+def stderr_on_terminal(columns: int = 80) -> Iterator[Terminal]:
     """Yield a pseudo-terminal to which ``sys.stderr`` is redirected, wrapped as it is during a command."""
     original_stderr = sys.stderr
-    with terminal(columns) as pty, os.fdopen(os.dup(pty.program_fd), "w") as file:
+    with open_terminal(columns) as pty, os.fdopen(os.dup(pty.program_fd), "w") as file:
         sys.stderr = outlet(file, result=False)
         try:
             yield pty

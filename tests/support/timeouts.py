@@ -15,7 +15,7 @@ from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import FactsScript, NodeReading
 from pvefleet.facts.sources import Answer
 from tests.support import stage
-from tests.support.swept import SAMPLING
+from tests.support.sweep_sampling import SAMPLING
 
 _SAMPLE = 3
 _UNREAD_SOURCE_CODES = (

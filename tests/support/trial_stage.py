@@ -27,7 +27,7 @@ _SHIMS = {
 }
 
 
-def result(outcome: str = "passed", **fields: Any) -> dict[str, Any]:
+def restore_test_result(outcome: str = "passed", **fields: Any) -> dict[str, Any]:
     """Return the entry for one restore test in a guest's record."""
     place = {"archive": "nas:backup/a", "node": "pve01", "storage": "local-zfs", "identity": ["qemu=vm100"]}
     times = {"ended": 1795231264, "seconds": 42, "agent_seconds": None}
@@ -35,7 +35,7 @@ def result(outcome: str = "passed", **fields: Any) -> dict[str, Any]:
     return {"token": TOKEN, "outcome": outcome, "reason": reason, "leftover": ""} | place | times | fields
 
 
-def record(world: RestoreWorld, tests: dict[int, list[dict[str, Any]]], version: int = 1) -> None:
+def set_restore_test_records(world: RestoreWorld, tests: dict[int, list[dict[str, Any]]], version: int = 1) -> None:
     """Give every node these records, by VMID."""
     text = "".join(json.dumps({"format": version, "vmid": vmid, "tests": tests[vmid]}) + "\n" for vmid in tests)
     for node in world.nodes.values():
@@ -51,7 +51,7 @@ def backed_up_world() -> RestoreWorld:
     return world
 
 
-def trial_of(world: RestoreWorld, guests: str, **options: Any) -> RunRestoreTests:
+def make_restore_test(world: RestoreWorld, guests: str, **options: Any) -> RunRestoreTests:
     """Return the procedure for these options."""
     restore = world.restore(guests, **options)
     return RunRestoreTests(TrialRequest(restore.options, restore.choice, TOKEN, 300))
@@ -87,7 +87,7 @@ class TrialStage(Stage):
     def publish(self) -> None:
         """Update the cluster model with the state of the restore tests."""
         assert isinstance(self.world, RestoreWorld)
-        record(self.world, self.records)
+        set_restore_test_records(self.world, self.records)
         for name, node in self.world.nodes.items():
             file = self.state_file(name)
             node.overrides["active-restore-test"] = (0, f"{file.read_text()}active\n" if file.exists() else "", "")
@@ -106,7 +106,7 @@ class TrialStage(Stage):
     def end_test(self, node: str, outcome: str) -> None:
         """Record the result of a test that has started, and disarm the timer."""
         if self.state_file(node).exists() and node in self.running:
-            self.records[json.loads(self.state_file(node).read_text())["plan"]["vmid"]] = [result(outcome)]
+            self.records[json.loads(self.state_file(node).read_text())["plan"]["vmid"]] = [restore_test_result(outcome)]
         self.state_file(node).unlink(missing_ok=True)
         self.running.discard(node)
         self.publish()
@@ -120,6 +120,6 @@ def _effects(stage: Stage, node: str, argv: list[str]) -> None:
         stage.end_test(node, "aborted")
 
 
-def staged(directory: Path) -> TrialStage:
+def make_trial_stage(directory: Path) -> TrialStage:
     """Return an in-memory cluster with :func:`backed_up_world`."""
     return TrialStage(directory, backed_up_world(), _effects)

@@ -13,7 +13,7 @@ from lab.spec import LabSpec
 from tests.support import labs
 from tests.support.disk_markers import Markers, write_markers
 from tests.support.waiting import wait_for_script
-from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, Operator, Ran
+from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, CommandResult, Operator
 
 STANDBY_TABLE = """\
 [clusters.dr.standby.prod]
@@ -79,7 +79,7 @@ class TwoSites:
     def sh(self, node: str, script: str) -> str:
         return scenes.shell(self.lab_of(node), node, script)
 
-    def fab(self, *argv: str, exit_: int | None = 0) -> Ran:
+    def fab(self, *argv: str, exit_: int | None = 0) -> CommandResult:
         ran = self.operator.fab(*argv, seconds=CHANGE_SECONDS, COLUMNS="80")
         print("$ pvefleet", *argv, f"\n{ran.out}{ran.err}")
         assert exit_ in (None, ran.exit)
@@ -129,7 +129,7 @@ class TwoSites:
 @contextmanager
 def two_sites(directory: Path, *, single_host: bool = False) -> Iterator[TwoSites]:
     """Start both labs. With *single_host*, the standby is one host without a cluster."""
-    labs.end()
+    labs.stop_shared_labs()
     with ExitStack() as stack:
 
         def start(name: str, **shape: object) -> Lab:

@@ -11,9 +11,9 @@ from pathlib import Path
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import packages
 from tests.support import drain_stage
-from tests.support.drain_stage import DrainStage, inhabited
+from tests.support.drain_stage import DrainStage, make_drain_world
 from tests.support.stage import Stage
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 # Both shims need the node's directory. Scripts have STAGE_ASKED, and fact sources run in the tasks directory.
 _NODE = 'node=${STAGE_ASKED%/asked}; [ -n "$node" ] || node=$(cd ../.. && pwd)\n'
@@ -81,7 +81,7 @@ _TASK_SECONDS = 20.0
 """The duration of a detached task."""
 _MAX_WAIT_SECONDS = 5.0
 """The longest time for which one script waits for the end of a task."""
-MINOR = "Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])\n"
+MINOR_UPGRADE = "Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])\n"
 
 
 @dataclass
@@ -112,7 +112,7 @@ class UpdateStage(DrainStage):
             for directory in ("apt", "dpkg/updates", "etc"):
                 (self.own(node) / directory).mkdir(parents=True)
             for file in ("mirror", "lists"):
-                (self.own(node) / "apt" / file).write_text(MINOR)
+                (self.own(node) / "apt" / file).write_text(MINOR_UPGRADE)
             self.update_world(node)
 
     def own(self, node: str) -> Path:
@@ -130,7 +130,7 @@ class UpdateStage(DrainStage):
             return DrainStage.run_script(self, name, argv, text)
         waited = 0.0
         while waited < _MAX_WAIT_SECONDS and (self.own(name) / f"begun-{argv[4]}").exists():
-            self.pass_time(_MAX_WAIT_SECONDS / 10)
+            self.advance_time(_MAX_WAIT_SECONDS / 10)
             waited += _MAX_WAIT_SECONDS / 10
         return CommandResult(0, b"", b"")
 
@@ -148,7 +148,13 @@ class UpdateStage(DrainStage):
         """Run a command on a node."""
         environment = self.environment(node) | {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
         return subprocess.run(
-            argv, cwd=self.own(node), env=environment, capture_output=True, text=True, timeout=HANGS, check=False
+            argv,
+            cwd=self.own(node),
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=HANG_TIMEOUT_SECONDS,
+            check=False,
         )
 
     def run_task(self, node: str, task: str) -> None:
@@ -161,16 +167,16 @@ class UpdateStage(DrainStage):
         self.update_world(node)
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, UpdateStage)
     if argv[0] == "task":
         stage.update_world(name)
         stage.call_later(_TASK_SECONDS, partial(stage.run_task, name, argv[1]))
     else:
-        drain_stage.does(stage, name, argv)
+        drain_stage.apply_drain_command(stage, name, argv)
 
 
-def cluster(directory: Path) -> UpdateStage:
+def make_update_stage(directory: Path) -> UpdateStage:
     """Return an in-memory cluster with guests, in which every node has a pending upgrade."""
-    return UpdateStage(directory, inhabited(), does)
+    return UpdateStage(directory, make_drain_world(), apply_command)

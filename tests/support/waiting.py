@@ -10,7 +10,7 @@ from typing import TypeVar
 from lab.client import Lab
 
 T = TypeVar("T")
-HANGS = 1800
+HANG_TIMEOUT_SECONDS = 1800
 """The seconds after which a process of an in-memory test counts as hung. Running labs can starve it for minutes."""
 MIN_SECONDS = 0.0
 """The shortest timeout of :func:`wait_until`. real_time.py raises it for in-memory tests."""
@@ -20,19 +20,19 @@ UNTIMED_PROGRAMS = Path(__file__).with_name("untimed")
 
 def wait_until(condition: Callable[[], T], seconds: float = 20.0) -> T:
     """Return the first true result of *condition*. Fail the test if there is none within *seconds*."""
-    result = last_of(condition, bool, max(seconds, MIN_SECONDS), min_pause=0.02)
+    result = poll_until(condition, bool, max(seconds, MIN_SECONDS), min_pause=0.02)
     assert result, f"the condition was not met within {seconds} s"
     return result
 
 
 def wait_for_script(lab: Lab, node: str, script: str, seconds: float = 90.0) -> str:
     """Run *script* on a lab node until it succeeds, and return its output."""
-    ran = last_of(lambda: lab.exec(node, ["sh", "-c", script], timeout=60), lambda ran: ran[0] == 0, seconds)
+    ran = poll_until(lambda: lab.exec(node, ["sh", "-c", script], timeout=60), lambda ran: ran[0] == 0, seconds)
     assert ran[0] == 0, (script, ran)
     return ran[1].decode()
 
 
-def last_of(poll: Callable[[], T], is_done: Callable[[T], object], seconds: float, *, min_pause: float = 0.3) -> T:
+def poll_until(poll: Callable[[], T], is_done: Callable[[T], object], seconds: float, *, min_pause: float = 0.3) -> T:
     """Call *poll* until *is_done* accepts its result or *seconds* have passed. Return the last result in either case.
 
     The pause between calls grows with the cost of a call and with the time spent waiting.

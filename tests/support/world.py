@@ -16,9 +16,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import REACH
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Reads, Section, all_sections
-from tests.support.device import Device
-from tests.support.usual_answers import UsualAnswers
-from tests.support.usual_usage import UsualUsage
+from tests.support.default_answers import DefaultAnswers
+from tests.support.default_usage import DefaultUsage
+from tests.support.qdevice_model import QDeviceModel
 
 T = TypeVar("T")
 
@@ -60,7 +60,7 @@ class WorldNode:
     """The VMs that run on this node without a configuration file."""
     processes: dict[int, tuple[int, str]] = field(default_factory=dict)
     """The parent PID and the command line of each pvesm and zfs process, by PID."""
-    wrote: list[tuple[str, int, int]] = field(default_factory=list)
+    database_entries: list[tuple[str, int, int]] = field(default_factory=list)
     """The files in the node's pmxcfs database: path, version and modification time in seconds since the epoch."""
     truncates_output: bool = False
     """Whether the node accepts the connection but returns truncated output."""
@@ -72,7 +72,7 @@ class WorldNode:
     """The seconds that a source needs, by source name. The source times out if the script allows less."""
 
 
-class World(UsualAnswers, UsualUsage):
+class World(DefaultAnswers, DefaultUsage):
     """A cluster of *count* nodes named pve01, pve02 and so on. By default, it is healthy and has two corosync links."""
 
     def __init__(self, count: int = 3, *, links: int = 2, name: str = "lab") -> None:
@@ -80,7 +80,7 @@ class World(UsualAnswers, UsualUsage):
         self.key = "a" * 64
         """The digest of the cluster's authkey."""
         self.links = links
-        self.carried: dict[int, dict[str, str]] | None = None
+        self.link_addresses: dict[int, dict[str, str]] | None = None
         """The addresses that corosync is using, by link and node. None means *links* links with the default addresses.
         """
         self.nodes = {self.node_name(n): WorldNode(self.node_name(n), n) for n in range(1, count + 1)}
@@ -90,7 +90,7 @@ class World(UsualAnswers, UsualUsage):
         self.ring = 13
         self.changed_at = int(NOW) - 600
         """The time of the last membership change."""
-        self.device: Device | None = None
+        self.device: QDeviceModel | None = None
         self.pmxcfs_disconnected: set[str] = set()
         """The nodes whose pmxcfs is not connected to that of the other nodes."""
         self.standalone_nodes: set[str] = set()
@@ -145,7 +145,7 @@ class World(UsualAnswers, UsualUsage):
             NodeEntry(n, n, "" if here else self.name, Endpoint(f"192.0.2.{i}", 22)) for i, n in enumerate(names, 1)
         ]
 
-        def fan_out(work: Callable[[_Scripted], T]) -> Sequence[Outcome[T]]:
+        def fan_out(work: Callable[[WorldConnection], T]) -> Sequence[Outcome[T]]:
             return [self._outcome(name, work) for name in names]
 
         return cluster_facts.poll_nodes(
@@ -160,9 +160,9 @@ class World(UsualAnswers, UsualUsage):
             here=here,
         )
 
-    def _outcome(self, name: str, work: Callable[[_Scripted], T]) -> Outcome[T]:
+    def _outcome(self, name: str, work: Callable[[WorldConnection], T]) -> Outcome[T]:
         try:
-            return Outcome(name, work(_Scripted(self, name)), None, 0.1, "192.0.2.1:22")
+            return Outcome(name, work(WorldConnection(self, name)), None, 0.1, "192.0.2.1:22")
         except NodeError as error:
             return Outcome(name, None, error, 0.1)
 
@@ -194,7 +194,7 @@ class World(UsualAnswers, UsualUsage):
         device = self.device
         expected = self.expected or len(self.nodelist) + (device.votes if device else 0)
         needed = expected // 2 + 1
-        cast = device.votes if device and device.casts_for(node.name) else 0
+        cast = device.votes if device and device.votes_for(node.name) else 0
         total = len(members) + cast
         quorate = total >= needed
         blocked = "" if quorate else "Activity blocked"
@@ -220,7 +220,7 @@ class World(UsualAnswers, UsualUsage):
     def _flags(self, node: WorldNode) -> str:
         if self.device is None or self.device.states.get(node.name) == "stopped":
             return "NR"
-        return f"A,{'V' if self.device.casts_for(node.name) else 'NV'},NMW"
+        return f"A,{'V' if self.device.votes_for(node.name) else 'NV'},NMW"
 
     def _qdevice(self, node: WorldNode) -> tuple[int, str, str]:
         if self.device is None:
@@ -234,8 +234,8 @@ class World(UsualAnswers, UsualUsage):
 
     def running_links(self) -> dict[int, dict[str, str]]:
         """Return the addresses that corosync is using, by link and node."""
-        if self.carried is not None:
-            return self.carried
+        if self.link_addresses is not None:
+            return self.link_addresses
         return {link: {n.name: f"10.{77 + link}.0.{n.nodeid}" for n in self.nodelist} for link in range(self.links)}
 
     def _links(self, node: WorldNode) -> tuple[int, str, str]:
@@ -385,8 +385,11 @@ class World(UsualAnswers, UsualUsage):
         return (0, text, "") if node.corosync == "running" else (1, "", "Failed to initialize the cmap API.")
 
     def _database(self, node: WorldNode) -> tuple[int, str, str]:
-        rows = [f"{number} 0 {version} {mtime} 8 {path}" for number, (path, version, mtime) in enumerate(node.wrote, 1)]
-        last = max(((version, mtime) for _, version, mtime in node.wrote), default=(1, int(NOW) - 1000))
+        rows = [
+            f"{number} 0 {version} {mtime} 8 {path}"
+            for number, (path, version, mtime) in enumerate(node.database_entries, 1)
+        ]
+        last = max(((version, mtime) for _, version, mtime in node.database_entries), default=(1, int(NOW) - 1000))
         return 0, "".join(f"{row}\n" for row in [f"0 0 {last[0]} {last[1]} 8 __version__", *rows]), ""
 
     def _interfaces(self, node: WorldNode) -> tuple[int, str, str]:
@@ -420,7 +423,7 @@ def _timeout_of(source: str, script: bytes) -> float:
 
 
 @dataclass
-class _Scripted:
+class WorldConnection:
     world: World
     name: str
     via: str = ""

@@ -21,9 +21,18 @@ from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import MIXED
 from tests.support import forked
-from tests.support.corosync_lab import as_made
-from tests.support.labs import at_rest, everywhere, is_sick, look_rarely, replace_later, seen_whole, shared, undisturbed
-from tests.support.waiting import last_of
+from tests.support.corosync_lab import restore_original_conf
+from tests.support.labs import (
+    clean_if_healthy,
+    is_undisturbed,
+    mark_healthy,
+    mark_lab_for_replacement,
+    run_on_all_nodes,
+    shared_lab,
+    slow_down_polling,
+    will_be_replaced,
+)
+from tests.support.waiting import poll_until
 
 ROOT = Path(__file__).resolve().parents[2]
 FIRST_BLOCK = 147
@@ -33,7 +42,7 @@ CHANGE_SECONDS = 200.0
 
 
 @dataclass(frozen=True)
-class Ran:
+class CommandResult:
     """The exit code, output and duration of a finished command."""
 
     exit: int
@@ -74,7 +83,7 @@ class Operator:
         state = str(self.hosts.with_name("operator"))
         return environment | {"PVEFLEET_HOSTS": str(self.hosts), "PVEFLEET_STATE": state, **variables}
 
-    def run(self, *argv: str, stdin: str | None = None, cwd: Path = ROOT, **variables: str) -> Ran:
+    def run(self, *argv: str, stdin: str | None = None, cwd: Path = ROOT, **variables: str) -> CommandResult:
         """Run ``fab`` or ``inv`` from the Python environment that runs the tests."""
         tool = Path(sys.executable).with_name(argv[0])
         started_at = time.monotonic()
@@ -89,15 +98,15 @@ class Operator:
             check=False,
         )
         assert "Traceback" not in process.stderr, process.stderr
-        return Ran(process.returncode, process.stdout, process.stderr, time.monotonic() - started_at)
+        return CommandResult(process.returncode, process.stdout, process.stderr, time.monotonic() - started_at)
 
-    def fab(self, *argv: str, seconds: float = COMMAND_SECONDS, **variables: str) -> Ran:
+    def fab(self, *argv: str, seconds: float = COMMAND_SECONDS, **variables: str) -> CommandResult:
         """Run ``fab``."""
         if self.timed:
             return self.run("fab", *argv, **variables)
         process = forked.run("fab", *argv, env=self._environment(variables), seconds=seconds)
         assert "Traceback" not in process.err, process.err
-        return Ran(process.exit, process.out, process.err, inf)
+        return CommandResult(process.exit, process.out, process.err, inf)
 
     def change(self, state_directory: Path, *argv: str) -> dict[str, Any]:
         """Run a change with the given workstation state directory, assert that it succeeds, and return its report."""
@@ -106,7 +115,7 @@ class Operator:
         assert result.exit == 0, f"{last}\n{result.err}"
         return dict(json.loads(*last))
 
-    def status(self) -> Ran:
+    def status(self) -> CommandResult:
         """Run ``fab cluster.status --json``."""
         return self.fab("cluster.status", "--json")
 
@@ -122,7 +131,7 @@ class Operator:
         seconds: float = SETTLE_SECONDS,
         others: bool = False,
         states: Mapping[str, str] = MappingProxyType({}),
-    ) -> Ran:
+    ) -> CommandResult:
         """Poll the status until it has the given findings, and return the last result even after a timeout.
 
         The nodes need time to detect a fault, and they do not all detect it at once.
@@ -134,21 +143,21 @@ class Operator:
             states: the state that the status must also report for each named node.
         """
 
-        def is_settled(result: Ran) -> bool:
+        def is_settled(result: CommandResult) -> bool:
             found = set(findings) <= set(result.findings) if others else result.findings == list(findings)
             return found and all(result.node(name)["state"] == state for name, state in states.items())
 
-        return last_of(self.status, is_settled, seconds)
+        return poll_until(self.status, is_settled, seconds)
 
 
-def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
+def wait_until_healthy(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
     """Wait until the cluster is healthy, and return whether it is. The run *but_for_run* may still be open.
 
     A replication job that failed while a node was offline is retried only after five minutes. This function runs such
     jobs at once, as an operator would after repairing the node.
     """
 
-    def is_unhealthy(result: Ran) -> bool:
+    def is_unhealthy(result: CommandResult) -> bool:
         problems = {(code, subject) for code, subject in result.findings if "-I-" not in code}
         mixed = lab.spec.pve == MIXED and {code for code, _ in problems} == {"VER-W-0001"}
         return result.exit != 0 and not mixed and problems != {("RUN-W-0001", but_for_run)}
@@ -163,7 +172,7 @@ def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
         # pytest shows this output if the calling test fails.
         print(result.out, result.err)
         return False
-    seen_whole(lab)
+    mark_healthy(lab)
     return True
 
 
@@ -171,10 +180,10 @@ def well(operator: Operator, lab: Lab, *, but_for_run: str = "") -> bool:
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Poll less often in the main lab scenarios to save CPU time. Other lab tests keep the default poll interval."""
     if item.get_closest_marker("story"):
-        look_rarely()
+        slow_down_polling()
 
 
-def haste_of(request: pytest.FixtureRequest) -> float:
+def speedup_for(request: pytest.FixtureRequest) -> float:
     """Return the factor by which the lab speeds up its HA rounds and its replication scheduler.
 
     The main lab scenarios run for every change to the project and spend their time waiting for these timers.
@@ -185,19 +194,19 @@ def haste_of(request: pytest.FixtureRequest) -> float:
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """A cluster of three nodes with six guests. No guest is an HA resource, because HA fences a node without quorum."""
-    haste = haste_of(request)
+    haste = speedup_for(request)
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), block=free_block(FIRST_BLOCK), ha=False, haste=haste, tied=True)
 
-    return shared(f"system-{haste}", start)
+    return shared_lab(f"system-{haste}", start)
 
 
 @pytest.fixture
 def operator(lab_cluster: Lab, request: pytest.FixtureRequest) -> Operator:
     """An operator whose cluster is healthy."""
     lab_operator = Operator(lab_cluster.hosts_toml, timed=request.node.get_closest_marker("clocked") is not None)
-    assert undisturbed(lab_cluster) or well(lab_operator, lab_cluster)
+    assert is_undisturbed(lab_cluster) or wait_until_healthy(lab_operator, lab_cluster)
     return lab_operator
 
 
@@ -210,14 +219,14 @@ def lab(lab_cluster: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
     is_chained = request.node.get_closest_marker("chained") is not None
     before = "" if is_chained else list_guest_configs(lab_cluster)
     yield lab_cluster
-    if not is_sick(lab_cluster) and not at_rest(lab_cluster):
-        mend(lab_cluster)
-    if is_chained or is_sick(lab_cluster):
+    if not will_be_replaced(lab_cluster) and not clean_if_healthy(lab_cluster):
+        repair_lab(lab_cluster)
+    if is_chained or will_be_replaced(lab_cluster):
         return
     if list_guest_configs(lab_cluster) != before:
-        replace_later()
+        mark_lab_for_replacement()
     else:
-        everywhere(
+        run_on_all_nodes(
             lab_cluster, "sh", "-c", _STOP_GUESTS + ("" if lab_cluster.spec.has_ha_guests else _RELEASE_WATCHDOG)
         )
 
@@ -233,10 +242,10 @@ the next test.
 def list_guest_configs(lab: Lab) -> str:
     """Return the paths of all guest configuration files, or an empty string if no node can list them."""
     argv = ["timeout", "5", "sh", "-c", "ls -d /etc/pve/nodes/*/*/*.conf"]
-    return next((out.decode() for code, out, _ in everywhere(lab, *argv) if code == 0), "")
+    return next((out.decode() for code, out, _ in run_on_all_nodes(lab, *argv) if code == 0), "")
 
 
-def mend(lab: Lab) -> None:
+def repair_lab(lab: Lab) -> None:
     """Undo injected faults, start the units that a test stopped, and remove the leases of open runs."""
     for node in lab.status()["nodes"]:
         if node["state"] == "running":
@@ -245,8 +254,8 @@ def mend(lab: Lab) -> None:
     # Remove the locks only after restore(), because rm would block on a hung pmxcfs. A replication scheduler whose node
     # went down during a pass leaves its lock for two minutes.
     locks = (f"/etc/pve/priv/lock/{name}" for name in ("pvefleet", "file-replication_cfg"))
-    everywhere(lab, "rm", "-rf", "/var/lib/pvefleet", *locks)
-    everywhere(lab, "sh", "-c", _START_GUESTS)
+    run_on_all_nodes(lab, "rm", "-rf", "/var/lib/pvefleet", *locks)
+    run_on_all_nodes(lab, "sh", "-c", _START_GUESTS)
 
 
 _START_GUESTS = """\
@@ -257,14 +266,14 @@ for id in 102 105; do [ ! -e lxc/$id.conf ] || pct start $id; done
 """Starts the guests that are running in a new lab. They do not have onboot set."""
 
 
-def tidy(lab: Lab) -> None:
+def reset_lab(lab: Lab) -> None:
     """Undo all faults, and restore the original corosync.conf, because a healthy lab needs all of its links."""
-    if is_sick(lab):
+    if will_be_replaced(lab):
         return
     if all(node["state"] == "running" for node in lab.status()["nodes"]):
-        as_made(lab)
-    if not at_rest(lab):
-        mend(lab)
+        restore_original_conf(lab)
+    if not clean_if_healthy(lab):
+        repair_lab(lab)
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from lab.client import Lab
 from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
 from pvefleet.facts.black_box import FOLDER, LAST_SEEN
 from tests.support.alert_receiver import CANARY, Receiver, lab_receiver
-from tests.support.console import typed
+from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
-from tests.support.labs import everywhere, is_sick, replace_later
+from tests.support.labs import mark_lab_for_replacement, run_on_all_nodes, will_be_replaced
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
@@ -27,7 +27,7 @@ _TRACES += "; systemctl list-timers | grep pvefleet"
 
 
 def list_agent_files(lab: Lab) -> list[bytes]:
-    return [out for _, out, _ in everywhere(lab, "sh", "-c", _TRACES)]
+    return [out for _, out, _ in run_on_all_nodes(lab, "sh", "-c", _TRACES)]
 
 
 @pytest.fixture
@@ -37,9 +37,9 @@ def installed(operator: Operator, lab: Lab) -> Iterator[None]:
     result = operator.fab("node.install", "--yes")
     assert result.exit == 0, result.out + result.err
     yield
-    if not is_sick(lab):
+    if not will_be_replaced(lab):
         lab.restore()
-        result = typed(lab, "pve01", "pvefleet", "node.uninstall", "--yes")
+        result = run_on_console(lab, "pve01", "pvefleet", "node.uninstall", "--yes")
         assert (result.exit, list_agent_files(lab)) == (0, before), result.out + result.err
 
 
@@ -61,7 +61,7 @@ def test_agent_on_a_console_reads_all_nodes_while_pmxcfs_hangs_on_two_of_them(
     lab.hang("pve01")
     lab.hang("pve02")
 
-    status = typed(lab, "pve01", "pvefleet", "cluster.status", "--json")
+    status = run_on_console(lab, "pve01", "pvefleet", "cluster.status", "--json")
 
     assert (status.exit, status.document["nodes_read"]) == (5, 3)
     assert [subject for code, subject in status.findings if code == "AGT-I-0001"] == ["pve01", "pve02"]
@@ -150,7 +150,7 @@ def test_black_box_keeps_recording_after_a_node_dies_and_reports_its_last_guests
         assert last_seen["evidence"] == ["100 web01: running", "103 dns01: running"]
     recorded = operator.fab(*last_seen["commands"][0].split()[1:], "--json")
     assert [row["state"] for row in recorded.document["guests"] if row["node"] == "pve01"] == ["running"] * 2
-    assert ("NOD-E-0001", "pve01") in typed(
+    assert ("NOD-E-0001", "pve01") in run_on_console(
         lab, "pve03", "pvefleet", "cluster.status", "--offline", FOLDER, "--json"
     ).findings
 
@@ -161,16 +161,16 @@ def test_outdated_agent_is_reported_and_can_be_updated_from_a_node_console(opera
     status = operator.status()
     assert (status.exit, status.findings) == (0, [("AGT-I-0002", "pve02")])
 
-    assert typed(lab, "pve01", "pvefleet", "node.install", "pve02", "--yes").exit == 0
+    assert run_on_console(lab, "pve01", "pvefleet", "node.install", "pve02", "--yes").exit == 0
 
     assert operator.status().findings == []
-    assert len({out for _, out, _ in everywhere(lab, "sha256sum", "/usr/local/sbin/pvefleet")}) == 1
+    assert len({out for _, out, _ in run_on_all_nodes(lab, "sha256sum", "/usr/local/sbin/pvefleet")}) == 1
     assert sh(lab, "pve02", f"grep -c pvefleet-agent {KEYS}")[1].strip() == "3"
 
 
 @pytest.mark.usefixtures("installed")
 def test_agent_removes_the_ssh_key_of_a_former_member_and_keeps_the_operator_key(operator: Operator, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     assert operator.fab("node.prepare", "pve02", "--yes").exit == 0
     before = sh(lab, "pve02", f"cat {KEYS}")
     sh(lab, "pve02", f"echo ssh-rsa AAAA pvefleet-agent:pve09 >>{KEYS}; sleep 1; touch /etc/corosync/corosync.conf")

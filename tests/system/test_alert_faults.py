@@ -12,7 +12,14 @@ import pytest
 
 from lab.client import Lab
 from tests.support.alert_receiver import Receiver
-from tests.support.scenarios.lab_alerts import ARRIVES, await_messages, check_now, messages, receiver, turns
+from tests.support.scenarios.lab_alerts import (
+    ALERT_TIMEOUT_SECONDS,
+    await_messages,
+    check_now,
+    check_order,
+    messages,
+    receiver,
+)
 from tests.support.scenarios.lab_ha import lab_cluster
 from tests.support.waiting import wait_until
 from tests.system.conftest import ROOT, Operator
@@ -33,7 +40,7 @@ program.run()
 def test_death_of_the_node_that_runs_the_checks_sends_one_alert_and_one_resolution(
     receiver: Receiver, lab: Lab
 ) -> None:
-    victim = next(name for name, turn in turns(lab).items() if turn == "0")
+    victim = next(name for name, turn in check_order(lab).items() if turn == "0")
     survivor = next(name for name in lab.names if name != victim)
     down, back = ("firing", "NOD-E-0001", victim), ("resolved", "NOD-E-0001", victim)
 
@@ -73,9 +80,9 @@ def test_a_node_that_does_not_return_from_a_reboot_is_reported_after_the_timeout
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path)}
     with subprocess.Popen(argv, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL) as rebooting:
         try:
-            assert wait_until(lambda: boots() > before, ARRIVES)
+            assert wait_until(lambda: boots() > before, ALERT_TIMEOUT_SECONDS)
             lab.kill("pve02")
-            assert rebooting.wait(BOOT_TIMEOUT + ARRIVES) == 21
+            assert rebooting.wait(BOOT_TIMEOUT + ALERT_TIMEOUT_SECONDS) == 21
         finally:
             rebooting.kill()
     timed_out = time.time()

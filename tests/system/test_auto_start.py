@@ -9,12 +9,12 @@ import pytest
 from lab.client import Lab
 from pvefleet.cluster_power.emergency.order import STATE_DIRECTORY
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later
-from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
-from tests.support.scenarios.lab_maintenance import running
+from tests.support.labs import mark_lab_for_replacement
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
+from tests.support.scenarios.lab_maintenance import running_lab_guests
 from tests.support.ups_examples import nut_command
-from tests.support.waiting import last_of, wait_until
-from tests.system.conftest import Operator, Ran
+from tests.support.waiting import poll_until, wait_until
+from tests.system.conftest import CommandResult, Operator
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -41,15 +41,15 @@ def lock(lab: Lab, vmid: int, kind: str) -> None:
     assert sh(lab, owner(lab, vmid), f"""conf=$(cat {path}) && printf 'lock: {kind}\\n%s\\n' "$conf" >{path}""")[0] == 0
 
 
-def waiting_reasons(status: Ran) -> list[str]:
+def waiting_reasons(status: CommandResult) -> list[str]:
     pending = (finding for finding in status.document["findings"] if finding["code"] == "SIT-E-0020")
     return [line for finding in pending for line in finding["evidence"]]
 
 
 def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_stale_lock(
-    operator: Operator, lab: Lab, ha: Ha
+    operator: Operator, lab: Lab, ha: LabHa
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     assert operator.fab("node.install", "--yes", seconds=120).exit == 0
     assert sh(lab, owner(lab, 101), _BACKUP)[0] == 0
     assert sh(lab, owner(lab, 104), "qm start 104")[0] == 0
@@ -61,7 +61,7 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
     time.sleep(2)
     lock(lab, 101, "backup")
     assert sh(lab, "pve01", "pvefleet node.record")[0] == 0
-    before = running(lab)
+    before = running_lab_guests(lab)
     assert before[105] == "pve03", "a non-HA guest without onboot is on the node that dies"
     assert "pve03" not in (before[101], before[104])
     lab.kill("pve03")
@@ -78,9 +78,9 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
     lab.start("pve02")
     lab.wait_quorate(("pve01", "pve02"))
 
-    waiting = last_of(operator.status, lambda status: "pve03" in " ".join(waiting_reasons(status)), 90)
+    waiting = poll_until(operator.status, lambda status: "pve03" in " ".join(waiting_reasons(status)), 90)
     assert "pve03 is not" in " ".join(waiting_reasons(waiting)), waiting.out
-    assert not running(lab, ("pve01", "pve02")).keys() & {101, 104}
+    assert not running_lab_guests(lab, ("pve01", "pve02")).keys() & {101, 104}
     assert "aborted a backup" in sh(lab, "pve01", "cat /var/lib/pvefleet/runs/*/emergency/*.json")[1]
 
     lab.start("pve03")
@@ -95,7 +95,7 @@ def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_s
 
     assert wait_until(has_ended, 240), [sh(lab, name, "journalctl -u pvefleet-auto-start") for name in lab.names]
     print(f"started after {time.monotonic() - started_at:.0f} s")
-    assert running(lab).keys() == before.keys()
-    assert last_of(starts, lambda states: states == ["done"], 30) == ["done"]
-    ha.until(is_well)
+    assert running_lab_guests(lab).keys() == before.keys()
+    assert poll_until(starts, lambda states: states == ["done"], 30) == ["done"]
+    ha.until(is_ha_healthy)
     assert not waiting_reasons(operator.status())

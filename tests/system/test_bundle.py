@@ -13,18 +13,18 @@ from lab.client import Lab
 from lab.launch import free_block
 from pvefleet.agent import single_file
 from pvefleet.recovery.backup.encryption import DECRYPT
-from tests.support.console import typed
+from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later, shared
-from tests.support.scenarios.lab_maintenance import running
-from tests.support.waiting import last_of, wait_until
-from tests.system.conftest import FIRST_BLOCK, Operator, Ran
+from tests.support.labs import mark_lab_for_replacement, shared_lab
+from tests.support.scenarios.lab_maintenance import running_lab_guests
+from tests.support.waiting import poll_until, wait_until
+from tests.system.conftest import FIRST_BLOCK, CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 FILE, NODE = "/root/pvefleet.pyz", "pve03"
 build_bundle = cache(single_file.build_from_running_program)
-Console = Callable[..., Ran]
+Console = Callable[..., CommandResult]
 
 
 @pytest.fixture
@@ -32,23 +32,23 @@ def console(operator: Operator, lab: Lab) -> Console:
     """Return a function that runs the bundle on pve03 and checks the exit code. No agent is installed there."""
     assert lab.exec(NODE, ["sh", "-c", f"cat >{FILE}"], stdin=build_bundle())[0] == 0
 
-    def run(*arguments: str, code: int | None = 0, stdin: bytes = b"") -> Ran:
-        result = typed(lab, NODE, "python3", "-I", "-S", FILE, *arguments, stdin=stdin)
+    def run(*arguments: str, code: int | None = 0, stdin: bytes = b"") -> CommandResult:
+        result = run_on_console(lab, NODE, "python3", "-I", "-S", FILE, *arguments, stdin=stdin)
         assert code in (None, result.exit), f"{arguments}: {result.exit}\n{result.out}{result.err}"
         return result
 
     return run
 
 
-def states(result: Ran) -> list[str]:
+def states(result: CommandResult) -> list[str]:
     return [row["state"] for row in result.document["nodes"]]
 
 
-def wait_for_quorum_loss(console: Console) -> Ran:
-    def status() -> Ran:
+def wait_for_quorum_loss(console: Console) -> CommandResult:
+    def status() -> CommandResult:
         return console("-t", "2", "cluster.status", "--json", code=None)
 
-    return last_of(status, lambda result: result.document["quorum"]["quorate"] is False, 60)
+    return poll_until(status, lambda result: result.document["quorum"]["quorate"] is False, 60)
 
 
 def test_bundle_status_reads_all_reachable_nodes_or_only_the_local_node_with_alone(console: Console, lab: Lab) -> None:
@@ -89,7 +89,7 @@ def test_bundle_with_alone_creates_snapshots_of_local_guests_and_lists_the_run(c
 def test_killed_bundle_leaves_no_ssh_processes_and_its_run_can_be_resumed(console: Console, lab: Lab) -> None:
     begin = f"python3 -IS {FILE} cluster.restart-corosync --yes --json >/root/told 2>&1 </dev/null & "
     until = "timeout 60 sh -c 'until grep -q intent /root/told; do sleep 0.2; done' && pgrep -x ssh && kill -9 $!"
-    assert typed(lab, NODE, "sh", "-c", begin + until).exit == 0
+    assert run_on_console(lab, NODE, "sh", "-c", begin + until).exit == 0
 
     assert wait_until(lambda: sh(lab, NODE, "pgrep -x ssh; ls /run | grep pvefleet-ssh")[1] == "", 10)
     console("run.resume", "--yes")
@@ -106,7 +106,7 @@ def test_bundle_refreshes_a_node_that_missed_a_corosync_conf_change(console: Con
 
 
 def test_bundle_on_the_last_node_needs_off_statements_to_force_quorum_and_fail_over(console: Console, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     lab.kill("pve01")
     lab.kill("pve02")
     wait_for_quorum_loss(console)
@@ -132,7 +132,7 @@ def test_bundle_rejects_off_statements_about_nodes_that_still_respond(console: C
 
 
 def test_bundle_resets_a_disconnected_node_to_standalone_from_its_console(console: Console, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     console("cluster.reset", NODE, "--plan", code=3)
     sh(lab, NODE, "pct stop 102; pct stop 105")
     lab.cut(NODE)
@@ -148,15 +148,15 @@ def test_bundle_resets_a_disconnected_node_to_standalone_from_its_console(consol
 def test_bundle_drains_its_own_node_and_leaves_the_reboot_to_a_workstation(
     console: Console, operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = running(lab)
+    before = running_lab_guests(lab)
     console("node.shutdown", NODE, "--plan", code=3)
     console("cluster.remove", NODE, "--plan", code=2)
 
     assert "run.resume" in console("node.reboot", NODE, "--yes", code=20).out
-    assert NODE not in running(lab).values()
+    assert NODE not in running_lab_guests(lab).values()
     operator.change(tmp_path, "run.resume")
 
-    assert running(lab) == before
+    assert running_lab_guests(lab) == before
 
 
 def test_bundle_with_a_hosts_toml_creates_a_cluster_and_joins_a_second_node(
@@ -165,18 +165,18 @@ def test_bundle_with_a_hosts_toml_creates_a_cluster_and_joins_a_second_node(
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=2, blank=True, block=free_block(FIRST_BLOCK), tied=True)
 
-    lab = shared("console-blank", start)
+    lab = shared_lab("console-blank", start)
     lab.exec("pve01", ["sh", "-c", f"cat >{FILE}"], stdin=build_bundle())
     key = lab.exec("pve01", ["cat", "/root/.ssh/id_rsa.pub"])[1]
     lab.exec("pve02", ["tee", "-a", "/root/.ssh/authorized_keys"], stdin=key)
-    assert states(typed(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["not-clustered"]
+    assert states(run_on_console(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["not-clustered"]
     listed = "".join(
         f'[clusters.new.nodes.{member.name}]\naddress = "{member.address(0)}"\n' for member in lab.spec.members
     )
     lab.exec("pve01", ["sh", "-c", "mkdir /etc/pvefleet && cat >/etc/pvefleet/hosts.toml"], stdin=listed.encode())
 
     for arguments in (("cluster.trust",), ("cluster.create", "new", "pve01"), ("cluster.join", "pve02")):
-        result = typed(lab, "pve01", "python3", FILE, *arguments, "--yes")
+        result = run_on_console(lab, "pve01", "python3", FILE, *arguments, "--yes")
         assert result.exit == 0, result.out + result.err
 
-    assert states(typed(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["online"] * 2
+    assert states(run_on_console(lab, "pve01", "python3", FILE, "cluster.status", "--json")) == ["online"] * 2

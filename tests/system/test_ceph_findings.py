@@ -12,9 +12,9 @@ from lab.ceph_cluster import SAMPLE_OBJECTS
 from lab.client import Lab
 from lab.spec import CEPH_POOL
 from tests.support.ceph_lab import TIMEOUT, lab_with_ceph
-from tests.support.labs import everywhere, is_sick
-from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran
+from tests.support.labs import run_on_all_nodes, will_be_replaced
+from tests.support.waiting import poll_until
+from tests.system.conftest import CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(TIMEOUT)]
 
@@ -27,15 +27,15 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """A healthy cluster with one OSD on each node. Stopped daemons are started again after the test."""
     cluster = lab_with_ceph(tmp_path_factory, osds=1)
     yield cluster
-    if not is_sick(cluster):
-        everywhere(cluster, "sh", "-c", _START_DAEMONS)
+    if not will_be_replaced(cluster):
+        run_on_all_nodes(cluster, "sh", "-c", _START_DAEMONS)
         ceph_faults.settle(cluster)
 
 
-def check(lab: Lab, *expected: tuple[str, str]) -> Ran:
+def check(lab: Lab, *expected: tuple[str, str]) -> CommandResult:
     """Wait until cluster.check reports exactly the *expected* codes and subjects for Ceph."""
     operator = Operator(lab.hosts_toml)
-    result = last_of(
+    result = poll_until(
         lambda: operator.fab("cluster.check", "--only", "CEP", "--json", seconds=_SECONDS),
         lambda result: result.findings == list(expected),
         _SECONDS,
@@ -44,7 +44,7 @@ def check(lab: Lab, *expected: tuple[str, str]) -> Ran:
     return result
 
 
-def first_finding(result: Ran) -> dict[str, Any]:
+def first_finding(result: CommandResult) -> dict[str, Any]:
     return dict(result.document["findings"][0])
 
 
@@ -153,7 +153,7 @@ def test_a_dead_node_is_one_finding_and_its_osd_survives_the_power_loss(lab: Lab
         return [found for found in operator.fab("cluster.check", "--json").findings if found[0].startswith("CEP")]
 
     expected = [("CEP-W-0004", "pve03")]
-    assert last_of(ceph_findings, expected.__eq__, _SECONDS) == expected
+    assert poll_until(ceph_findings, expected.__eq__, _SECONDS) == expected
 
     # With noup, the marker cannot come from the other replicas.
     scenes.shell(lab, "pve01", "ceph osd set noup")

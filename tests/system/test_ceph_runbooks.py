@@ -33,8 +33,8 @@ from tests.support.ceph_runbooks import (
     run_by_tool,
     write_marker_objects,
 )
-from tests.support.paper import passes
-from tests.support.rehearsing import FIRST_BLOCK, WAYS
+from tests.support.paper_runbook import printed_check_passes
+from tests.support.rehearsals import FIRST_BLOCK, RECOVERY_METHODS
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -141,7 +141,7 @@ def shared_lab(tmp_path_factory: pytest.TempPathFactory, *, nodes: int = 3, osds
         spec = LabSpec(nodes, guests=0, ha=False, token=TOKEN_TIMEOUT_MS, block=free_block(FIRST_BLOCK), ceph=osds)
         return Lab.of(spec, tmp_path_factory.mktemp("ceph"), tied=True)
 
-    return labs.shared(f"ceph-runbooks-{nodes}-{osds}", start)
+    return labs.shared_lab(f"ceph-runbooks-{nodes}-{osds}", start)
 
 
 def test_each_ceph_runbook_condition_fails_when_the_matching_daemons_are_stopped(
@@ -161,7 +161,7 @@ def test_each_ceph_runbook_condition_fails_when_the_matching_daemons_are_stopped
         for name in names or named:
             results[name] = lab.exec("pve01", ["sh", "-c", named[name].test.line], timeout=60)[0] == 0
             _, line = _checks("", (named[name],), str)
-            assert passes(lab, line) is results[name], name
+            assert printed_check_passes(lab, line) is results[name], name
         return {name for name, is_met in results.items() if not is_met}
 
     def stop(name: str, unit: str, test: str) -> None:
@@ -186,7 +186,7 @@ def test_each_ceph_runbook_condition_fails_when_the_matching_daemons_are_stopped
     ceph_faults.settle(lab)
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 @pytest.mark.parametrize("name", CASES)
 def test_ceph_runbook_repairs_the_fault_and_keeps_the_data(
     name: str, method: str, tmp_path_factory: pytest.TempPathFactory

@@ -8,7 +8,7 @@ import pytest
 
 from lab.client import Lab
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing
+from tests.support.fab_process import FabProcess
 from tests.support.tls import write_self_signed
 from tests.system.conftest import Operator
 
@@ -96,7 +96,7 @@ def test_acme_registration_with_external_account_binding_does_not_leak_the_key(
 def test_failed_acme_order_reports_the_reason_and_can_be_undone(certified: Operator, lab: Lab, tmp_path: Path) -> None:
     certified.change(tmp_path, "cluster.acme-register", "a@example.com", "--account", "other")
     order = ("--domain", "pve02.invalid", "--account", "other", "--yes")
-    code, lines, _ = Changing(certified.hosts, tmp_path, "-H", "pve02", "cluster.acme-order", *order).end()
+    code, lines, _ = FabProcess(certified.hosts, tmp_path, "-H", "pve02", "cluster.acme-order", *order).end()
 
     assert (code, "status: invalid" in lines[-1]["steps"][-1]["why"]) == (21, True)
 

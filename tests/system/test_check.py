@@ -6,7 +6,7 @@ import pytest
 
 from lab.client import Lab
 from tests.lab.pve.captures import Shell
-from tests.support.scenarios.lab_check import TRUE_OF_THE_MACHINE
+from tests.support.scenarios.lab_link_warnings import TOLERATED_LINK_WARNINGS
 from tests.system.conftest import Operator
 
 pytestmark = pytest.mark.lab
@@ -34,7 +34,7 @@ def test_cluster_check_reports_only_the_expected_findings_on_a_healthy_lab(opera
     checked = operator.fab("cluster.check", "--json")
 
     codes = [code for code, _ in checked.findings]
-    slow = [code for code in codes if code in TRUE_OF_THE_MACHINE]
+    slow = [code for code in codes if code in TOLERATED_LINK_WARNINGS]
     assert [code for code in codes if code not in slow and code not in EXPECTED_INFO_CODES] == []
     assert checked.exit == (4 if slow else 0)
 

@@ -18,8 +18,8 @@ from pvefleet.engine.journal import Entry, read_entries, read_header
 from pvefleet.runbooks.rehearse_command import new_fault_filter, remaining_faults
 from pvefleet.runbooks.run_report import journaled_runbook
 from tests.support import lost_cluster
-from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
-from tests.support.waiting import last_of, wait_for_script
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
+from tests.support.waiting import poll_until, wait_for_script
 from tests.system.conftest import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -29,7 +29,7 @@ RUNBOOK = "cluster-lost"
 
 def healthy_settings(site: Rehearsal) -> set[str]:
     """Return the settings before the disaster, when every guest is running."""
-    before = lost_cluster.settings(site.lab)
+    before = lost_cluster.cluster_settings(site.lab)
     assert len(site.markers) == len(lost_cluster.GUESTS)
     for guest in lost_cluster.GUESTS:
         assert f"{guest.node}: {guest.vmid} running" in before
@@ -37,7 +37,7 @@ def healthy_settings(site: Rehearsal) -> set[str]:
 
 
 def assert_rebuilt(site: Rehearsal, before: set[str]) -> None:
-    after = last_of(lambda: lost_cluster.settings(site.lab), before.__eq__, 60)
+    after = poll_until(lambda: lost_cluster.cluster_settings(site.lab), before.__eq__, 60)
     assert after == before, f"lost: {sorted(before - after)}; new: {sorted(after - before)}"
     site.assert_markers()
     wait_for_script(site.lab, "pve01", "ha-manager status | grep -F 'service vm:200 (pve01, started)'")
@@ -46,7 +46,7 @@ def assert_rebuilt(site: Rehearsal, before: set[str]) -> None:
         assert f"-{guest.vmid}-disk-" in shell(site.lab, guest.replica, "zfs list -H -o name")
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 def test_cluster_lost_runbook_restores_every_guest_with_its_data_and_settings(method: str, tmp_path: Path) -> None:
     with rehearsal(RUNBOOK, tmp_path, lost_cluster.VARIANT) as site:
         before = healthy_settings(site)

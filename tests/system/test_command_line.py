@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.presented import fitting
+from tests.support.report_output import lines_that_must_fit
 from tests.system.conftest import ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
@@ -100,7 +100,7 @@ def test_status_output_fits_a_terminal_with_40_columns(operator: Operator) -> No
     result = operator.fab("cluster.status", COLUMNS="40")
 
     assert result.exit == 0
-    assert max(map(len, fitting(result.out))) <= 40
+    assert max(map(len, lines_that_must_fit(result.out))) <= 40
 
 
 def run_status_on_terminal(operator: Operator, columns: int, **variables: str) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.rehearsing import rehearsal
+from tests.support.rehearsals import rehearsal
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]

@@ -12,8 +12,8 @@ from lab import database_faults
 from lab.client import Lab
 from lab.scenes import power_off, shell
 from pvefleet.agent import single_file
-from tests.support.labs import replace_later
-from tests.system.conftest import CHANGE_SECONDS, Operator, well
+from tests.support.labs import mark_lab_for_replacement
+from tests.system.conftest import CHANGE_SECONDS, Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -51,7 +51,7 @@ def test_repair_db_replaces_a_damaged_pmxcfs_database_from_the_peers(
     assert "its database is damaged" in status.out
     assert (check.exit, check.findings) == (5, [("CDB-E-0001", NODE)])
     assert shell(lab, NODE, GUESTS) == before
-    assert well(prepared, lab)
+    assert wait_until_healthy(prepared, lab)
 
 
 @pytest.mark.parametrize("scope", [(), ("--alone",)])
@@ -69,13 +69,13 @@ def test_repair_db_works_from_the_console_of_a_node_that_refuses_ssh_logins(
 
     assert status == 0, output
     assert shell(lab, NODE, GUESTS) == before
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_repair_db_on_the_last_node_uses_a_repaired_copy_or_a_backup_file(
     prepared: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     before, passphrase = shell(lab, NODE, GUESTS), tmp_path / "passphrase"
     passphrase.write_text("correct horse\n")
     with_passphrase = ("--passphrase-file", str(passphrase))

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, resume, standing_still
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later
-from tests.support.scenarios.lab_drain_faults import SPARE
-from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
-from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.fab_process import FabProcess, resume, suspended
+from tests.support.labs import mark_lab_for_replacement
+from tests.support.scenarios.lab_drain_faults import NODE_WITH_STOPPED_VMS
+from tests.support.scenarios.lab_ha import RESOURCES, LabHa, ha, is_ha_healthy, lab_cluster, read_lab_file
+from tests.support.scenarios.lab_maintenance import NODE, SETTLE_TIMEOUT_SECONDS, running_lab_guests
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
@@ -32,17 +32,20 @@ AssertRestored = Callable[..., None]
 
 
 @pytest.fixture
-def assert_restored(lab: Lab, ha: Ha) -> AssertRestored:
+def assert_restored(lab: Lab, ha: LabHa) -> AssertRestored:
     """Return a function that waits until the cluster is back in its initial state.
 
     Its keyword arguments give the expected number of reboots per node. Other nodes must not have rebooted.
     """
-    before, boots, resources = running(lab), ha.boots(), read(lab, RESOURCES)
+    before, boots, resources = running_lab_guests(lab), ha.boots(), read_lab_file(lab, RESOURCES)
 
     def check(**rebooted: int) -> None:
-        ha.until(is_well)
-        assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
-        assert read(lab, RESOURCES) == resources
+        ha.until(is_ha_healthy)
+        assert wait_until(lambda: running_lab_guests(lab) == before, SETTLE_TIMEOUT_SECONDS), (
+            running_lab_guests(lab),
+            before,
+        )
+        assert read_lab_file(lab, RESOURCES) == resources
         assert {name: count - boots[name] for name, count in ha.boots().items() if count != boots[name]} == rebooted
 
     return check
@@ -59,41 +62,49 @@ def guests_with_local_resources(lab: Lab, *, managed: bool) -> Iterator[None]:
         *(f"ha-manager add vm:{vmid} --state started" for vmid in (101, 104) if managed),
     ]
     for command in commands:
-        code, output = sh(lab, SPARE, command)
+        code, output = sh(lab, NODE_WITH_STOPPED_VMS, command)
         assert code == 0, (command, output)
     try:
         yield
     finally:
         for vmid, key in ((101, "hostpci0"), (104, "ide2")):
-            sh(lab, SPARE, f"ha-manager remove vm:{vmid}; qm stop {vmid}; qm set {vmid} --delete {key}")
+            sh(lab, NODE_WITH_STOPPED_VMS, f"ha-manager remove vm:{vmid}; qm stop {vmid}; qm set {vmid} --delete {key}")
 
 
 @pytest.mark.parametrize("managed", [False, True], ids=["plain", "under-ha"])
 def test_drain_is_refused_for_guests_with_local_resources_until_stop_rest_is_given(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path, managed: bool
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path, managed: bool
 ) -> None:
     boots = ha.boots()
     with guests_with_local_resources(lab, managed=managed):
-        ha.until(is_well)
-        before = running(lab)
+        ha.until(is_ha_healthy)
+        before = running_lab_guests(lab)
 
         for allowed in ((), ("--eject",)):
-            refused = operator.fab("node.drain", SPARE, *allowed, "--yes", PVEFLEET_STATE=str(tmp_path / "none"))
+            refused = operator.fab(
+                "node.drain", NODE_WITH_STOPPED_VMS, *allowed, "--yes", PVEFLEET_STATE=str(tmp_path / "none")
+            )
             assert refused.exit == REFUSED, refused.err
             assert "blocked by DRN-E-0001" in refused.err
-            assert f"cannot be migrated off {SPARE}" in refused.err
-        assert running(lab) == before
-        assert "a.iso" in sh(lab, SPARE, "qm config 104")[1]
-        assert ha.until(is_well).node(SPARE)["maintenance"] == "no"
+            assert f"cannot be migrated off {NODE_WITH_STOPPED_VMS}" in refused.err
+        assert running_lab_guests(lab) == before
+        assert "a.iso" in sh(lab, NODE_WITH_STOPPED_VMS, "qm config 104")[1]
+        assert ha.until(is_ha_healthy).node(NODE_WITH_STOPPED_VMS)["maintenance"] == "no"
 
-        drained = operator.change(tmp_path / "one", "node.drain", SPARE, "--eject", "--stop-rest")
-        left = running(lab)
-        assert left.keys() == before.keys() - {101}, (drained["steps"], read(lab, "/etc/pve/ha/manager_status"))
-        assert SPARE not in left.values()
+        drained = operator.change(tmp_path / "one", "node.drain", NODE_WITH_STOPPED_VMS, "--eject", "--stop-rest")
+        left = running_lab_guests(lab)
+        assert left.keys() == before.keys() - {101}, (
+            drained["steps"],
+            read_lab_file(lab, "/etc/pve/ha/manager_status"),
+        )
+        assert NODE_WITH_STOPPED_VMS not in left.values()
 
-        operator.change(tmp_path / "two", "node.undrain", SPARE)
-        assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
-        ha.until(is_well)
+        operator.change(tmp_path / "two", "node.undrain", NODE_WITH_STOPPED_VMS)
+        assert wait_until(lambda: running_lab_guests(lab) == before, SETTLE_TIMEOUT_SECONDS), (
+            running_lab_guests(lab),
+            before,
+        )
+        ha.until(is_ha_healthy)
     assert ha.boots() == boots
 
 
@@ -110,15 +121,15 @@ def test_drain_is_refused_for_guests_with_local_resources_until_stop_rest_is_giv
 def test_killed_drain_or_reboot_resumes_to_the_same_result_as_an_uninterrupted_run(
     operator: Operator,
     lab: Lab,
-    ha: Ha,
+    ha: LabHa,
     assert_restored: AssertRestored,
     tmp_path: Path,
     task: str,
     step: str,
     phase: str,
 ) -> None:
-    guests = running(lab).keys()
-    killed = Changing(operator.hosts, tmp_path / "one", task, NODE, "--yes")
+    guests = running_lab_guests(lab).keys()
+    killed = FabProcess(operator.hosts, tmp_path / "one", task, NODE, "--yes")
     event = killed.until_waiting(step) if phase == "waiting" else killed.until(step, phase)
     killed.kill()
 
@@ -128,7 +139,7 @@ def test_killed_drain_or_reboot_resumes_to_the_same_result_as_an_uninterrupted_r
     if task == "node.reboot":
         assert_restored(**{NODE: 1})
         return
-    drained = running(lab)
+    drained = running_lab_guests(lab)
     assert drained.keys() == guests
     assert NODE not in drained.values()
     assert ha.until(lambda result: result.exit in (0, 4)).node(NODE)["maintenance"] == "drained"
@@ -137,14 +148,14 @@ def test_killed_drain_or_reboot_resumes_to_the_same_result_as_an_uninterrupted_r
 
 
 def test_rolling_reboot_does_not_reboot_the_next_node_while_one_stays_offline(
-    operator: Operator, lab: Lab, ha: Ha, assert_restored: AssertRestored, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, assert_restored: AssertRestored, tmp_path: Path
 ) -> None:
     """The node loses power while it boots. After it is on again, another workstation resumes the run."""
-    guests, boots = running(lab).keys(), ha.boots()
-    rebooting = Changing(operator.hosts, tmp_path / "one", "node.reboot", SPARE, NODE, "--yes")
+    guests, boots = running_lab_guests(lab).keys(), ha.boots()
+    rebooting = FabProcess(operator.hosts, tmp_path / "one", "node.reboot", NODE_WITH_STOPPED_VMS, NODE, "--yes")
     event = rebooting.until_waiting("reboot/")
     lost = event["step"].partition("/")[2]
-    other = ({SPARE, NODE} - {lost}).pop()
+    other = ({NODE_WITH_STOPPED_VMS, NODE} - {lost}).pop()
     assert wait_until(lambda: ha.boots()[lost] > boots[lost], 60)
     lab.kill(lost)
 
@@ -155,7 +166,7 @@ def test_rolling_reboot_does_not_reboot_the_next_node_while_one_stays_offline(
     code, _, err = rebooting.end()
 
     assert code == INTERRUPTED, err
-    assert running(lab, [name for name in lab.names if name != lost]).keys() == guests
+    assert running_lab_guests(lab, [name for name in lab.names if name != lost]).keys() == guests
     steps = operator.fab("run.show", event["run"], "--json", PVEFLEET_STATE=str(tmp_path / "two")).document["steps"]
     assert {step["phase"] for step in steps if step["id"].endswith(f"/{other}")} == {"waiting"}
 
@@ -167,24 +178,24 @@ def test_rolling_reboot_does_not_reboot_the_next_node_while_one_stays_offline(
 
 
 def test_reboot_does_not_migrate_guests_to_a_node_that_enters_maintenance_meanwhile(
-    operator: Operator, lab: Lab, ha: Ha, assert_restored: AssertRestored, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, assert_restored: AssertRestored, tmp_path: Path
 ) -> None:
     """The run waits, without rebooting its node, until the target node leaves maintenance mode."""
-    boots, guests = ha.boots(), running(lab).keys()
+    boots, guests = ha.boots(), running_lab_guests(lab).keys()
     plan = operator.fab("node.reboot", NODE, "--plan", "--json").document
     other = next(row["target"] for row in plan["guests"] if row["guest"] == 105)
     maintenance = "ha-manager crm-command node-maintenance {} " + other
 
-    rebooting = Changing(operator.hosts, tmp_path, "node.reboot", NODE, "--yes")
+    rebooting = FabProcess(operator.hosts, tmp_path, "node.reboot", NODE, "--yes")
     rebooting.until("maintenance/", "intent")
-    with standing_still(rebooting):
+    with suspended(rebooting):
         assert sh(lab, TWO_VM_NODE, maintenance.format("enable"))[0] == 0
         ha.until(lambda result: result.exit in (0, 4) and result.node(other)["maintenance"] in ("draining", "drained"))
     rebooting.until_waiting("move/105", why=f"the CRM reports the state of {other} as maintenance")
 
     # HA may already be migrating the HA container, which stops it briefly.
-    assert wait_until(lambda: running(lab).keys() == guests, SETTLES), running(lab)
-    assert running(lab)[105] == NODE
+    assert wait_until(lambda: running_lab_guests(lab).keys() == guests, SETTLE_TIMEOUT_SECONDS), running_lab_guests(lab)
+    assert running_lab_guests(lab)[105] == NODE
     assert ha.boots() == boots
 
     assert sh(lab, TWO_VM_NODE, maintenance.format("disable"))[0] == 0
@@ -194,24 +205,26 @@ def test_reboot_does_not_migrate_guests_to_a_node_that_enters_maintenance_meanwh
 
 
 def test_drain_leaves_a_guest_where_ha_moved_it_after_the_plan_was_made(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     """The lab's guests have no load, so the test issues the relocation that the CRM's load balancer would issue."""
-    before, boots = running(lab), ha.boots()
+    before, boots = running_lab_guests(lab), ha.boots()
     assert sh(lab, TWO_VM_NODE, "echo 'crs: ha=dynamic,ha-auto-rebalance=1' >/etc/pve/datacenter.cfg")[0] == 0
 
-    draining = Changing(operator.hosts, tmp_path / "one", "node.drain", NODE, "--yes")
+    draining = FabProcess(operator.hosts, tmp_path / "one", "node.drain", NODE, "--yes")
     next(event for event in draining.events() if event["kind"] == "RunEvent")
-    with standing_still(draining):
-        assert sh(lab, TWO_VM_NODE, f"ha-manager crm-command relocate ct:102 {SPARE}")[0] == 0
-        assert wait_until(lambda: running(lab).get(102) == SPARE, SETTLES), running(lab)
+    with suspended(draining):
+        assert sh(lab, TWO_VM_NODE, f"ha-manager crm-command relocate ct:102 {NODE_WITH_STOPPED_VMS}")[0] == 0
+        assert wait_until(lambda: running_lab_guests(lab).get(102) == NODE_WITH_STOPPED_VMS, SETTLE_TIMEOUT_SECONDS), (
+            running_lab_guests(lab)
+        )
     code, lines, err = draining.end()
 
     assert code == 0, (lines[-1:], err)
-    assert running(lab) == before | {102: SPARE, 105: TWO_VM_NODE}
+    assert running_lab_guests(lab) == before | {102: NODE_WITH_STOPPED_VMS, 105: TWO_VM_NODE}
     operator.change(tmp_path / "two", "node.undrain", NODE)
-    ha.until(lambda result: is_well(result) and ha.at_home())
-    assert (running(lab), ha.boots()) == (before | {102: SPARE}, boots)
+    ha.until(lambda result: is_ha_healthy(result) and ha.has_no_pending_failback())
+    assert (running_lab_guests(lab), ha.boots()) == (before | {102: NODE_WITH_STOPPED_VMS}, boots)
 
 
 @pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
@@ -219,11 +232,11 @@ def test_drain_respects_restricted_ha_groups_on_proxmox_ve_8(
     operator: Operator, lab: Lab, assert_restored: AssertRestored, tmp_path: Path
 ) -> None:
     """VM 103 is in an HA group. If the group allows no other node, the whole drain is refused."""
-    before = running(lab)
+    before = running_lab_guests(lab)
     assert sh(lab, TWO_VM_NODE, "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")[0] == 0, (
         "they keep it there"
     )
-    replace_later()
+    mark_lab_for_replacement()
     change = "ha-manager groupset prefer-first --nodes {} --restricted {}"
     assert sh(lab, TWO_VM_NODE, change.format(TWO_VM_NODE, 1))[0] == 0
 
@@ -231,12 +244,12 @@ def test_drain_respects_restricted_ha_groups_on_proxmox_ve_8(
     assert (refused.exit, refused.document["refusals"]) == (REFUSED, [f"DRN-E-0001:{TWO_VM_NODE}"])
     assert [row["guest"] for row in refused.document["guests"] if not row["target"]] == [103]
 
-    assert sh(lab, TWO_VM_NODE, change.format(f"{TWO_VM_NODE}:2,{SPARE}:1", 1))[0] == 0
+    assert sh(lab, TWO_VM_NODE, change.format(f"{TWO_VM_NODE}:2,{NODE_WITH_STOPPED_VMS}:1", 1))[0] == 0
     plan = operator.fab("node.drain", TWO_VM_NODE, "--plan", "--json").document
     operator.change(tmp_path / "one", "node.drain", TWO_VM_NODE)
-    after = running(lab)
+    after = running_lab_guests(lab)
     assert after == before | {row["guest"]: row["target"] for row in plan["guests"]}
-    assert after[103] == SPARE
+    assert after[103] == NODE_WITH_STOPPED_VMS
 
     operator.change(tmp_path / "two", "node.undrain", TWO_VM_NODE)
     assert_restored()

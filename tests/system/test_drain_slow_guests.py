@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later
-from tests.support.scenarios.lab_drain_faults import SPARE
-from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, lab_cluster, read
-from tests.support.scenarios.lab_maintenance import SETTLES, running
+from tests.support.fab_process import FabProcess
+from tests.support.labs import mark_lab_for_replacement
+from tests.support.scenarios.lab_drain_faults import NODE_WITH_STOPPED_VMS
+from tests.support.scenarios.lab_ha import RESOURCES, LabHa, ha, is_ha_healthy, lab_cluster, read_lab_file
+from tests.support.scenarios.lab_maintenance import SETTLE_TIMEOUT_SECONDS, running_lab_guests
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
@@ -26,12 +26,14 @@ KILLED = "grep -r 'terminating now' /var/log/pve/tasks"
 
 def run_all(lab: Lab, *commands: str) -> None:
     for command in commands:
-        code, output = sh(lab, SPARE, command)
+        code, output = sh(lab, NODE_WITH_STOPPED_VMS, command)
         assert code == 0, (command, output)
 
 
-def test_stop_rest_honours_down_and_never_kills_an_ha_vm(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    replace_later()
+def test_stop_rest_honours_down_and_never_kills_an_ha_vm(
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
+) -> None:
+    mark_lab_for_replacement()
     run_all(
         lab,
         """echo '{"qmshutdown": 65}' >/etc/pvelab/durations.json""",
@@ -39,27 +41,31 @@ def test_stop_rest_honours_down_and_never_kills_an_ha_vm(operator: Operator, lab
         "qm start 101",
         "ha-manager add vm:101 --state started",
     )
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
 
-    failed = operator.fab("node.drain", SPARE, "--stop-rest", "--yes", PVEFLEET_STATE=str(tmp_path / "one"))
+    failed = operator.fab(
+        "node.drain", NODE_WITH_STOPPED_VMS, "--stop-rest", "--yes", PVEFLEET_STATE=str(tmp_path / "one")
+    )
 
     assert failed.exit == 21, failed.out
     assert "got timeout" in failed.out
-    assert failed.out.splitlines()[-1] == f"next: fab node.undrain {SPARE}"
-    assert (running(lab)[101], "ignored" in read(lab, RESOURCES)) == (SPARE, False)
+    assert failed.out.splitlines()[-1] == f"next: fab node.undrain {NODE_WITH_STOPPED_VMS}"
+    assert (running_lab_guests(lab)[101], "ignored" in read_lab_file(lab, RESOURCES)) == (NODE_WITH_STOPPED_VMS, False)
 
     run_all(lab, "qm set 101 --startup down=90")
-    ha.until(is_well)
-    operator.change(tmp_path / "two", "node.drain", SPARE, "--stop-rest")
+    ha.until(is_ha_healthy)
+    operator.change(tmp_path / "two", "node.drain", NODE_WITH_STOPPED_VMS, "--stop-rest")
 
-    assert 101 not in running(lab)
-    assert sh(lab, SPARE, KILLED)[0] == 1
-    operator.change(tmp_path / "three", "node.undrain", SPARE)
-    assert running(lab)[101] == SPARE
+    assert 101 not in running_lab_guests(lab)
+    assert sh(lab, NODE_WITH_STOPPED_VMS, KILLED)[0] == 1
+    operator.change(tmp_path / "three", "node.undrain", NODE_WITH_STOPPED_VMS)
+    assert running_lab_guests(lab)[101] == NODE_WITH_STOPPED_VMS
 
 
-def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    replace_later()
+def test_a_drain_fails_when_an_ha_container_ends_in_error(
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
+) -> None:
+    mark_lab_for_replacement()
     run_all(
         lab,
         "sed -i 's/content iso,/content snippets,iso,/' /etc/pve/storage.cfg",
@@ -67,12 +73,12 @@ def test_a_drain_fails_when_an_ha_container_ends_in_error(operator: Operator, la
         "pct create 130 local:vztmpl/debian.tar.zst --rootfs local-zfs:1 --hookscript local:snippets/hook",
         "ha-manager add ct:130 --state started",
     )
-    assert wait_until(lambda: 130 in running(lab), SETTLES)
-    ha.until(is_well)
+    assert wait_until(lambda: 130 in running_lab_guests(lab), SETTLE_TIMEOUT_SECONDS)
+    ha.until(is_ha_healthy)
     # The plan sees the script on every node, but it is gone by the time HA starts the container.
     for node in ("pve01", "pve03"):
         assert sh(lab, node, INSTALL_HOOK)[0] == 0
-    drain = Changing(operator.hosts, tmp_path, "node.drain", SPARE, "--yes")
+    drain = FabProcess(operator.hosts, tmp_path, "node.drain", NODE_WITH_STOPPED_VMS, "--yes")
     drain.until("maintenance/", "intent")
     for node in ("pve01", "pve03"):
         sh(lab, node, "rm /var/lib/vz/snippets/hook")

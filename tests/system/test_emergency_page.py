@@ -13,8 +13,8 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import shared
-from tests.support.terminal import Terminal, shown, terminal
+from tests.support.labs import shared_lab
+from tests.support.terminal import Terminal, open_terminal, render_screen
 from tests.system.conftest import FIRST_BLOCK
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -35,7 +35,7 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("page"), nodes=3, block=free_block(FIRST_BLOCK), tied=True)
 
-    return shared("system-page", start)
+    return shared_lab("system-page", start)
 
 
 def documented_commands() -> list[tuple[str, list[str]]]:
@@ -52,14 +52,14 @@ def run_on_terminal(command: str, lab: Lab, state: Path) -> list[str]:
     assert program == "pvefleet"
     environment = os.environ | {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(state), "NO_COLOR": "1"}
     environment.pop("COLUMNS", None)
-    with terminal() as screen:
+    with open_terminal() as screen:
         argv = [*PVEFLEET, *arguments]
         running = subprocess.Popen(
             argv, cwd=ROOT, env=environment, stdin=screen.program_fd, stdout=screen.program_fd, stderr=screen.program_fd
         )
         confirm_and_wait(running, screen)
         time.sleep(0.2)
-        return [line for line in shown(screen.written) if line]
+        return [line for line in render_screen(screen.written) if line]
 
 
 def confirm_and_wait(running: subprocess.Popen[bytes], screen: Terminal) -> None:
@@ -67,7 +67,7 @@ def confirm_and_wait(running: subprocess.Popen[bytes], screen: Terminal) -> None
     end = time.monotonic() + 120
     asked = False
     while running.poll() is None and time.monotonic() < end:
-        if not asked and (question := CONFIRMATION_PROMPT.search("\n".join(shown(screen.written)))):
+        if not asked and (question := CONFIRMATION_PROMPT.search("\n".join(render_screen(screen.written)))):
             screen.type(f"{question[1]}\n")
             asked = True
         time.sleep(0.1)

@@ -7,8 +7,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import LabSpec
-from tests.support.labs import end
-from tests.support.rehearsing import FIRST_BLOCK, SHIPPED, USUAL, rehearsal
+from tests.support.labs import stop_shared_labs
+from tests.support.rehearsals import DEFAULT_VARIANT, FIRST_BLOCK, SHIPPED_RUNBOOKS, rehearsal
 from tests.support.variants import SHARED, Guest, Variant
 from tests.system.conftest import Operator
 
@@ -38,7 +38,7 @@ NOT_DETECTABLE_IN_LAB = (
 """Runbooks whose triggering fault the lab cannot produce: its nodes have the host's uptime and no ZFS kstat."""
 ON_THE_CONSOLE = ("no-network",)
 """Runbooks whose fault only the node itself can detect. test_console_runbooks.py checks that they are offered."""
-WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
+WITH_CEPH = tuple(name for name in SHIPPED_RUNBOOKS if name.startswith("ceph-"))
 """Runbooks that need real Ceph and have their own tests."""
 WITH_TWO_SITES = ("site-lost", "site-return")
 """Runbooks that need two labs. test_second_site_runbooks.py runs them."""
@@ -54,18 +54,18 @@ VARIANTS = {
 
 
 def assert_tool_and_paper_agree(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    variant = VARIANTS.get(name, USUAL)
+    variant = VARIANTS.get(name, DEFAULT_VARIANT)
     with rehearsal(name, tmp_path_factory.mktemp("tool"), variant) as by_tool:
         state = by_tool.inject_runbook_fault()
         if name in SECOND_CHOICE:
             assert by_tool.applicable_runbooks()[:2] == ["lost-node", name]
         elif name not in (*NEVER_OFFERED, *NOT_DETECTABLE_IN_LAB, *ON_THE_CONSOLE):
             assert by_tool.applicable_runbooks()[:1] == [name]
-        by_tool.by_the_tool(state)
-        after_the_tool = by_tool.picture()
+        by_tool.recover_with_pvefleet(state)
+        after_the_tool = by_tool.cluster_state()
     with rehearsal(name, tmp_path_factory.mktemp("paper"), variant) as by_paper:
-        assert by_paper.by_paper()
-        assert by_paper.picture() == after_the_tool
+        assert by_paper.rehearse_on_paper()
+        assert by_paper.cluster_state() == after_the_tool
 
 
 @pytest.mark.parametrize("name", CLUSTER_RUNBOOKS)
@@ -83,7 +83,7 @@ def test_node_runbook_gives_the_same_result_when_automated_and_followed_on_paper
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in SHIPPED if name not in (*CLUSTER_RUNBOOKS, *NODE_RUNBOOKS, *PLANNED, *OWN_TESTS)]
+    "name", [name for name in SHIPPED_RUNBOOKS if name not in (*CLUSTER_RUNBOOKS, *NODE_RUNBOOKS, *PLANNED, *OWN_TESTS)]
 )
 def test_guest_or_storage_runbook_gives_the_same_result_when_automated_and_on_paper(
     name: str, tmp_path_factory: pytest.TempPathFactory
@@ -101,7 +101,7 @@ def test_planned_work_runbook_gives_the_same_result_when_automated_and_on_paper(
 def test_rehearsal_on_a_lab_copy_leaves_the_cluster_unchanged_and_feeds_the_drill(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
-    end()
+    stop_shared_labs()
     spec = LabSpec(names=("north", "east", "south"), cluster="office", links=1, block=free_block(FIRST_BLOCK))
     lab = Lab.of(spec, tmp_path_factory.mktemp("office"), tied=True)
     try:

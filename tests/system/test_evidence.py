@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran
+from tests.support.waiting import poll_until
+from tests.system.conftest import CommandResult, Operator
 
 pytestmark = pytest.mark.lab
 
@@ -21,21 +21,21 @@ FAKE = Path(__file__).resolve().parents[1] / "support/fake_ipmitool.py"
 OFF_STATEMENT = ("--confirm", "pve02 is off", "--reason", "I pulled both plugs")
 
 
-def collect_evidence(operator: Operator, *more: str) -> Ran:
+def collect_evidence(operator: Operator, *more: str) -> CommandResult:
     return operator.fab("node.evidence", "pve02", *more, "--json")
 
 
 def wait_for_evidence(
     operator: Operator, fits: Callable[[dict[str, Any]], bool], *more: str, seconds: float = 60.0
-) -> Ran:
+) -> CommandResult:
     """Poll node.evidence until *fits* accepts the proof, and return the last result even after a timeout.
 
     corosync needs time to detect that a node has left.
     """
-    return last_of(lambda: collect_evidence(operator, *more), lambda result: fits(result.document["proof"]), seconds)
+    return poll_until(lambda: collect_evidence(operator, *more), lambda result: fits(result.document["proof"]), seconds)
 
 
-def signs(result: Ran) -> set[tuple[str, str, str]]:
+def signs(result: CommandResult) -> set[tuple[str, str, str]]:
     """Return the vantage point, probe method and target of every sign of life."""
     return {
         (probe["vantage"], probe["way"], probe["place"])
@@ -44,7 +44,7 @@ def signs(result: Ran) -> set[tuple[str, str, str]]:
     }
 
 
-def satisfied_levels(result: Ran) -> list[str]:
+def satisfied_levels(result: CommandResult) -> list[str]:
     return [level["level"] for level in result.document["proof"]["rungs"] if level["holds"]]
 
 

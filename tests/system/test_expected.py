@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, resume
-from tests.system.conftest import Operator, well
+from tests.support.fab_process import FabProcess, resume
+from tests.system.conftest import Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
@@ -46,7 +46,7 @@ def test_expected_gives_the_last_node_quorum_once_the_others_are_proven_powered_
     assert early.exit == 3
     assert "still offline" in early.err
     lab.restore()
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
     assert operator.fab(*expected, "--restore", "--yes", **state).exit == 0
     assert lab.exec("pve01", ["rm", "/etc/pve/a-test"])[0] == 0
 
@@ -58,7 +58,7 @@ def test_expected_with_hold_lowers_the_votes_again_after_a_corosync_reload(
         lab.kill(name)
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
 
-    held = Changing(operator.hosts, tmp_path, "cluster.expected", "1", "--hold", "--confirm", "expected 1")
+    held = FabProcess(operator.hosts, tmp_path, "cluster.expected", "1", "--hold", "--confirm", "expected 1")
     assert next(event for event in held.events() if event["kind"] == "RunReport")["state"] == "done"
     assert lab.exec("pve01", ["corosync-cfgtool", "-R"])[0] == 0
     assert next(event for event in held.events() if event["kind"] == "RunReport")["state"] == "done"
@@ -73,7 +73,7 @@ def test_expected_can_be_resumed_after_it_was_killed_while_lowering_the_votes(
     for name in ("pve02", "pve03"):
         lab.kill(name)
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
-    killed = Changing(operator.hosts, tmp_path / "one", "cluster.expected", "1", "--confirm", "expected 1")
+    killed = FabProcess(operator.hosts, tmp_path / "one", "cluster.expected", "1", "--confirm", "expected 1")
     run = killed.until("expect/1", "intent")["run"]
     killed.kill()
 
@@ -82,7 +82,7 @@ def test_expected_can_be_resumed_after_it_was_killed_while_lowering_the_votes(
     assert code == 0, err
     assert b"Expected votes:   1" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]
     lab.restore()
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
     # Returning nodes raise the expected votes, so nothing is left to restore once all are back.
     restored = operator.fab("cluster.expected", "--restore", "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
     assert restored.exit == 0

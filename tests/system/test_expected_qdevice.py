@@ -8,7 +8,7 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import shell
-from tests.support.rehearsing import rehearsal
+from tests.support.rehearsals import rehearsal
 from tests.support.variants import Variant
 from tests.system.conftest import Operator
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing
-from tests.support.corosync_lab import sh, text
+from tests.support.corosync_lab import command_output, sh
+from tests.support.fab_process import FabProcess
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -30,7 +30,7 @@ def failed_run(operator: Operator, lab: Lab, tmp_path: Path) -> Iterator[str]:
     sh(lab, "pve01", "qm create 900 --memory 16 --scsi0 local-zfs:1 && qm start 900 && qm snapshot 900 good")
     sh(lab, "pve01", "echo '{\"qmrollback\": 60}' >/etc/pvelab/durations.json")
     sh(lab, "pve02", "qm create 901 --memory 16 && qm set 901 --lock backup")
-    rollback = Changing(operator.hosts, tmp_path / "first", "snapshot.rollback", "900", "good", "--start", *CONFIRM)
+    rollback = FabProcess(operator.hosts, tmp_path / "first", "snapshot.rollback", "900", "good", "--start", *CONFIRM)
     run = rollback.until("rollback/", "intent")["run"]
     sh(lab, "pve01", KILL_ROLLBACK)
     code, lines, err = rollback.end()
@@ -41,8 +41,8 @@ def failed_run(operator: Operator, lab: Lab, tmp_path: Path) -> Iterator[str]:
 
 
 def is_repaired(lab: Lab) -> bool:
-    is_running = text(lab, "pve01", "qm", "status", "900").strip() == "status: running"
-    return is_running and "lock:" not in text(lab, "pve01", "qm", "config", "900")
+    is_running = command_output(lab, "pve01", "qm", "status", "900").strip() == "status: running"
+    return is_running and "lock:" not in command_output(lab, "pve01", "qm", "config", "900")
 
 
 def test_failed_rollback_does_not_block_another_guest_and_the_advised_resume_repairs_it(

@@ -15,30 +15,30 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, resume, standing_still
 from tests.support.corosync_lab import (
-    be_left_alone,
-    conf,
-    fall_asleep,
-    left_behind,
-    state,
-    text,
+    command_output,
+    config_versions,
+    kill_all_but_pve01,
+    leftover_files,
+    make_pve03_stale,
+    read_cluster_conf,
 )
-from tests.support.scenarios.lab_corosync_changes import changed, operator
-from tests.support.strikes import FAULTS, GOES_ON, STOPS, ended
+from tests.support.fab_process import FabProcess, resume, suspended
+from tests.support.node_faults import FAULTS, RESUME_TIMEOUT_SECONDS, STOPPED_EXIT_CODES, resume_or_undo
+from tests.support.scenarios.lab_corosync_changes import corosync_change_lab, operator
 from tests.support.waiting import wait_until
-from tests.system.conftest import Operator, tidy, well
+from tests.system.conftest import Operator, reset_lab, wait_until_healthy
 
-__all__ = ["changed", "operator"]
+__all__ = ["corosync_change_lab", "operator"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(autouse=True)
-def reset_lab_afterwards(changed: Lab) -> Iterator[None]:
+def reset_lab_afterwards(corosync_change_lab: Lab) -> Iterator[None]:
     """After each test, restore all nodes and links and release any lease on the cluster."""
     yield
-    tidy(changed)
+    reset_lab(corosync_change_lab)
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class Change:
 
     argv: tuple[str, ...]
     node: str
-    reached: Callable[[Changing], Any]
+    reached: Callable[[FabProcess], Any]
     before: Callable[[Lab], None] = lambda _lab: None
 
 
@@ -68,7 +68,7 @@ CHANGES = {
         ("cluster.refresh-node", "pve03", "--yes"),
         "pve03",
         lambda running: running.until("file/pve03", "done"),
-        fall_asleep,
+        make_pve03_stale,
     ),
     "test-link, put back": Change(
         ("cluster.test-link", "--link", "0", "--node", "pve02", "--yes"),
@@ -79,13 +79,13 @@ CHANGES = {
         ("cluster.refresh-node", "pve03", "--yes"),
         "pve03",
         lambda running: running.until("start/pve03", "intent"),
-        fall_asleep,
+        make_pve03_stale,
     ),
     "expected": Change(
         ("cluster.expected", "1", "--confirm", "expected 1"),
         "pve01",
         lambda running: running.until("expect/1", "intent"),
-        be_left_alone,
+        kill_all_but_pve01,
     ),
     "set-totem": Change(
         ("cluster.set-totem", "--set", "token=1320", "--yes"),
@@ -101,9 +101,9 @@ def run_with_fault(
     """Inject a fault during the change, repair it after the process exits, and return the exit code and report."""
     case, (inject, heal) = CHANGES[change], FAULTS[fault]
     case.before(lab)
-    running = Changing(operator.hosts, directory, *case.argv)
+    running = FabProcess(operator.hosts, directory, *case.argv)
     case.reached(running)
-    with standing_still(running):
+    with suspended(running):
         inject(lab, case.node)
     try:
         code, lines, _ = running.end()
@@ -137,18 +137,27 @@ EXPECTED_EXIT_CODES = {
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("change", ["test-link", "refresh-node", "test-link, put back", "refresh-node, started"])
 def test_change_hit_by_a_fault_exits_with_the_expected_code_and_resumes_after_repair(
-    changed: Lab, operator: Operator, tmp_path: Path, change: str, fault: str
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, change: str, fault: str
 ) -> None:
-    code, report = run_with_fault(changed, operator, tmp_path / "one", change, fault)
+    code, report = run_with_fault(corosync_change_lab, operator, tmp_path / "one", change, fault)
 
-    assert code in EXPECTED_EXIT_CODES.get((change, fault), STOPS), report["steps"]
-    assert wait_until(lambda: not any(text(changed, node, "nft", "list", "tables") for node in changed.names), GOES_ON)
+    assert code in EXPECTED_EXIT_CODES.get((change, fault), STOPPED_EXIT_CODES), report["steps"]
+    assert wait_until(
+        lambda: (
+            not any(
+                command_output(corosync_change_lab, node, "nft", "list", "tables") for node in corosync_change_lab.names
+            )
+        ),
+        RESUME_TIMEOUT_SECONDS,
+    )
     if code:
         assert report["state"] in ("stopped", "stuck")
-        assert wait_until(lambda: resume(operator.hosts, tmp_path / "two", report["id"])[0] == 0, GOES_ON)
-    assert well(operator, changed)
-    assert len(set(state(changed))) == 1
-    assert left_behind(changed) == []
+        assert wait_until(
+            lambda: resume(operator.hosts, tmp_path / "two", report["id"])[0] == 0, RESUME_TIMEOUT_SECONDS
+        )
+    assert wait_until_healthy(operator, corosync_change_lab)
+    assert len(set(config_versions(corosync_change_lab))) == 1
+    assert leftover_files(corosync_change_lab) == []
 
 
 @pytest.mark.parametrize(
@@ -164,39 +173,39 @@ def test_change_hit_by_a_fault_exits_with_the_expected_code_and_resumes_after_re
     ],
 )
 def test_expected_votes_can_be_restored_after_a_fault_while_they_were_being_lowered(
-    changed: Lab, operator: Operator, tmp_path: Path, fault: str, codes: set[int]
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, fault: str, codes: set[int]
 ) -> None:
-    first_code, report = run_with_fault(changed, operator, tmp_path / "one", "expected", fault)
+    first_code, report = run_with_fault(corosync_change_lab, operator, tmp_path / "one", "expected", fault)
 
     assert first_code in codes, report
-    changed.restore()
+    corosync_change_lab.restore()
     back = ("run.undo", report["id"]) if first_code else ("cluster.expected", "--restore")
-    code, lines, err = Changing(operator.hosts, tmp_path / "two", *back, "--yes").end()
+    code, lines, err = FabProcess(operator.hosts, tmp_path / "two", *back, "--yes").end()
     assert code == 0, (lines, err)
-    assert "Expected votes:   3" in text(changed, "pve01", "corosync-quorumtool", "-s")
-    assert well(operator, changed)
+    assert "Expected votes:   3" in command_output(corosync_change_lab, "pve01", "corosync-quorumtool", "-s")
+    assert wait_until_healthy(operator, corosync_change_lab)
 
 
 @pytest.mark.parametrize("change", ["refresh-node", "test-link", "expected", "set-totem"])
 def test_second_operator_is_refused_while_a_corosync_change_is_running(
-    changed: Lab, operator: Operator, tmp_path: Path, change: str
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, change: str
 ) -> None:
     case = CHANGES[change]
-    case.before(changed)
-    running = Changing(operator.hosts, tmp_path / "one", *case.argv)
+    case.before(corosync_change_lab)
+    running = FabProcess(operator.hosts, tmp_path / "one", *case.argv)
     case.reached(running)
     # Suspend only the changes that could finish before the second operator starts. The temporary settings of a link
     # test or an edit would expire during a suspension.
-    with standing_still(running) if change in ("expected", "refresh-node") else nullcontext():
-        code, _, err = Changing(operator.hosts, tmp_path / "two", *case.argv).end()
+    with suspended(running) if change in ("expected", "refresh-node") else nullcontext():
+        code, _, err = FabProcess(operator.hosts, tmp_path / "two", *case.argv).end()
 
     assert code == 3, err
     assert running.end()[0] == 0
     if change == "expected":
-        changed.restore()
-        restored = Changing(operator.hosts, tmp_path / "two", "cluster.expected", "--restore", "--yes").end()
+        corosync_change_lab.restore()
+        restored = FabProcess(operator.hosts, tmp_path / "two", "cluster.expected", "--restore", "--yes").end()
         assert restored[0] == 0, restored
-    assert well(operator, changed)
+    assert wait_until_healthy(operator, corosync_change_lab)
 
 
 # The pgrep pattern must not match this script's own command line.
@@ -224,43 +233,43 @@ FOR_EACH_CHANGE = pytest.mark.parametrize(
 
 @FOR_EACH_CHANGE
 def test_corosync_change_succeeds_when_ssh_disconnects_during_its_node_command(
-    changed: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
 ) -> None:
     """The command continues without the connection, and pvefleet reads its outcome from the cluster state."""
     if node == "pve03":
-        fall_asleep(changed)
-    running = Changing(operator.hosts, tmp_path / "one", *argv)
-    code, _, _ = changed.exec(node, ["sh", "-c", DISCONNECTED, "cut", during], timeout=60)
+        make_pve03_stale(corosync_change_lab)
+    running = FabProcess(operator.hosts, tmp_path / "one", *argv)
+    code, _, _ = corosync_change_lab.exec(node, ["sh", "-c", DISCONNECTED, "cut", during], timeout=60)
     assert code == 0, "the command was not seen"
 
     code, lines, err = running.end()
 
     assert code == 0, (lines[-1]["steps"], err)
     if "token=1310" in argv:
-        assert "token: 1310" in conf(changed)
-    assert well(operator, changed)
-    assert len(set(state(changed))) == 1
-    assert left_behind(changed) == []
+        assert "token: 1310" in read_cluster_conf(corosync_change_lab)
+    assert wait_until_healthy(operator, corosync_change_lab)
+    assert len(set(config_versions(corosync_change_lab))) == 1
+    assert leftover_files(corosync_change_lab) == []
 
 
 @FOR_EACH_CHANGE
 def test_corosync_change_can_finish_after_its_script_on_the_node_is_killed(
-    changed: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, argv: tuple[str, ...], node: str, during: str
 ) -> None:
     """However far the script got, the run finishes either immediately or after a resume."""
     if node == "pve03":
-        fall_asleep(changed)
-    running = Changing(operator.hosts, tmp_path / "one", *argv)
-    code, _, _ = changed.exec(node, ["sh", "-c", KILLED, "kill", during], timeout=60)
+        make_pve03_stale(corosync_change_lab)
+    running = FabProcess(operator.hosts, tmp_path / "one", *argv)
+    code, _, _ = corosync_change_lab.exec(node, ["sh", "-c", KILLED, "kill", during], timeout=60)
     assert code == 0, "the command was not seen"
 
     code, lines, err = running.end()
 
-    assert code in {0, *STOPS}, (lines[-1]["steps"], err)
+    assert code in {0, *STOPPED_EXIT_CODES}, (lines[-1]["steps"], err)
     if code:
-        assert ended(operator.hosts, tmp_path, lines[-1]["id"]) == "done"
+        assert resume_or_undo(operator.hosts, tmp_path, lines[-1]["id"]) == "done"
     if "token=1310" in argv:
-        assert "token: 1310" in conf(changed)
-    assert well(operator, changed)
-    assert len(set(state(changed))) == 1
-    assert left_behind(changed) == []
+        assert "token: 1310" in read_cluster_conf(corosync_change_lab)
+    assert wait_until_healthy(operator, corosync_change_lab)
+    assert len(set(config_versions(corosync_change_lab))) == 1
+    assert leftover_files(corosync_change_lab) == []

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, restarted, resume, standing_still, starts
-from tests.system.conftest import SETTLE_SECONDS, Operator, well
+from tests.support.fab_process import FabProcess, corosync_restarts_since, count_corosync_starts, resume, suspended
+from tests.system.conftest import SETTLE_SECONDS, Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -49,7 +49,7 @@ class RestartOutcome:
 @pytest.fixture(autouse=True)
 def _wait_for_healthy_cluster(operator: Operator, lab: Lab) -> None:
     """Wait for a healthy cluster, because a link that an earlier test cut needs time to reconnect."""
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def sh(lab: Lab, text: str, *, node: str = FAULTY, seconds: float = 30) -> tuple[int, str]:
@@ -57,24 +57,24 @@ def sh(lab: Lab, text: str, *, node: str = FAULTY, seconds: float = 30) -> tuple
     return code, (out + err).decode()
 
 
-def restart(operator: Operator, state: Path, nodes: str = "pve02,pve03") -> Changing:
-    return Changing(operator.hosts, state, "-H", nodes, "cluster.restart-corosync", "--yes")
+def restart(operator: Operator, state: Path, nodes: str = "pve02,pve03") -> FabProcess:
+    return FabProcess(operator.hosts, state, "-H", nodes, "cluster.restart-corosync", "--yes")
 
 
-def wait_for_outcome(lab: Lab, running: Changing, before: dict[str, int]) -> RestartOutcome:
+def wait_for_outcome(lab: Lab, running: FabProcess, before: dict[str, int]) -> RestartOutcome:
     code, lines, err = running.end()
-    return RestartOutcome(code, lines[-1], err, restarted(lab, before))
+    return RestartOutcome(code, lines[-1], err, corosync_restarts_since(lab, before))
 
 
 def assert_resumes(lab: Lab, operator: Operator, state: Path, run: str) -> None:
     """Resume the run from another workstation after the repair, and assert that it leaves a healthy cluster."""
-    assert well(operator, lab, but_for_run=run)
-    before = starts(lab, NEXT)
+    assert wait_until_healthy(operator, lab, but_for_run=run)
+    before = count_corosync_starts(lab, NEXT)
     code, report, err = resume(operator.hosts, state, run)
     assert code == 0, err
     assert {step["phase"] for step in report["steps"]} <= {"done", "already"}
-    assert restarted(lab, before) == {NEXT: 1}
-    assert well(operator, lab)
+    assert corosync_restarts_since(lab, before) == {NEXT: 1}
+    assert wait_until_healthy(operator, lab)
 
 
 def wait_until_no_node_is_quorate(operator: Operator) -> bool:
@@ -90,10 +90,10 @@ def run_with_fault_before_restart(
     lab: Lab, operator: Operator, state: Path, *, fault: str, repair: str
 ) -> RestartOutcome:
     """Inject a fault on pve02 after pve01 has restarted, wait for the run to exit, and repair the fault."""
-    before = starts(lab, FAULTY, NEXT)
+    before = count_corosync_starts(lab, FAULTY, NEXT)
     running = restart(operator, state, "pve01,pve02,pve03")
     running.until_waiting("restart/pve01", why=STABILITY_WAIT)
-    with standing_still(running):
+    with suspended(running):
         sh(lab, fault)
     try:
         return wait_for_outcome(lab, running, before)
@@ -104,7 +104,7 @@ def run_with_fault_before_restart(
 def test_rolling_restart_stops_when_the_restarting_node_freezes_and_resumes_later(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab, NEXT)
+    before = count_corosync_starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
     running.until_waiting(f"restart/{FAULTY}")
     lab.freeze(FAULTY)
@@ -121,7 +121,7 @@ def test_rolling_restart_stops_when_the_restarting_node_freezes_and_resumes_late
 def test_rolling_restart_stops_when_a_link_of_the_restarting_node_is_cut(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab, NEXT)
+    before = count_corosync_starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
     running.until_waiting(f"restart/{FAULTY}")
     lab.cut(FAULTY, link=1)
@@ -140,7 +140,7 @@ def test_rolling_restart_restarts_each_node_once_when_ssh_disconnects_mid_comman
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     """The command continues without the connection, and pvefleet reads its outcome from the cluster state."""
-    before = starts(lab)
+    before = count_corosync_starts(lab)
     running = restart(operator, tmp_path)
     running.until(f"restart/{FAULTY}", "intent")
     code, output = sh(
@@ -161,11 +161,11 @@ def test_rolling_restart_stops_when_corosync_fails_to_start_on_a_node(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     """The cause is a failing ExecStartPre command, which no pre-check can detect."""
-    before = starts(lab, NEXT)
+    before = count_corosync_starts(lab, NEXT)
     running = restart(operator, tmp_path / "one", "pve01,pve02,pve03")
     running.until_waiting("restart/pve01", why=STABILITY_WAIT)
     directory = "/etc/systemd/system/corosync.service.d"
-    with standing_still(running):
+    with suspended(running):
         sh(lab, f"mkdir -p {directory} && printf '[Service]\nExecStartPre=/bin/false\n' >{directory}/broken.conf")
         sh(lab, "systemctl daemon-reload")
     try:
@@ -222,10 +222,10 @@ def test_rolling_restart_refuses_a_node_whose_authkey_file_was_replaced(
 
 def test_rolling_restart_stops_before_a_node_whose_disk_is_full(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     """The node's pmxcfs cannot write either. Whichever fault is detected first, no further node is restarted."""
-    before = starts(lab, FAULTY, NEXT)
+    before = count_corosync_starts(lab, FAULTY, NEXT)
     running = restart(operator, tmp_path / "one", "pve01,pve02,pve03")
     running.until_waiting("restart/pve01")
-    with standing_still(running):
+    with suspended(running):
         fill = "for size in 64k 4k 512 1; do dd if=/dev/zero bs=$size 2>/dev/null; done >/var/lib/filling"
         full = sh(lab, f"{fill}; echo more >/var/lib/more")[0] != 0
     try:
@@ -242,7 +242,7 @@ def test_rolling_restart_stops_before_a_node_whose_disk_is_full(operator: Operat
 def test_corosync_restart_and_set_totem_are_refused_without_quorum(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab)
+    before = count_corosync_starts(lab)
     lab.partition(("pve01",), ("pve02",), ("pve03",))
     assert wait_until_no_node_is_quorate(operator)
 
@@ -251,13 +251,13 @@ def test_corosync_restart_and_set_totem_are_refused_without_quorum(
         assert result.exit == 3, result.err
         assert "quorum" in result.err or "member" in result.err
 
-    assert restarted(lab, before) == dict.fromkeys(before, 0)
+    assert corosync_restarts_since(lab, before) == dict.fromkeys(before, 0)
 
 
 def test_rolling_restart_stops_when_quorum_is_lost_and_resumes_after_it_returns(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab, NEXT)
+    before = count_corosync_starts(lab, NEXT)
     running = restart(operator, tmp_path / "one")
     running.until_waiting(f"restart/{FAULTY}")
     lab.partition(("pve01",), ("pve02",), ("pve03",))

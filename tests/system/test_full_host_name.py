@@ -9,8 +9,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess
+from tests.support.labs import shared_lab
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(200)]
@@ -31,7 +31,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
         new_lab.exec("pve03", ["sh", "-c", "hostname pve03.lab.test && systemctl restart corosync pve-cluster"])
         return new_lab
 
-    return shared("full-host-name", start)
+    return shared_lab("full-host-name", start)
 
 
 @pytest.fixture(params=["", 'pve_name = "pve03.lab.test"'], ids=["by its key", "as uname prints it"])
@@ -66,5 +66,5 @@ def test_node_with_an_fqdn_host_name_keeps_its_guests_after_cluster_reset(lab: L
 
 def run_change(hosts: Path, state: Path, *argv: str) -> None:
     """Run a change, and assert that it succeeds."""
-    code, lines, err = Changing(hosts, state, *argv).end()
+    code, lines, err = FabProcess(hosts, state, *argv).end()
     assert code == 0, (err, lines[-1:])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.labs import replace_later
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.waiting import wait_for_script
 from tests.system.conftest import CHANGE_SECONDS, Operator
 
@@ -84,7 +84,7 @@ def test_onboot_guests_are_reported_while_they_wait_for_quorum_and_if_they_fail_
 
 
 def test_an_ha_guest_that_was_held_for_another_cluster_returns_to_ha(lab: Lab, inventory: Path) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     wait_for_script(lab, "pve01", "ha-manager add vm:100 --state started")
     wait_for_script(lab, "pve01", "ha-manager status | grep 'vm:100 (pve01, started)'")
     with socket.socket() as closed_port:

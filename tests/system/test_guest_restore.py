@@ -10,18 +10,18 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import shell
-from tests.support.changing import Changing, resume
 from tests.support.disk_markers import assert_markers, write_markers
-from tests.support.labs import replace_later
+from tests.support.fab_process import FabProcess, resume
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.waiting import wait_for_script
-from tests.system.conftest import CHANGE_SECONDS, Operator, Ran
+from tests.system.conftest import CHANGE_SECONDS, CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 CONFIRM = ("--confirm", "reset to backup")
 
 
-def restore(operator: Operator, *arguments: str, exit: int = 0) -> Ran:
+def restore(operator: Operator, *arguments: str, exit: int = 0) -> CommandResult:
     result = operator.fab("guest.restore", *arguments, seconds=CHANGE_SECONDS, COLUMNS="1000")
     print("$ guest.restore", *arguments, f"\n{result.out}{result.err}")
     assert result.exit == exit
@@ -48,7 +48,7 @@ def test_a_damaged_vm_is_restored_and_its_old_disk_is_kept(operator: Operator, l
 def test_restore_keeps_ha_rules_and_replication_and_a_bad_archive_blocks_no_other_guest(
     operator: Operator, lab: Lab
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     shell(lab, "pve01", "pvesr create-local-job 100-7 pve02; ha-manager add vm:100 --max_restart 3")
     shell(lab, "pve01", "ha-manager rules add node-affinity home --resources vm:100 --nodes pve01")
     shell(lab, "pve01", "qm set 100 --startup order=2 --ide2 local-zfs:cloudinit")
@@ -85,7 +85,7 @@ def test_restore_keeps_ha_rules_and_replication_and_a_bad_archive_blocks_no_othe
 
 
 def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(operator: Operator, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     shell(lab, "pve03", "pct set 105 --onboot 1")
     markers = {key: text for key, text in write_markers(lab).items() if key[0] == 105}
     archive = shell(lab, "pve03", "vzdump 105 --storage local >&2 && ls /var/lib/vz/dump/*-105-*.zst").strip()
@@ -110,10 +110,10 @@ def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(op
 def test_restore_resumed_after_a_node_crash_reports_the_incomplete_volume(
     operator: Operator, lab: Lab, tmp_path: Path, is_killed: bool
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     shell(lab, "pve02", f"echo good >{disk(101)} && vzdump 101 --storage local && echo damaged >{disk(101)}")
     shell(lab, "pve02", """echo '{"qmrestore": 300}' >/etc/pvelab/durations.json""")
-    run = Changing(operator.hosts, tmp_path / "first", "guest.restore", "101", *CONFIRM)
+    run = FabProcess(operator.hosts, tmp_path / "first", "guest.restore", "101", *CONFIRM)
     run_id = run.until_waiting("restore/101")["run"]
     wait_for_script(lab, "pve02", "qm config 101 | grep -x 'memory: 128' && zfs list rpool/data/vm-101-disk-0")
     shell(lab, "pve02", "rm /etc/pvelab/durations.json")
@@ -137,12 +137,12 @@ def test_restore_resumed_after_a_node_crash_reports_the_incomplete_volume(
 def test_resumed_container_restore_suggests_freeing_only_the_incomplete_volume(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     shell(lab, "pve02", "pvesm add dir containers --path /srv/containers --content rootdir")
     shell(lab, "pve02", "pct create 220 local:vztmpl/debian.tar.zst --memory 128 --rootfs containers:1")
     shell(lab, "pve02", "vzdump 220 --storage local && rm /etc/pve/local/lxc/220.conf")
     shell(lab, "pve02", """echo '{"vzrestore": 300}' >/etc/pvelab/durations.json""")
-    run = Changing(operator.hosts, tmp_path / "first", "guest.restore", "220", "--yes")
+    run = FabProcess(operator.hosts, tmp_path / "first", "guest.restore", "220", "--yes")
     run_id = run.until_waiting("restore/220")["run"]
     wait_for_script(lab, "pve02", "ls /srv/containers/images/220 | grep disk-1")
     run.kill()

@@ -11,12 +11,12 @@ from lab.scenes import power_off, shell
 from pvefleet.runbooks.list_show_print_command import printable_runbook
 from pvefleet.runbooks.print_view import paper_markdown
 from pvefleet.runbooks.rehearse_command import InjectedFault, rehearse_on
-from tests.support.paper import follow
-from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.paper_runbook import follow_printed_runbook
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant
 from tests.support.waiting import wait_for_script
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.parametrize("way", WAYS)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.parametrize("way", RECOVERY_METHODS)]
 
 RESTORE, REPAIR = "guest-from-backup", "replication-broken"
 
@@ -36,7 +36,7 @@ def recover(cluster: Rehearsal, way: str, name: str, *settings: str) -> None:
         return
     with cluster.ours.fleet() as fleet:
         page = printable_runbook(fleet, name, settings=settings, language="en")
-    follow(cluster.lab, paper_markdown(page), {step.id: () for step in page.copies[0].steps})
+    follow_printed_runbook(cluster.lab, paper_markdown(page), {step.id: () for step in page.copies[0].steps})
 
 
 def old_volume(cluster: Rehearsal, node: str, vmid: int) -> str:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.presented import fitting
-from tests.system.conftest import Operator, Ran, mend, well
+from tests.support.report_output import lines_that_must_fit
+from tests.system.conftest import CommandResult, Operator, repair_lab, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
@@ -28,11 +28,11 @@ vmstate: local:{vmid}/vm-{vmid}-state-our-second.raw
 """
 
 
-def guests(result: Ran) -> dict[int, dict[str, object]]:
+def guests(result: CommandResult) -> dict[int, dict[str, object]]:
     return {row["vmid"]: row for row in result.document["guests"]}
 
 
-def owned(result: Ran, node: str) -> set[int]:
+def owned(result: CommandResult, node: str) -> set[int]:
     return {vmid for vmid, row in guests(result).items() if row["node"] == node}
 
 
@@ -46,10 +46,10 @@ def vmid(operator: Operator, lab: Lab) -> Iterator[int]:
     more = SNAPSHOTS.format(vmid=row["vmid"]).encode()
     lab.exec("pve01", ["sh", "-c", 'cat >"$1"', "sh", path], stdin=bytes(before) + more)
     yield int(str(row["vmid"]))
-    mend(lab)
+    repair_lab(lab)
     # The guest's replication job fails as long as a snapshot has its RAM state on a storage without replication.
     lab.exec("pve01", ["sh", "-c", 'cat >"$1"', "sh", path], stdin=bytes(before))
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_guest_list_reads_each_configuration_from_the_node_that_owns_the_guest(operator: Operator) -> None:
@@ -165,7 +165,7 @@ def test_snapshot_tree_shows_names_and_descriptions_within_80_columns(operator: 
 
     assert "our-first " in result.out
     assert "vor dem Update" in result.out
-    assert max(map(len, fitting(result.out))) <= 80
+    assert max(map(len, lines_that_must_fit(result.out))) <= 80
 
 
 def test_snapshot_list_shows_parents_and_ram_state_of_snapshots_made_by_qm_and_pct(operator: Operator) -> None:

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing
-from tests.support.labs import everywhere
-from tests.support.scenarios.lab_ha import Ha, ha, is_well
+from tests.support.fab_process import FabProcess
+from tests.support.labs import run_on_all_nodes
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy
 from tests.support.scenarios.lab_ha_releases import lab_cluster, release
 from tests.system.conftest import Operator
 
@@ -42,7 +42,9 @@ def fab(operator: Operator, tmp_path: Path) -> Fab:
 
 
 def units(lab: Lab) -> set[str]:
-    return {state for _, out, _ in everywhere(lab, "systemctl", "is-active", *UNITS) for state in out.decode().split()}
+    return {
+        state for _, out, _ in run_on_all_nodes(lab, "systemctl", "is-active", *UNITS) for state in out.decode().split()
+    }
 
 
 def nodes_with_armed_watchdog(operator: Operator) -> set[str]:
@@ -50,7 +52,7 @@ def nodes_with_armed_watchdog(operator: Operator) -> set[str]:
 
 
 def test_disarmed_ha_before_9_2_fences_no_node_during_a_loss_of_quorum(
-    operator: Operator, lab: Lab, ha: Ha, fab: Fab
+    operator: Operator, lab: Lab, ha: LabHa, fab: Fab
 ) -> None:
     boots = ha.boots()
 
@@ -63,12 +65,12 @@ def test_disarmed_ha_before_9_2_fences_no_node_during_a_loss_of_quorum(
     assert ha.boots() == boots
 
     assert fab("ha.arm") == 0
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     assert (units(lab), ha.boots()) == ({"active"}, boots)
 
 
 def test_disarmed_ha_before_9_2_stays_disarmed_on_a_node_that_reboots(
-    operator: Operator, lab: Lab, ha: Ha, fab: Fab
+    operator: Operator, lab: Lab, ha: LabHa, fab: Fab
 ) -> None:
     assert fab("ha.disarm", "--ignore") == 0
     lab.kill("pve03")
@@ -78,10 +80,10 @@ def test_disarmed_ha_before_9_2_stays_disarmed_on_a_node_that_reboots(
     assert (units(lab), nodes_with_armed_watchdog(operator)) == ({"inactive"}, set())
 
     assert fab("ha.arm") == 0
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
 
 
-def test_ha_arm_before_9_2_is_refused_while_a_node_is_disconnected(lab: Lab, ha: Ha, fab: Fab) -> None:
+def test_ha_arm_before_9_2_is_refused_while_a_node_is_disconnected(lab: Lab, ha: LabHa, fab: Fab) -> None:
     assert fab("ha.disarm") == 0
     lab.cut("pve03")
     time.sleep(10)
@@ -91,19 +93,19 @@ def test_ha_arm_before_9_2_is_refused_while_a_node_is_disconnected(lab: Lab, ha:
 
     lab.restore()
     assert fab("ha.arm") == 0
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
 
 
 def test_undo_from_another_workstation_rearms_ha_after_a_killed_disarm(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     boots = ha.boots()
-    killed = Changing(operator.hosts, tmp_path / "one", "ha.disarm", "--yes")
+    killed = FabProcess(operator.hosts, tmp_path / "one", "ha.disarm", "--yes")
     run = killed.until("ha/disarm", "intent")["run"]
     killed.kill()
 
     undone = operator.fab("run.undo", run, "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
 
     assert undone.exit == 0, undone.err
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     assert (units(lab), ha.boots()) == ({"active"}, boots)

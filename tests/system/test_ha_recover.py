@@ -8,7 +8,7 @@ import pytest
 
 from lab.client import Lab
 from tests.support.scenarios.lab_ha_recover import Fab, fab
-from tests.support.waiting import last_of
+from tests.support.waiting import poll_until
 from tests.system.conftest import Operator
 
 __all__ = ["fab"]
@@ -28,11 +28,13 @@ def wait_for(operator: Operator, state: str) -> None:
         services = operator.fab("ha.status", "--json").document["services"]
         return next((row["state"] for row in services if row["sid"] == "ct:105"), None)
 
-    assert last_of(current_state, lambda current: current == state, SETTLE_SECONDS) == state
+    assert poll_until(current_state, lambda current: current == state, SETTLE_SECONDS) == state
 
 
 @pytest.mark.story("ha.recover")
-def test_a_guest_that_could_not_start_is_mended_and_started_anew(operator: Operator, lab: Lab, fab: Fab) -> None:
+def test_ha_recover_restarts_a_resource_in_error_state_once_its_lock_is_removed(
+    operator: Operator, lab: Lab, fab: Fab
+) -> None:
     fab("ha.add", "105", "--max-restart", "0", "--max-relocate", "0", "--yes")
     fab("ha.set", "105", "--state", "stopped", "--yes")
     assert lab.exec("pve03", ["sh", "-c", LOCK])[0] == 0

@@ -9,10 +9,10 @@ import pytest
 
 from lab.client import Lab
 from tests.support.corosync_lab import sh
-from tests.support.scenarios.lab_ha import RESOURCES, Ha, ha, is_well, read
+from tests.support.scenarios.lab_ha import RESOURCES, LabHa, ha, is_ha_healthy, read_lab_file
 from tests.support.scenarios.lab_ha_recover import Fab, fab
 from tests.support.scenarios.lab_ha_releases import lab_cluster, release
-from tests.support.scenarios.lab_maintenance import NODE, SETTLES, running
+from tests.support.scenarios.lab_maintenance import NODE, SETTLE_TIMEOUT_SECONDS, running_lab_guests
 from tests.support.waiting import wait_until
 from tests.system import test_ha_recover as recovering
 from tests.system import test_maintenance as maintenance
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
 
 @pytest.fixture
-def unfenced(ha: Ha) -> Iterator[None]:
+def unfenced(ha: LabHa) -> Iterator[None]:
     boots = ha.boots()
     yield
     assert ha.boots() == boots
@@ -34,20 +34,20 @@ def unfenced(ha: Ha) -> Iterator[None]:
 
 @pytest.mark.usefixtures("unfenced")
 def test_ha_disable_and_enable_preserve_resource_settings_on_older_releases(lab: Lab, fab: Fab) -> None:
-    before, places = read(lab, RESOURCES), running(lab)
+    before, places = read_lab_file(lab, RESOURCES), running_lab_guests(lab)
 
     fab("ha.disable", "103", "--yes")
-    assert "ignored" in read(lab, RESOURCES)
+    assert "ignored" in read_lab_file(lab, RESOURCES)
     fab("ha.enable", "103", "--yes")
 
-    assert (read(lab, RESOURCES), running(lab)) == (before, places)
+    assert (read_lab_file(lab, RESOURCES), running_lab_guests(lab)) == (before, places)
 
 
 @pytest.mark.usefixtures("unfenced")
 def test_ha_recover_restarts_a_resource_in_error_state_on_older_releases(
     operator: Operator, lab: Lab, fab: Fab
 ) -> None:
-    recovering.test_a_guest_that_could_not_start_is_mended_and_started_anew(operator, lab, fab)
+    recovering.test_ha_recover_restarts_a_resource_in_error_state_once_its_lock_is_removed(operator, lab, fab)
 
 
 @pytest.mark.usefixtures("unfenced")
@@ -66,9 +66,11 @@ def test_ha_placement_uses_groups_on_8_and_rules_on_9_and_is_refused_on_mixed_cl
     answers.write_text('guests = "105"\nprefer = ["pve01"]\n')
 
     fab("ha.wizard", "--answers", str(answers), "--yes")
-    assert wait_until(lambda: running(lab).get(105) == "pve01", SETTLES), running(lab)
+    assert wait_until(lambda: running_lab_guests(lab).get(105) == "pve01", SETTLE_TIMEOUT_SECONDS), running_lab_guests(
+        lab
+    )
     fab(f"ha.set-{noun}", "prefer-105", "--prefer", NODE, "--yes")
-    assert wait_until(lambda: running(lab).get(105) == NODE, SETTLES), running(lab)
+    assert wait_until(lambda: running_lab_guests(lab).get(105) == NODE, SETTLE_TIMEOUT_SECONDS), running_lab_guests(lab)
     fab(f"ha.remove-{noun}", "prefer-105", "--yes")
     fab("ha.remove", "105", "--yes")
 
@@ -77,36 +79,36 @@ def test_ha_placement_uses_groups_on_8_and_rules_on_9_and_is_refused_on_mixed_cl
 
 @pytest.mark.usefixtures("unfenced")
 def test_ha_migrate_and_relocate_move_a_container_to_another_node_and_back(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     maintenance.test_ha_migrate_and_relocate_move_a_container_to_another_node_and_back(operator, lab, ha, tmp_path)
 
 
 @pytest.mark.usefixtures("unfenced")
 def test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     maintenance.test_drain_moves_guests_to_the_predicted_nodes_and_undrain_moves_them_back(operator, lab, ha, tmp_path)
 
 
 def test_node_shutdown_moves_guests_away_and_they_return_later_on_older_releases(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
-    maintenance.test_a_node_is_switched_off_and_has_its_guests_back_later(operator, lab, ha, tmp_path)
+    maintenance.test_node_shutdown_moves_guests_away_and_ending_maintenance_returns_them(operator, lab, ha, tmp_path)
 
 
 def test_cluster_shutdown_and_start_restore_all_guests_on_older_releases(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
-    site.test_a_site_goes_off_and_comes_back(operator, lab, ha, tmp_path)
+    site.test_cluster_shutdown_fences_no_node_and_cluster_start_restores_all_guests(operator, lab, ha, tmp_path)
 
 
 def test_reboot_with_update_installs_the_packages_and_returns_the_guests(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     updates.test_reboot_with_update_installs_the_packages_and_returns_the_guests(operator, lab, ha, tmp_path)
 
 
-def test_ha_guests_with_disks_on_only_one_node_are_reported_on_older_releases(operator: Operator, ha: Ha) -> None:
-    assert ("HAV-W-0034", "lab") in ha.until(is_well).findings
+def test_ha_guests_with_disks_on_only_one_node_are_reported_on_older_releases(operator: Operator, ha: LabHa) -> None:
+    assert ("HAV-W-0034", "lab") in ha.until(is_ha_healthy).findings
     assert ("HAV-W-0034", "lab") in operator.fab("cluster.check", "--json").findings

@@ -10,7 +10,7 @@ import pytest
 
 from lab.client import Lab
 from tests.support.scenarios.lab_ha import lab_cluster
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import CommandResult, Operator
 
 __all__ = ["lab_cluster"]
 
@@ -25,7 +25,7 @@ class HaCluster:
     def __init__(self, operator: Operator, lab: Lab, state: Path) -> None:
         self._operator, self._lab, self._state = operator, lab, state
 
-    def fab(self, *argv: str, exit_: int = 0) -> Ran:
+    def fab(self, *argv: str, exit_: int = 0) -> CommandResult:
         result = self._operator.fab(*argv, PVEFLEET_STATE=str(self._state))
         assert result.exit == exit_, (argv, result.out, result.err)
         return result

@@ -10,8 +10,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing, resume
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess, resume
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(240)]
@@ -24,7 +24,7 @@ def blank_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("joining"), nodes=4, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    return shared("joining", start)
+    return shared_lab("joining", start)
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_undo_restores_quorum_on_the_first_node_after_the_second_dies_while_join
 ) -> None:
     """Another workstation undoes the run, without the dead node or its journal."""
     shell = Shell(blank_lab)
-    running = Changing(blank_operator.hosts, tmp_path / "one", "-H", "pve02", "cluster.join", "--yes")
+    running = FabProcess(blank_operator.hosts, tmp_path / "one", "-H", "pve02", "cluster.join", "--yes")
     run = running.until("join/pve02", "intent")["run"]
     shell.until("pve01", "grep -q 'name: pve02' /etc/pve/corosync.conf")
     blank_lab.kill("pve02")
@@ -109,7 +109,7 @@ def test_undo_restores_quorum_on_the_first_node_after_the_second_dies_while_join
 def test_running_join_blocks_a_second_operator_and_resumes_elsewhere_after_a_kill(
     blank_lab: Lab, blank_operator: Operator, tmp_path: Path
 ) -> None:
-    first = Changing(blank_operator.hosts, tmp_path / "one", "-H", "pve01,pve03", "cluster.join", "--yes")
+    first = FabProcess(blank_operator.hosts, tmp_path / "one", "-H", "pve01,pve03", "cluster.join", "--yes")
     run = first.until("join/pve03", "intent")["run"]
     second = blank_operator.fab("-H", "pve04", "cluster.join", "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
     first.kill()

@@ -13,43 +13,50 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.corosync_lab import world
-from tests.support.killed_changes import CHANGES, EDITS, Point, points, taken_up, undisturbed
-from tests.support.scenarios.lab_corosync_changes import changed, operator
-from tests.system.conftest import Operator, tidy, well
+from tests.support.corosync_lab import corosync_snapshot
+from tests.support.killed_changes import (
+    CHANGES,
+    UNDOABLE_CHANGES,
+    LabKillPoint,
+    kill_and_take_over,
+    lab_kill_points,
+    uninterrupted_result,
+)
+from tests.support.scenarios.lab_corosync_changes import corosync_change_lab, operator
+from tests.system.conftest import Operator, reset_lab, wait_until_healthy
 
-__all__ = ["changed", "operator"]
+__all__ = ["corosync_change_lab", "operator"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(autouse=True)
-def reset_lab_afterwards(changed: Lab) -> Iterator[None]:
+def reset_lab_afterwards(corosync_change_lab: Lab) -> Iterator[None]:
     """After each test, restore all nodes and links."""
     yield
-    tidy(changed)
+    reset_lab(corosync_change_lab)
 
 
-def with_ids(kill_points: list[Point]) -> list[object]:
+def with_ids(kill_points: list[LabKillPoint]) -> list[object]:
     return [pytest.param(point, id=str(point).replace(" ", "-")) for point in kill_points]
 
 
-@pytest.mark.parametrize("point", with_ids(points(CHANGES, "intent", "waiting")))
+@pytest.mark.parametrize("point", with_ids(lab_kill_points(CHANGES, "intent", "waiting")))
 def test_corosync_change_killed_at_any_step_resumes_to_the_uninterrupted_result(
-    changed: Lab, operator: Operator, tmp_path: Path, point: Point
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, point: LabKillPoint
 ) -> None:
-    expected = undisturbed(changed, tmp_path / "calm", point.name, tidy)
-    CHANGES[point.name].before(changed)
+    expected = uninterrupted_result(corosync_change_lab, tmp_path / "calm", point.name, reset_lab)
+    CHANGES[point.name].before(corosync_change_lab)
 
-    assert taken_up(changed, tmp_path, point, "run.resume") == expected
+    assert kill_and_take_over(corosync_change_lab, tmp_path, point, "run.resume") == expected
 
 
-@pytest.mark.parametrize("point", with_ids(points(EDITS, "intent")))
+@pytest.mark.parametrize("point", with_ids(lab_kill_points(UNDOABLE_CHANGES, "intent")))
 def test_corosync_conf_edit_killed_at_any_step_can_be_undone_to_the_original_state(
-    changed: Lab, operator: Operator, tmp_path: Path, point: Point
+    corosync_change_lab: Lab, operator: Operator, tmp_path: Path, point: LabKillPoint
 ) -> None:
-    CHANGES[point.name].before(changed)
-    before = world(changed)
+    CHANGES[point.name].before(corosync_change_lab)
+    before = corosync_snapshot(corosync_change_lab)
 
-    assert taken_up(changed, tmp_path, point, "run.undo") == before
-    assert well(operator, changed)
+    assert kill_and_take_over(corosync_change_lab, tmp_path, point, "run.undo") == before
+    assert wait_until_healthy(operator, corosync_change_lab)

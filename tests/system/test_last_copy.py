@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -20,7 +20,7 @@ DEVICE = f"/dev/zvol/{DISK}"
 def test_switchover_runs_a_guest_with_lost_disks_from_its_protected_last_replica(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    def fab(*argv: str, exit_: int = 0) -> Ran:
+    def fab(*argv: str, exit_: int = 0) -> CommandResult:
         result = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
         assert result.exit == exit_, (argv, result.out, result.err)
         return result

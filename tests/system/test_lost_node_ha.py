@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from lab.scenes import shell
-from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant, await_recovery
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -59,7 +59,7 @@ def assert_recovered(rehearsed: Rehearsal) -> None:
     assert re.findall(r"\b(?:failback 0|nofailback 1|disable|rebalance=0)", settings) == []
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 @pytest.mark.parametrize("name", VARIANTS)
 def test_lost_node_runbook_fails_the_guests_back_and_saves_their_unreplicated_data(
     name: str, method: str, tmp_path: Path

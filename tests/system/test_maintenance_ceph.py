@@ -10,7 +10,7 @@ import pytest
 from lab import ceph_faults
 from lab.client import Lab
 from tests.support.ceph_lab import TIMEOUT, lab_with_ceph, noout
-from tests.support.scenarios.lab_ha import Ha, ha, is_well
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy
 from tests.support.scenarios.lab_maintenance import NODE
 from tests.system.conftest import Operator
 
@@ -31,7 +31,7 @@ def change(operator: Operator, state: Path, task: str) -> list[str]:
     return [event["step"] for event in map(json.loads, result.out.splitlines()) if event.get("phase") == "done"]
 
 
-def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path) -> None:
     boots = ha.boots()
 
     done = change(operator, tmp_path, "node.reboot")
@@ -42,11 +42,11 @@ def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: L
     assert (sorted(status["quorum_names"]), status["osdmap"]["num_up_osds"]) == (list(lab.names), 6)
     assert all(state["state_name"].startswith("active+clean") for state in status["pgmap"]["pgs_by_state"])
     assert noout(lab) == (False, "")
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     ceph_faults.settle(lab)
 
 
-def test_noout_stays_set_until_the_node_is_undrained(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_noout_stays_set_until_the_node_is_undrained(operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path) -> None:
     change(operator, tmp_path, "node.shutdown")
 
     assert noout(lab) == (True, f"node.shutdown {NODE}")
@@ -54,6 +54,6 @@ def test_noout_stays_set_until_the_node_is_undrained(operator: Operator, lab: La
     lab.start(NODE)
     lab.settle()
     change(operator, tmp_path / "back", "node.undrain")
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     assert noout(lab) == (False, "")
     ceph_faults.settle(lab)

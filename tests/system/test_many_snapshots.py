@@ -13,8 +13,8 @@ from lab.client import Lab
 from lab.launch import free_block
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.detached import watch_queue
-from tests.support.changing import Changing, resume
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess, resume
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -46,7 +46,7 @@ def crowded(tmp_path_factory: pytest.TempPathFactory) -> Lab:
             assert lab.exec(name, ["sh", "-c", MAKE, "sh", str(first), str(first + GUESTS_PER_NODE - 1)])[0] == 0
         return lab
 
-    return shared("crowded", start)
+    return shared_lab("crowded", start)
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def test_stopped_bulk_snapshot_starts_no_further_guests_and_resume_completes_all
             (snapshot["name"], snapshot["snapstate"]) == (how, "") for row in rows for snapshot in row["snapshots"]
         )
 
-    first = Changing(crowded.hosts_toml, tmp_path / "one", "snapshot.create", ALL, how, "--yes")
+    first = FabProcess(crowded.hosts_toml, tmp_path / "one", "snapshot.create", ALL, how, "--yes")
     run = first.until_waiting("create/")["run"]
     if how == "paused":
         assert operator.fab("run.pause", run).exit == 0
@@ -95,7 +95,7 @@ def test_one_create_and_one_prune_command_each_process_all_200_guests(crowded: L
 
     def change(*argv: str) -> int:
         """Run a change, assert that all its steps are done, and return their number."""
-        code, lines, err = Changing(crowded.hosts_toml, tmp_path, *argv, "--yes").end()
+        code, lines, err = FabProcess(crowded.hosts_toml, tmp_path, *argv, "--yes").end()
         assert code == 0, (lines[-1], err)
         assert {step["phase"] for step in lines[-1]["steps"]} == {"done"}
         return len(lines[-1]["steps"])

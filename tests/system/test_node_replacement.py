@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.scenes import shell
-from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -41,7 +41,7 @@ def settings(rehearsed: Rehearsal) -> str:
     return shell(rehearsed.lab, "pve01", f"grep nodes /etc/pve/ha/rules.cfg; pvesr list; {votes}")
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 def test_node_replacement_runbooks_keep_the_qdevice_ha_rules_and_jobs_of_two_nodes(method: str, tmp_path: Path) -> None:
     with rehearsal("restore-node", tmp_path, TWO_NODES) as rehearsed:
         before = settings(rehearsed)
@@ -55,7 +55,7 @@ def test_node_replacement_runbooks_keep_the_qdevice_ha_rules_and_jobs_of_two_nod
         assert settings(rehearsed) == before
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 def test_node_replacement_runbooks_recreate_the_ceph_monitor_manager_and_osd(method: str, tmp_path: Path) -> None:
     variant = Variant({"guests": 0, "ceph": 1}, (Guest(200, "pve01"),))
     with rehearsal("restore-node", tmp_path, variant) as rehearsed:

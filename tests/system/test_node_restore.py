@@ -10,7 +10,7 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.restore_lab import Site
+from tests.support.restore_lab import RestoreLab
 from tests.system.conftest import FIRST_BLOCK
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
@@ -20,17 +20,17 @@ SETTINGS = "cd /etc/pve; grep -Hs ^onboot nodes/*/*/*.conf; cat ha/resources.cfg
 
 
 @pytest.fixture
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
+def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RestoreLab]:
     lab = Lab.up(tmp_path / "lab", block=free_block(FIRST_BLOCK), haste=2.5, tied=True, **getattr(request, "param", {}))
     try:
-        yield Site(lab, tmp_path)
+        yield RestoreLab(lab, tmp_path)
     finally:
         lab.down()
 
 
 @pytest.mark.story("node.restore")
 @pytest.mark.parametrize("site", [{"ha": False}], indirect=True)
-def test_node_restore_rejoins_a_reinstalled_node_and_holds_a_guest_with_missing_disks(site: Site) -> None:
+def test_node_restore_rejoins_a_reinstalled_node_and_holds_a_guest_with_missing_disks(site: RestoreLab) -> None:
     site.sh("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces", INTERFACES)
     site.sh("pve02", "qm set 101 --onboot 1; pvesr run --id 101-0")
     host_key, settings = site.sh("pve02", "cat /etc/ssh/ssh_host_ed25519_key.pub"), site.sh("pve01", SETTINGS)
@@ -57,7 +57,7 @@ def test_node_restore_rejoins_a_reinstalled_node_and_holds_a_guest_with_missing_
 
 
 @pytest.mark.parametrize("secrets", [True, False])
-def test_node_restore_rebuilds_a_reinstalled_cluster_from_one_backup_file(site: Site, secrets: bool) -> None:
+def test_node_restore_rebuilds_a_reinstalled_cluster_from_one_backup_file(site: RestoreLab, secrets: bool) -> None:
     backup, guests = site.back_up("pve02", secrets=secrets), {name: site.guests(name) for name in site.lab.names}
     for name in site.lab.names:
         site.sh(name, "systemctl stop pve-ha-lrm")
@@ -86,7 +86,7 @@ def test_node_restore_rebuilds_a_reinstalled_cluster_from_one_backup_file(site: 
 
 
 @pytest.mark.parametrize("site", [{"nodes": 2, "blank": True}], indirect=True)
-def test_node_restore_reverts_a_network_configuration_that_does_not_take_effect(site: Site) -> None:
+def test_node_restore_reverts_a_network_configuration_that_does_not_take_effect(site: RestoreLab) -> None:
     good = "auto eth0\niface eth0 inet static\n\taddress 10.77.0.1/24\n"
     site.sh("pve01", "mkdir -p /etc/network; cat >/etc/network/interfaces", good + "\taddress 10.77.9.1/24\n")
     site.sh("pve01", "qm create 100 --onboot 1 --scsi0 local-zfs:1")

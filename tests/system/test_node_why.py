@@ -8,33 +8,33 @@ import pytest
 
 from lab import scenes
 from lab.client import Lab
-from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
-from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
+from tests.support.waiting import poll_until
+from tests.system.conftest import CommandResult, Operator
 
 __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
-def why(operator: Operator, node: str, state: str, boots: int) -> Ran:
+def why(operator: Operator, node: str, state: str, boots: int) -> CommandResult:
     """Return the report once the node is in *state* and at least *boots* of its boots have ended."""
 
-    def fits(result: Ran) -> bool:
+    def fits(result: CommandResult) -> bool:
         known = [boot for boot in result.document["boots"] if boot["ended"]]
         return bool(result.document["state"] == state and len(known) >= boots and result.document["guests"] is not None)
 
-    return last_of(lambda: operator.fab("node.why", node, "--json"), fits, 60)
+    return poll_until(lambda: operator.fab("node.why", node, "--json"), fits, 60)
 
 
-def verdicts(result: Ran) -> list[dict[str, Any]]:
+def verdicts(result: CommandResult) -> list[dict[str, Any]]:
     return [boot["verdict"] for boot in result.document["boots"]]
 
 
 def test_node_why_distinguishes_an_ha_fence_a_clean_reboot_and_a_power_cut(
-    operator: Operator, lab: Lab, ha: Ha
+    operator: Operator, lab: Lab, ha: LabHa
 ) -> None:
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     fresh = operator.fab("node.why", "pve03", "--json")
     assert (fresh.exit, fresh.document["unread"], fresh.document["guests"]) == (0, [], [])
 

@@ -11,11 +11,11 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from lab.rootfs import cache_dir
-from tests.support.labs import end
-from tests.support.package import ROOT, empty_environment, pip, wheel
-from tests.support.scenarios.lab_discover import newcomer
+from tests.support.labs import stop_shared_labs
+from tests.support.package import ROOT, build_wheel, create_empty_environment, pip
+from tests.support.scenarios.lab_discover import operator_without_inventory
 
-__all__ = ["newcomer"]
+__all__ = ["operator_without_inventory"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The interpreter of a new environment that contains the wheel and its dependencies."""
-    python = empty_environment(tmp_path_factory.mktemp("environment"))
-    pip("--python", python, "install", wheel(tmp_path_factory.mktemp("wheel")))
+    python = create_empty_environment(tmp_path_factory.mktemp("environment"))
+    pip("--python", python, "install", build_wheel(tmp_path_factory.mktemp("wheel")))
     return python
 
 
@@ -71,7 +71,7 @@ def test_installed_package_runs_the_acceptance_suite_once_its_extra_is_installed
     assert {test["outcome"] for test in json.loads(suite.stdout)["suite"]} == {"passed", "skipped"}
 
 
-@pytest.mark.usefixtures("newcomer")
+@pytest.mark.usefixtures("operator_without_inventory")
 def test_installed_package_discovers_a_cluster_and_installs_the_agent(python: Path, lab: Lab, tmp_path: Path) -> None:
     def run_successfully(*argv: str) -> str:
         done = run_pvefleet(python, tmp_path / "none", *argv)
@@ -89,7 +89,7 @@ def test_installed_package_discovers_a_cluster_and_installs_the_agent(python: Pa
 def test_installed_package_runs_the_demo_and_a_lab_once_the_lab_extra_is_installed(
     python: Path, tmp_path: Path
 ) -> None:
-    end()
+    stop_shared_labs()
     home = tmp_path / "none"
     without = run_pvefleet(python, home, "demo")
     assert (without.returncode, without.stderr.count("\n")) == (3, 1)

@@ -14,7 +14,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -47,7 +47,7 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=3, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    return shared("preflight", start)
+    return shared_lab("preflight", start)
 
 
 def preflight_findings(operator: Operator, *argv: str) -> set[tuple[str, str]]:
@@ -174,7 +174,7 @@ def test_preflight_probes_every_pair_of_sixteen_nodes_on_both_links(tmp_path_fac
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("many"), nodes=16, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    result = Operator(shared("sixteen", start).hosts_toml).fab("cluster.preflight", "--json")
+    result = Operator(shared_lab("sixteen", start).hosts_toml).fab("cluster.preflight", "--json")
 
     paths = [path for pair in result.document["pairs"] for path in pair["paths"]]
     assert len(paths) == 16 * 15 * 2

@@ -11,8 +11,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(240)]
@@ -26,7 +26,7 @@ def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Lab:
         directory = tmp_path_factory.mktemp("four")
         return Lab.up(directory, nodes=4, guests=0, block=free_block(FIRST_BLOCK), ha=False, tied=True)
 
-    return shared("four", start)
+    return shared_lab("four", start)
 
 
 @pytest.fixture
@@ -70,7 +70,7 @@ def test_qdevice_setup_cleans_up_a_failed_attempt_and_resumes_after_a_kill(
     ]
     four_nodes.install("pve01", "corosync-qdevice")
 
-    running = Changing(qdevice_operator.hosts, tmp_path / "one", "cluster.qdevice-setup", address, "--yes")
+    running = FabProcess(qdevice_operator.hosts, tmp_path / "one", "cluster.qdevice-setup", address, "--yes")
     run = running.until_waiting("qdevice/setup")["run"]
     running.kill()
     steps = run_change(qdevice_operator, tmp_path / "two", "run.resume", run)
@@ -117,14 +117,14 @@ def test_join_with_redo_qdevice_removes_the_qdevice_and_sets_it_up_again(
         directory = tmp_path_factory.mktemp("two")
         return Lab.up(directory, nodes=4, guests=0, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    lab = shared("two-that-grow", start)
+    lab = shared_lab("two-that-grow", start)
     operator, shell, address = Operator(lab.hosts_toml), Shell(lab), lab.qnetd()
     key = shell.out("pve01", "cat /root/.ssh/id_rsa.pub").strip()
     shell.out("qnetd", f"echo '{key}' >>/root/.ssh/authorized_keys")
     shell.out("pve01", f"ssh-keyscan -t ed25519 {address} >>/root/.ssh/known_hosts")
     answers = tmp_path / "answers.toml"
     answers.write_text(f'nodes = ["pve01", "pve02"]\nfirst = "pve01"\nqdevice = "{address}"\n')
-    code, _, err = Changing(operator.hosts, tmp_path, "cluster.wizard", "--answers", str(answers), "--yes").end()
+    code, _, err = FabProcess(operator.hosts, tmp_path, "cluster.wizard", "--answers", str(answers), "--yes").end()
     assert code == 0, err
     joining = ("-H", "pve03,pve04", "cluster.join")
     partial_join = "pvecm addnode pve03 --apiversion 1 --link0 10.77.0.3 --link1 10.78.0.3"
@@ -134,7 +134,7 @@ def test_join_with_redo_qdevice_removes_the_qdevice_and_sets_it_up_again(
     assert operator.fab("cluster.qdevice-status").exit == 0, "it is for two nodes, and stays"
     shell.out("pve01", partial_join)
     refused = operator.fab(*joining, "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
-    code, lines, err = Changing(operator.hosts, tmp_path, *joining, "--redo-qdevice", "--yes").end()
+    code, lines, err = FabProcess(operator.hosts, tmp_path, *joining, "--redo-qdevice", "--yes").end()
 
     assert (refused.exit, refused.document["refusals"]) == (3, ["PFL-E-0021:lab"])
     assert code == 0, (err, lines[-1:])

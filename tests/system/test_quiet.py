@@ -10,10 +10,10 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing
-from tests.support.labs import everywhere, shared
-from tests.support.scenarios.lab_check import TRUE_OF_THE_MACHINE
-from tests.system.conftest import FIRST_BLOCK, Operator, Ran
+from tests.support.fab_process import FabProcess
+from tests.support.labs import run_on_all_nodes, shared_lab
+from tests.support.scenarios.lab_link_warnings import TOLERATED_LINK_WARNINGS
+from tests.system.conftest import FIRST_BLOCK, CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
@@ -38,7 +38,7 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
             Shell(lab).until(node, "test -e /etc/pve/local/pve-ssl.pem && ! corosync-cfgtool -n | grep -q 'mtu: 469$'")
         return lab
 
-    return shared("quiet", start)
+    return shared_lab("quiet", start)
 
 
 def reboot(lab: Lab, _hosts: Path, _directory: Path) -> None:
@@ -50,12 +50,14 @@ def reboot(lab: Lab, _hosts: Path, _directory: Path) -> None:
 
 
 def restart_corosync(_lab: Lab, hosts: Path, directory: Path) -> None:
-    code, _, err = Changing(hosts, directory, "cluster.restart-corosync", "--yes").end()
+    code, _, err = FabProcess(hosts, directory, "cluster.restart-corosync", "--yes").end()
     assert code == 0, err
 
 
 def switch_ha_off(lab: Lab, _hosts: Path, _directory: Path) -> None:
-    assert {code for code, _, _ in everywhere(lab, "systemctl", "disable", "--now", "pve-ha-crm", "pve-ha-lrm")} == {0}
+    assert {
+        code for code, _, _ in run_on_all_nodes(lab, "systemctl", "disable", "--now", "pve-ha-crm", "pve-ha-lrm")
+    } == {0}
 
 
 ORDINARY: dict[str, Callable[[Lab, Path, Path], None]] = {
@@ -66,14 +68,16 @@ ORDINARY: dict[str, Callable[[Lab, Path, Path], None]] = {
 }
 
 
-def warnings(result: Ran) -> list[tuple[str, str]]:
+def warnings(result: CommandResult) -> list[tuple[str, str]]:
     found = [finding for finding in result.document["findings"] if finding["severity"] != "info"]
-    return [(finding["code"], finding["subject"]) for finding in found if finding["code"] not in TRUE_OF_THE_MACHINE]
+    return [
+        (finding["code"], finding["subject"]) for finding in found if finding["code"] not in TOLERATED_LINK_WARNINGS
+    ]
 
 
-def expected_exit_code(result: Ran) -> int:
+def expected_exit_code(result: CommandResult) -> int:
     """Return the exit code for a healthy cluster, allowing for link warnings that a slow test host causes."""
-    return 4 if any(code in TRUE_OF_THE_MACHINE for code, _ in result.findings) else 0
+    return 4 if any(code in TOLERATED_LINK_WARNINGS for code, _ in result.findings) else 0
 
 
 @pytest.mark.parametrize("after", ORDINARY)
@@ -95,7 +99,7 @@ def test_status_and_check_give_no_warning_on_a_standalone_host(
         directory = tmp_path_factory.mktemp("alone")
         return Lab.up(directory, nodes=2, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    lab = shared("alone", start)
+    lab = shared_lab("alone", start)
     Shell(lab).until("pve01", "test -e /etc/pve/local/pve-ssl.pem")
     hosts = lab.hosts_toml.with_name("one.toml")
     hosts.write_text(lab.hosts_toml.read_text().partition("\n[clusters.lab.nodes.pve02]")[0])

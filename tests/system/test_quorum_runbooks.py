@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.scenes import shell
-from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.rehearsals import RECOVERY_METHODS, Rehearsal, rehearsal
 from tests.support.variants import SHARED, Guest, Variant
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -103,7 +103,7 @@ def recover_from_split_brain(rehearsed: Rehearsal, method: str) -> None:
     rehearsed.ours.run_lines([*gone, *running(CLUSTER.guests), "pve01# test ! -e /etc/pve/alone"])
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 def test_returning_nodes_do_not_take_back_the_recovered_guests(
     method: str, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -112,7 +112,7 @@ def test_returning_nodes_do_not_take_back_the_recovered_guests(
         recover_from_lost_quorum(rehearsed, method, tmp_path_factory.mktemp("runbook"))
 
 
-@pytest.mark.parametrize("method", WAYS)
+@pytest.mark.parametrize("method", RECOVERY_METHODS)
 def test_no_second_instance_survives_a_split_brain(method: str, tmp_path: Path) -> None:
     with rehearsal("split-brain", tmp_path, CLUSTER) as rehearsed:
         assert len(rehearsed.markers) == len(CLUSTER.guests)

@@ -13,9 +13,9 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import end
-from tests.support.waiting import last_of
-from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, Operator, Ran
+from tests.support.labs import stop_shared_labs
+from tests.support.waiting import poll_until
+from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 @pytest.fixture
 def start_lab(tmp_path: Path) -> Iterator[Callable[..., Lab]]:
     """Return a function that starts a lab for this test alone."""
-    end()
+    stop_shared_labs()
     with ExitStack() as stack:
 
         def start(**options: object) -> Lab:
@@ -34,16 +34,16 @@ def start_lab(tmp_path: Path) -> Iterator[Callable[..., Lab]]:
         yield start
 
 
-def follow(operator: Operator, command: str, *options: str) -> Ran:
+def follow(operator: Operator, command: str, *options: str) -> CommandResult:
     """Run a pvefleet command as it was printed."""
     return operator.fab(*shlex.split(command)[1:], *options, seconds=CHANGE_SECONDS)
 
 
-def first_command(result: Ran) -> str:
+def first_command(result: CommandResult) -> str:
     return str(result.document["findings"][0]["commands"][0])
 
 
-def until_status_is_ok(operator: Operator) -> Ran:
+def until_status_is_ok(operator: Operator) -> CommandResult:
     """Run the first command of status until status finds no problem."""
     for _ in range(3):
         if (status := operator.status()).exit == 0:
@@ -124,7 +124,7 @@ def test_status_and_ha_status_give_consistent_replication_advice_after_an_ha_rec
     )
     lab.kill("pve03")
 
-    status = last_of(operator.status, lambda result: "120" in str(fixes_of(result, "REP-W-0027")), 120.0)
+    status = poll_until(operator.status, lambda result: "120" in str(fixes_of(result, "REP-W-0027")), 120.0)
     ha_status = operator.fab("ha.status", "--json")
 
     ((message, fix),) = fixes_of(status, "REP-W-0027")
@@ -134,6 +134,6 @@ def test_status_and_ha_status_give_consistent_replication_advice_after_an_ha_rec
     assert "First bring pve03 back" not in status.out + ha_status.out
 
 
-def fixes_of(result: Ran, code: str) -> list[tuple[str, str]]:
+def fixes_of(result: CommandResult, code: str) -> list[tuple[str, str]]:
     """Return the message and the fix of each finding with this code."""
     return [(finding["message"], finding["fix"]) for finding in result.document["findings"] if finding["code"] == code]

@@ -11,8 +11,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from lab.scenes import shell
-from tests.support.scenarios.lab_maintenance import SETTLES, running
-from tests.support.waiting import last_of
+from tests.support.scenarios.lab_maintenance import SETTLE_TIMEOUT_SECONDS, running_lab_guests
+from tests.support.waiting import poll_until
 from tests.system.conftest import FIRST_BLOCK, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -41,15 +41,17 @@ def fab(lab: Lab, *argv: str, exit_: int = 0) -> str:
 def test_a_rolling_update_to_9_3_returns_every_guest(lab: Lab) -> None:
     # A VM with snapshots can migrate live only to a replication target.
     shell(lab, "pve01", "pvesr create-local-job 100-7 pve02 && pvesr run --id 100-7")
-    before = running(lab)
+    before = running_lab_guests(lab)
     for name in lab.names:
         shell(lab, name, "mkdir -p /var/lib/pvelab/apt && cat >/var/lib/pvelab/apt/mirror", stdin=UPGRADE)
 
     fab(lab, "node.reboot", *lab.names, "--update", "--yes")
 
     assert all("/9.3.1/" in shell(lab, name, "pveversion") for name in lab.names)
-    assert last_of(lambda: running(lab), lambda now: now == before, SETTLES) == before
-    assert last_of(Operator(lab.hosts_toml).status, lambda status: status.exit == 0, SETTLES).exit == 0
+    assert poll_until(lambda: running_lab_guests(lab), lambda now: now == before, SETTLE_TIMEOUT_SECONDS) == before
+    assert (
+        poll_until(Operator(lab.hosts_toml).status, lambda status: status.exit == 0, SETTLE_TIMEOUT_SECONDS).exit == 0
+    )
 
 
 @pytest.mark.parametrize("lab", [{"pve": "mixed-9.3", "ha": False}], indirect=True)

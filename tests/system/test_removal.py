@@ -10,9 +10,9 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing, resume
 from tests.support.corosync_lab import sh
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess, resume
+from tests.support.labs import shared_lab
 from tests.system.conftest import Operator
 
 BLOCK_COROSYNC = (
@@ -31,7 +31,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), guests=1, block=free_block(101), ha=False, tied=True)
 
-    return shared("removal", start)
+    return shared_lab("removal", start)
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_node_whose_join_hangs_behind_a_firewall_can_be_reset_and_joined_again(
 ) -> None:
     """This test depends on the previous one, which reset pve03. corosync traffic is dropped once the join starts."""
     shell, join = Shell(lab), ("-H", "pve03", "cluster.join", "--yes")
-    joining = Changing(operator.hosts, tmp_path, *join)
+    joining = FabProcess(operator.hosts, tmp_path, *join)
     run = joining.until("join/pve03", "intent")["run"]
     shell.out("pve03", BLOCK_COROSYNC)
     shell.until("pve03", "grep -q pve03 /etc/corosync/corosync.conf")
@@ -107,7 +107,7 @@ def test_killed_removal_of_two_dead_nodes_resumes_and_leaves_a_one_node_cluster(
     assert (alive.exit, "EVD-E-0001:pve02" in alive.err) == (3, True), alive.err
     lab.bmc("pve02", "off")
 
-    running = Changing(operator.hosts, tmp_path / "one", *command)
+    running = FabProcess(operator.hosts, tmp_path / "one", *command)
     event = running.until("delnode/pve03", "intent")
     running.kill()
     code, report, err = resume(operator.hosts, tmp_path / "two", event["run"])

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.waiting import last_of
-from tests.system.conftest import SETTLE_SECONDS, Operator, Ran, mend
+from tests.support.waiting import poll_until
+from tests.system.conftest import SETTLE_SECONDS, CommandResult, Operator, repair_lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.clocked, pytest.mark.timeout(240)]
 
@@ -98,7 +98,7 @@ def jobs(operator: Operator, lab: Lab) -> Iterator[Jobs]:
     )
     write_file(lab, "pve01", CFG, cfg)
     yield Jobs({f"{first[node]}-0": node for node in names}, schedule)
-    mend(lab)
+    repair_lab(lab)
     for (node, path), content in before.items():
         if content is None:
             lab.exec(node, ["rm", "-f", path])
@@ -110,9 +110,9 @@ def rows(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {row["job"]: row for row in document["jobs"]}
 
 
-def wait_for_jobs(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> Ran:
+def wait_for_jobs(operator: Operator, holds: Callable[[dict[str, dict[str, Any]]], bool]) -> CommandResult:
     """Poll replication.status until *holds* accepts the job rows, and return the last result even after a timeout."""
-    return last_of(
+    return poll_until(
         lambda: operator.fab("replication.status", "--json"),
         lambda result: holds(rows(result.document)),
         SETTLE_SECONDS,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -58,7 +58,7 @@ def log(lab: Lab) -> str:
 def test_replication_job_can_be_created_run_updated_disabled_enabled_and_deleted(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    def fab(*argv: str, exit_: int = 0) -> Ran:
+    def fab(*argv: str, exit_: int = 0) -> CommandResult:
         result = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))
         assert result.exit == exit_, (argv, result.out, result.err)
         return result

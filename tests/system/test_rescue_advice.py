@@ -9,9 +9,9 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import shell
-from tests.support.labs import replace_later
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.waiting import wait_for_script
-from tests.system.conftest import CHANGE_SECONDS, Operator, well
+from tests.system.conftest import CHANGE_SECONDS, Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -51,11 +51,11 @@ def test_vm_locked_by_a_hung_reboot_task_stops_after_the_advised_command(operato
 
     succeed(operator, "guest.stop", "104", "--confirm", "cut power to 104")
     assert shell(lab, "pve02", "qm status 104").strip() == "status: stopped"
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_an_ha_guest_starts_after_the_advised_repair_of_a_busy_watchdog(operator: Operator, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     for node in lab.names:
         shell(lab, node, BUSY_WATCHDOG)
     shell(lab, "pve02", "ha-manager add vm:101 --state stopped; rm -f /etc/pve/ha/manager_status")
@@ -72,13 +72,13 @@ def test_an_ha_guest_starts_after_the_advised_repair_of_a_busy_watchdog(operator
 
     succeed(operator, "guest.start", "101", "--yes")
     assert shell(lab, "pve02", "qm status 101").strip() == "status: running"
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_a_guest_is_restored_started_and_migrated_while_pmxcfs_is_stopped_on_another_node(
     operator: Operator, lab: Lab
 ) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     succeed(operator, "node.prepare", "pve02", "--yes")
     shell(lab, "pve01", "vzdump 103 --storage local")
     shell(lab, "pve02", "systemctl stop pve-cluster")

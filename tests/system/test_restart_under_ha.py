@@ -12,9 +12,15 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.bystander import bystander
-from tests.support.changing import Changing, once_each, restarted, resume, starts
-from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.fab_process import (
+    FabProcess,
+    corosync_restarted_once_per_node,
+    corosync_restarts_since,
+    count_corosync_starts,
+    resume,
+)
+from tests.support.quorum_monitor import monitor_quorum
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
 from tests.system.conftest import Operator
 
 __all__ = ["ha", "lab_cluster"]
@@ -27,9 +33,9 @@ DROP_IN = "/etc/systemd/system/corosync.service.d"
 
 
 @pytest.fixture
-def ha_node(ha: Ha) -> str:
+def ha_node(ha: LabHa) -> str:
     """A node that runs an HA resource and is not the CRM master."""
-    document = ha.until(is_well).document
+    document = ha.until(is_ha_healthy).document
     manager = document["manager"]["node"]
     return next(row["node"] for row in document["services"] if row["node"] != manager)
 
@@ -59,7 +65,7 @@ def repair_corosync(lab: Lab, node: str) -> None:
     )
 
 
-def wait_for_watchdog_reset(ha: Ha, node: str, before: int) -> bool:
+def wait_for_watchdog_reset(ha: LabHa, node: str, before: int) -> bool:
     end = time.monotonic() + WATCHDOG_SECONDS
     while ha.boots()[node] == before:
         if time.monotonic() > end:
@@ -69,7 +75,7 @@ def wait_for_watchdog_reset(ha: Ha, node: str, before: int) -> bool:
 
 
 def test_corosync_restart_under_ha_is_refused_and_accepting_the_risk_can_fence_the_node(
-    operator: Operator, lab: Lab, ha: Ha, ha_node: str, unstartable_corosync: None, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, ha_node: str, unstartable_corosync: None, tmp_path: Path
 ) -> None:
     before = ha.boots()[ha_node]
     state = {"PVEFLEET_STATE": str(tmp_path)}
@@ -81,7 +87,7 @@ def test_corosync_restart_under_ha_is_refused_and_accepting_the_risk_can_fence_t
 
     # With the finding accepted, the restart fails and the watchdog resets the node.
     accept = f"--accept=RST-W-0001:{ha_node}=a test"
-    running = Changing(operator.hosts, tmp_path, "-H", ha_node, "cluster.restart-corosync", "--yes", accept)
+    running = FabProcess(operator.hosts, tmp_path, "-H", ha_node, "cluster.restart-corosync", "--yes", accept)
     died = wait_for_watchdog_reset(ha, ha_node, before)
     code, _, err = running.end()
     assert died, err
@@ -89,11 +95,11 @@ def test_corosync_restart_under_ha_is_refused_and_accepting_the_risk_can_fence_t
 
 
 def test_failed_corosync_restart_with_disarm_ha_fences_no_node_and_resume_rearms_ha(
-    operator: Operator, lab: Lab, ha: Ha, ha_node: str, unstartable_corosync: None, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, ha_node: str, unstartable_corosync: None, tmp_path: Path
 ) -> None:
     boots = ha.boots()
 
-    running = Changing(
+    running = FabProcess(
         operator.hosts, tmp_path / "one", "-H", ha_node, "cluster.restart-corosync", "--yes", "--disarm-ha"
     )
     code, lines, err = running.end()
@@ -108,38 +114,38 @@ def test_failed_corosync_restart_with_disarm_ha_fences_no_node_and_resume_rearms
         (f"restart/{ha_node}", "done"),
         ("ha/arm", "done"),
     ]
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     assert ha.boots() == boots
 
 
 def test_rolling_restart_with_disarm_ha_keeps_quorum_and_fences_no_node(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
-    boots, before = ha.boots(), starts(lab)
+    boots, before = ha.boots(), count_corosync_starts(lab)
 
-    with bystander(lab) as lost:
-        code, _, err = Changing(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes", "--disarm-ha").end()
+    with monitor_quorum(lab) as lost:
+        code, _, err = FabProcess(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes", "--disarm-ha").end()
 
     assert code == 0, err
-    assert once_each(lab, before)
+    assert corosync_restarted_once_per_node(lab, before)
     assert lost == []
     assert ha.boots() == boots
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
 
 
 @pytest.mark.parametrize("step", ["ha/disarm", "ha/arm"])
 def test_corosync_restart_killed_while_disarming_or_arming_ha_rearms_it_on_resume(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path, step: str
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path, step: str
 ) -> None:
-    boots, before = ha.boots(), starts(lab)
+    boots, before = ha.boots(), count_corosync_starts(lab)
     argv = ("-H", "pve02", "cluster.restart-corosync", "--yes", "--disarm-ha")
-    killed = Changing(operator.hosts, tmp_path / "one", *argv)
+    killed = FabProcess(operator.hosts, tmp_path / "one", *argv)
     run = killed.until(step, "intent")["run"]
     killed.kill()
 
     code, _, err = resume(operator.hosts, tmp_path / "two", run)
 
     assert code == 0, err
-    assert restarted(lab, before)["pve02"] == 1
+    assert corosync_restarts_since(lab, before)["pve02"] == 1
     assert ha.boots() == boots
-    ha.until(is_well)
+    ha.until(is_ha_healthy)

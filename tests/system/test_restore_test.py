@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, resume
+from tests.support.fab_process import FabProcess, resume
 from tests.support.waiting import wait_for_script
 from tests.system.conftest import Operator
 
@@ -51,7 +51,7 @@ def test_restore_test_guest_is_removed_by_a_timer_after_a_power_loss_and_the_run
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     back_up(lab, 153, "--onboot 1 --agent 1")
-    run = Changing(operator.hosts, tmp_path / "first", "guest.restore", "153", "--test", "--yes")
+    run = FabProcess(operator.hosts, tmp_path / "first", "guest.restore", "153", "--test", "--yes")
     run_id = run.until_waiting("test/153", why="waiting up to")["run"]
     run.kill()
     assert "net0" not in wait_for_script(lab, "pve01", "qm config 1000153")

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import ROOT, Changing
-from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
-from tests.system.conftest import Operator, Ran
+from tests.support.fab_process import ROOT, FabProcess
+from tests.support.scenarios.lab_ha import LabHa, ha, is_ha_healthy, lab_cluster
+from tests.system.conftest import CommandResult, Operator
 
 __all__ = ["ha", "lab_cluster"]
 
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 def roll_back(operator: Operator, directory: Path, vmid: str) -> dict[str, str]:
     """Roll a guest back to its snapshot ``kept``, and return the phase of each step before the verification."""
-    change = Changing(operator.hosts, directory, "snapshot.rollback", vmid, "kept", "--confirm", f"{vmid} kept")
+    change = FabProcess(operator.hosts, directory, "snapshot.rollback", vmid, "kept", "--confirm", f"{vmid} kept")
     code, lines, err = change.end()
     assert code == 0, (lines[-1:], err)
     *steps, verification = lines[-1]["steps"]
@@ -49,22 +49,22 @@ def under_ha(lab: Lab, setup: str, *options: str) -> Iterator[str]:
 
 
 @pytest.fixture
-def guest(lab: Lab, ha: Ha) -> Iterator[str]:
+def guest(lab: Lab, ha: LabHa) -> Iterator[str]:
     with under_ha(lab, "qm start 900 && qm snapshot 900 kept") as vmid:
-        ha.until(lambda result: is_well(result) and node_of_resource(result, "vm:900") == "pve01")
+        ha.until(lambda result: is_ha_healthy(result) and node_of_resource(result, "vm:900") == "pve01")
         yield vmid
 
 
-def wait_for_ha_start(lab: Lab, ha: Ha) -> None:
+def wait_for_ha_start(lab: Lab, ha: LabHa) -> None:
     """Wait until HA manages VM 900 again and the VM is running."""
     # The lab's HA guests have their disks on only one node.
-    assert ha.until(is_well).findings == [("HAV-W-0034", "lab")]
+    assert ha.until(is_ha_healthy).findings == [("HAV-W-0034", "lab")]
     started = 'until [ "$(qm status 900)" = "status: running" ]; do sleep 0.2; done'
     assert lab.exec("pve01", ["sh", "-c", started])[0] == 0
 
 
 def test_rollback_sets_an_ha_guest_to_ignored_and_ha_starts_it_afterwards(
-    operator: Operator, lab: Lab, ha: Ha, guest: str, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, guest: str, tmp_path: Path
 ) -> None:
     phases = roll_back(operator, tmp_path, guest)
 
@@ -73,10 +73,10 @@ def test_rollback_sets_an_ha_guest_to_ignored_and_ha_starts_it_afterwards(
 
 
 def test_rollback_of_an_ha_guest_in_error_state_keeps_its_settings_and_starts_it(
-    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, tmp_path: Path
 ) -> None:
     """A lock prevents HA from starting the VM on any node, which puts the resource into the error state."""
-    ha.until(is_well)
+    ha.until(is_ha_healthy)
     options = ("--max_restart", "0", "--max_relocate", "0", "--comment", "the one db")
     with under_ha(lab, "qm snapshot 900 kept && qm set 900 --lock backup", *options) as vmid:
         in_error = "until ha-manager status | grep 'vm:900.*error'; do sleep 0.2; done; qm unlock 900"
@@ -93,7 +93,7 @@ def test_rollback_of_an_ha_guest_in_error_state_keeps_its_settings_and_starts_it
 
 
 def test_rollback_finishes_after_the_reader_of_its_output_closes_the_pipe(
-    operator: Operator, lab: Lab, ha: Ha, guest: str, tmp_path: Path
+    operator: Operator, lab: Lab, ha: LabHa, guest: str, tmp_path: Path
 ) -> None:
     fab = f"{Path(sys.executable).with_name('fab')} snapshot.rollback {guest} kept --confirm '{guest} kept'"
     environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path)}
@@ -107,7 +107,7 @@ def test_rollback_finishes_after_the_reader_of_its_output_closes_the_pipe(
     wait_for_ha_start(lab, ha)
 
 
-def node_of_resource(result: Ran, sid: str) -> str:
+def node_of_resource(result: CommandResult, sid: str) -> str:
     """Return the node of an HA resource, or an empty string if the CRM does not list it yet."""
     return next((row["node"] for row in result.document["services"] if row["sid"] == sid), "")
 

@@ -12,7 +12,7 @@ from lab.scenes import power_off, shell
 from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions
 from pvefleet.runbooks.print_view import _checks
 from pvefleet.runbooks.values import GuestValue, NodeValue
-from tests.support.paper import passes
+from tests.support.paper_runbook import printed_check_passes
 from tests.support.waiting import wait_for_script
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
@@ -38,7 +38,7 @@ class Observer:
         _, checks = _checks("Before:", conditions, str)
 
         assert max(statuses) in ((0,) if is_met else _NOT_MET), (name, arguments)
-        assert all(passes(self.lab, line) for line in checks.splitlines()) == is_met, checks
+        assert all(printed_check_passes(self.lab, line) for line in checks.splitlines()) == is_met, checks
         self.seen.add((name, is_met))
 
 

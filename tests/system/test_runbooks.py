@@ -13,8 +13,8 @@ import pytest
 
 from lab.client import Lab
 from lab.scenes import power_off, shell
-from tests.support.terminal import terminal
-from tests.system.conftest import CHANGE_SECONDS, ROOT, Operator, well
+from tests.support.terminal import open_terminal
+from tests.system.conftest import CHANGE_SECONDS, ROOT, Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -34,7 +34,7 @@ def test_lost_node_runbook_matches_the_drill_and_a_second_operator_can_resume_it
     first = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts), "PVEFLEET_STATE": str(tmp_path / "one")}
     argv = [Path(sys.executable).with_name("fab"), *shlex.split(listed["command"])[1:], "--set", "start=all", "--yes"]
     with (
-        terminal(200) as screen,
+        open_terminal(200) as screen,
         subprocess.Popen(
             argv,
             cwd=ROOT,
@@ -75,7 +75,7 @@ def test_lost_node_runbook_matches_the_drill_and_a_second_operator_can_resume_it
     timeline = operator.fab("run.report", report["id"], "--json", **second).document
     assert [period["members"] for period in timeline["quorum"][0]["spells"]] == [2, 3]
     shell(lab, "pve03", "pct start 102")
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_lost_node_runbook_continues_without_a_terminal_through_its_next_commands(

@@ -8,10 +8,16 @@ from pathlib import Path
 import pytest
 
 from lab.client import Lab
-from tests.support.bystander import bystander
-from tests.support.changing import Changing, once_each, restarted, resume, starts
-from tests.support.waiting import last_of, wait_until
-from tests.system.conftest import Operator, well
+from tests.support.fab_process import (
+    FabProcess,
+    corosync_restarted_once_per_node,
+    corosync_restarts_since,
+    count_corosync_starts,
+    resume,
+)
+from tests.support.quorum_monitor import monitor_quorum
+from tests.support.waiting import poll_until, wait_until
+from tests.system.conftest import Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -19,17 +25,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 def test_rolling_corosync_restart_restarts_each_node_once_and_keeps_quorum(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab)
+    before = count_corosync_starts(lab)
 
-    with bystander(lab) as lost:
-        code, lines, err = Changing(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes").end()
+    with monitor_quorum(lab) as lost:
+        code, lines, err = FabProcess(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes").end()
 
     assert code == 0, err
     assert lines[-1]["kind"] == "RunReport"
     assert [step["phase"] for step in lines[-1]["steps"]] == ["done"] * 3
-    assert once_each(lab, before)
+    assert corosync_restarted_once_per_node(lab, before)
     assert lost == []
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 @pytest.mark.parametrize(
@@ -47,10 +53,10 @@ def test_rolling_corosync_restart_restarts_each_node_once_and_keeps_quorum(
 def test_killed_rolling_restart_resumes_on_another_workstation_without_repeating_a_node(
     operator: Operator, lab: Lab, tmp_path: Path, step: str, phase: str
 ) -> None:
-    before = starts(lab)
+    before = count_corosync_starts(lab)
 
-    with bystander(lab) as lost:
-        killed = Changing(operator.hosts, tmp_path / "one", "cluster.restart-corosync", "--yes")
+    with monitor_quorum(lab) as lost:
+        killed = FabProcess(operator.hosts, tmp_path / "one", "cluster.restart-corosync", "--yes")
         killed.until_waiting(step) if phase == "waiting" else killed.until(step, phase)
         killed.kill()
         # Find the run from a workstation that has no local record of it.
@@ -61,17 +67,17 @@ def test_killed_rolling_restart_resumes_on_another_workstation_without_repeating
             assert code == 0, err
             assert {entry["phase"] for entry in report["steps"]} <= {"done", "already"}
 
-    assert once_each(lab, before)
+    assert corosync_restarted_once_per_node(lab, before)
     assert lost == []
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_rolling_restart_resumes_after_its_step_script_is_killed_on_the_node(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     """The script on the node dies between journalling its intent and the end of its command."""
-    before = starts(lab)
-    killed = Changing(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    killed = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
     event = killed.until("restart/pve02", "intent")
     kill_script = (
         "for i in $(seq 200); do pid=$(pgrep -f 'sh -s -- [0-9]*-[0-9]*-[0-9a-f]* 1 20' | head -n 1);"
@@ -84,18 +90,18 @@ def test_rolling_restart_resumes_after_its_step_script_is_killed_on_the_node(
 
     assert code == 0, err
     assert {entry["phase"] for entry in report["steps"]} <= {"done", "already"}
-    after = restarted(lab, before)
+    after = corosync_restarts_since(lab, before)
     assert after["pve01"] == 0
     assert after["pve02"] in (1, 2), "killed before its command: it is run again"
     assert after["pve03"] == 1
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_process_whose_run_was_taken_over_makes_no_further_changes(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab)
-    first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    first = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
     event = first.until("restart/pve01", "done")
     first.process.send_signal(signal.SIGSTOP)
 
@@ -106,14 +112,14 @@ def test_process_whose_run_was_taken_over_makes_no_further_changes(
 
     assert code in (3, 20), err
     assert "this process no longer controls the run" in err
-    assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
+    assert corosync_restarts_since(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
 def test_second_operator_is_refused_with_the_id_of_the_run_that_holds_the_lease(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab)
-    first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    first = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
     event = first.until("restart/pve01", "done")
     first.process.send_signal(signal.SIGSTOP)
 
@@ -124,15 +130,15 @@ def test_second_operator_is_refused_with_the_id_of_the_run_that_holds_the_lease(
     assert second.exit == 3
     assert event["run"] in second.err
     assert code == 0, err
-    assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
+    assert corosync_restarts_since(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
 def test_second_operator_is_refused_while_corosync_restarts_on_a_node(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
     """Depending on tenths of a second, the blocker is either the lease or the restarting node."""
-    before = starts(lab)
-    first = Changing(operator.hosts, tmp_path / "one", "-H", "pve01", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    first = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve01", "cluster.restart-corosync", "--yes")
     first.until("restart/pve01", "intent")
 
     second = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path / "two"))
@@ -140,12 +146,12 @@ def test_second_operator_is_refused_while_corosync_restarts_on_a_node(
 
     assert second.exit == 3
     assert code == 0, err
-    assert restarted(lab, before) == {"pve01": 1, "pve02": 0, "pve03": 0}
+    assert corosync_restarts_since(lab, before) == {"pve01": 1, "pve02": 0, "pve03": 0}
 
 
 def test_a_run_that_is_asked_to_pause_stops_before_its_next_step(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    before = starts(lab)
-    running = Changing(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    running = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve01,pve02", "cluster.restart-corosync", "--yes")
     run = running.until("restart/pve01", "intent")["run"]
 
     asked = operator.fab("run.pause", run, PVEFLEET_STATE=str(tmp_path / "two"))
@@ -158,17 +164,17 @@ def test_a_run_that_is_asked_to_pause_stops_before_its_next_step(operator: Opera
         "restart/pve01": "done",
         "restart/pve02": "paused",
     }
-    assert restarted(lab, before) == {"pve01": 1, "pve02": 0, "pve03": 0}
+    assert corosync_restarts_since(lab, before) == {"pve01": 1, "pve02": 0, "pve03": 0}
     code, _, err = resume(operator.hosts, tmp_path / "two", run)
     assert code == 0, err
-    assert restarted(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
+    assert corosync_restarts_since(lab, before) == {"pve01": 1, "pve02": 1, "pve03": 0}
 
 
 def test_rolling_restart_stops_when_the_restarting_node_dies_and_resumes_later(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    before = starts(lab)
-    running = Changing(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
+    before = count_corosync_starts(lab)
+    running = FabProcess(operator.hosts, tmp_path / "one", "-H", "pve02,pve03", "cluster.restart-corosync", "--yes")
     running.until_waiting("restart/pve02")
     lab.kill("pve02")
 
@@ -181,10 +187,10 @@ def test_rolling_restart_stops_when_the_restarting_node_dies_and_resumes_later(
         "restart/pve02": "stuck",
         "restart/pve03": "waiting",
     }
-    assert starts(lab, "pve03")["pve03"] == before["pve03"], "no second node was touched"
+    assert count_corosync_starts(lab, "pve03")["pve03"] == before["pve03"], "no second node was touched"
 
     lab.restore()
-    assert well(operator, lab, but_for_run=report["id"])
+    assert wait_until_healthy(operator, lab, but_for_run=report["id"])
     code, report, err = resume(operator.hosts, tmp_path / "two", report["id"])
     assert code == 0, err
 
@@ -216,19 +222,19 @@ def test_unjoined_node_in_hosts_toml_does_not_block_corosync_changes(inventory: 
 def test_corosync_restart_is_refused_while_a_member_is_down(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     lab.kill("pve02")
     operator.until(("NOD-E-0001", "pve02"), others=True)
-    before = starts(lab, "pve01")
+    before = count_corosync_starts(lab, "pve01")
 
     result = operator.fab("cluster.restart-corosync", "--yes", PVEFLEET_STATE=str(tmp_path))
 
     assert result.exit == 3
     assert "pve02 could not be read" in result.err
-    assert starts(lab, "pve01") == before
+    assert count_corosync_starts(lab, "pve01") == before
 
 
 def test_a_run_whose_node_has_died_is_aborted_once_the_node_is_confirmed_down(
     operator: Operator, lab: Lab, tmp_path: Path
 ) -> None:
-    killed = Changing(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes")
+    killed = FabProcess(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes")
     killed.until("restart/pve01", "done")
     killed.kill()
     lab.kill("pve03")
@@ -236,7 +242,7 @@ def test_a_run_whose_node_has_died_is_aborted_once_the_node_is_confirmed_down(
     assert "run.clean" in (refused := operator.fab("run.resume", "--yes")).err, refused.err
 
     clean = ("run.clean", "--yes", "--off", "pve03=unplugged")
-    result = last_of(lambda: operator.fab(*clean), lambda result: result.exit == 0, 90)
+    result = poll_until(lambda: operator.fab(*clean), lambda result: result.exit == 0, 90)
 
     assert result.exit == 0, result.out + result.err
     assert operator.runs()[0]["state"] == "cleaned"
@@ -248,12 +254,12 @@ def test_the_lease_of_a_drain_is_released_before_its_settings_can_be_reverted(
 ) -> None:
     lab.exec("pve03", ["sh", "-c", "ha-manager add ct:102"])
     assert wait_until(lambda: operator.fab("node.drain", "pve02", "--plan").exit == 0, 90)
-    killed = Changing(operator.hosts, tmp_path, "node.drain", "pve02", "--yes")
+    killed = FabProcess(operator.hosts, tmp_path, "node.drain", "pve02", "--yes")
     killed.until("maintenance/pve02", "done")
     killed.kill()
     lab.kill("pve02")
 
-    result = last_of(
+    result = poll_until(
         lambda: operator.fab("run.clean", "--yes", "--off", "pve02=unplugged"), lambda result: result.exit == 0, 90
     )
 
@@ -261,5 +267,5 @@ def test_the_lease_of_a_drain_is_released_before_its_settings_can_be_reverted(
     assert lab.exec("pve01", ["cat", "/var/lib/pvefleet/lease"])[1] == b""
     lab.start("pve02")
     lab.wait_quorate()
-    assert last_of(lambda: operator.fab("run.clean", "--yes"), lambda result: result.exit == 0, 90).exit == 0
+    assert poll_until(lambda: operator.fab("run.clean", "--yes"), lambda result: result.exit == 0, 90).exit == 0
     assert operator.runs()[0]["state"] == "cleaned"

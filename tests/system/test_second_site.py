@@ -9,8 +9,8 @@ import pytest
 
 from tests.advice.follower import Scenario, follow_advice
 from tests.advice.lab_backend import LabBackend
-from tests.support.changing import Changing, resume
 from tests.support.disk_markers import assert_markers
+from tests.support.fab_process import FabProcess, resume
 from tests.support.two_sites import OWN_VMID, TwoSites, two_sites
 
 pytestmark = [pytest.mark.lab, pytest.mark.two_labs, pytest.mark.timeout(900)]
@@ -52,7 +52,7 @@ def test_a_lost_site_is_taken_over_and_returns_with_the_writes_of_the_standby(si
     assert "onboot: 1" not in sites.config(sites.standby, 102)
 
     sites.lose_prod()
-    killed = Changing(sites.hosts_toml, tmp_path / "first", "guest.restore", "@all", *FROM_PROD, *OFF)
+    killed = FabProcess(sites.hosts_toml, tmp_path / "first", "guest.restore", "@all", *FROM_PROD, *OFF)
     run = killed.until("restore/100", "done")["run"]
     killed.kill()
     code, report, errors = resume(sites.hosts_toml, tmp_path / "second", run, "--yes", "--confirm", STATEMENT)

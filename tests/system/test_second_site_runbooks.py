@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.support.disk_markers import assert_markers
-from tests.support.paper import follow
+from tests.support.paper_runbook import follow_printed_runbook
 from tests.support.two_sites import OWN_VMID, TwoSites, two_sites
 
 pytestmark = [pytest.mark.lab, pytest.mark.two_labs, pytest.mark.timeout(1200)]
@@ -71,7 +71,7 @@ class Consoles:
 def follow_page(sites: TwoSites, page: str, actions: Actions) -> None:
     for step in re.split(r"^(?=## \d+\. )", page, flags=re.MULTILINE)[1:]:
         act(actions, step.partition(". ")[2])
-        assert follow(Consoles(sites), step, defaultdict(tuple)), f"the step was skipped: {step}"
+        assert follow_printed_runbook(Consoles(sites), step, defaultdict(tuple)), f"the step was skipped: {step}"
 
 
 def return_actions(sites: TwoSites) -> Actions:

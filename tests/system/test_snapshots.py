@@ -11,16 +11,23 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.changing import Changing, resume
-from tests.support.scenarios.lab_snapshots import KILL, SEND, guests, names, slow, tidy
-from tests.system.conftest import Operator, Ran
+from tests.support.fab_process import FabProcess, resume
+from tests.support.scenarios.lab_snapshots import (
+    KILL_SNAPSHOT_TASK,
+    START_SLOW_SEND,
+    clean_up_snapshots,
+    guest_rows,
+    listed_snapshot_names,
+    slow_snapshot_tasks,
+)
+from tests.system.conftest import CommandResult, Operator
 
-__all__ = ["slow", "tidy"]
+__all__ = ["clean_up_snapshots", "slow_snapshot_tasks"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def report(result: Ran) -> dict[str, Any]:
+def report(result: CommandResult) -> dict[str, Any]:
     """Return the run report, which is the last line that a change prints with ``--json``."""
     last: dict[str, Any] = json.loads(result.out.splitlines()[-1])
     return last
@@ -49,15 +56,15 @@ def test_snapshots_can_be_created_planned_for_pruning_deleted_and_rolled_back(op
         "snapshot.rollback", "100", "one", "--start", "--confirm", "100 one", "--accept", "SNT-W-0016=a test"
     )
     assert rollback.exit == 0, rollback.err
-    assert "two" not in names(operator, 100)
+    assert "two" not in listed_snapshot_names(operator, 100)
     assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
 
-@pytest.mark.usefixtures("slow")
+@pytest.mark.usefixtures("slow_snapshot_tasks")
 def test_killed_snapshot_create_resumes_without_incomplete_snapshots_or_locks(
     operator: Operator, tmp_path: Path
 ) -> None:
-    killed = Changing(operator.hosts, tmp_path / "one", "snapshot.create", "@all", "cut", "--yes")
+    killed = FabProcess(operator.hosts, tmp_path / "one", "snapshot.create", "@all", "cut", "--yes")
     killed.until("create/103", "intent")
     killed.kill()
 
@@ -66,7 +73,7 @@ def test_killed_snapshot_create_resumes_without_incomplete_snapshots_or_locks(
 
     assert code == 0, err
     assert {step["phase"] for step in final_report["steps"]} <= {"done", "already"}
-    found = guests(operator.fab("snapshot.list", "--json"))
+    found = guest_rows(operator.fab("snapshot.list", "--json"))
     assert all(
         any(snapshot["name"] == "cut" and not snapshot["snapstate"] for snapshot in row["snapshots"])
         for row in found.values()
@@ -79,7 +86,7 @@ def test_lock_and_partial_snapshot_of_a_killed_task_are_reported_and_can_be_remo
     operator: Operator, lab: Lab
 ) -> None:
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmsnapshot\": 60}' >/etc/pvelab/durations.json"])
-    assert lab.exec("pve01", ["sh", "-c", f"qm snapshot 100 half >/dev/null 2>&1 &\n{KILL}"])[0] == 0
+    assert lab.exec("pve01", ["sh", "-c", f"qm snapshot 100 half >/dev/null 2>&1 &\n{KILL_SNAPSHOT_TASK}"])[0] == 0
 
     failed = operator.fab("snapshot.create", "100,101", "after", "--yes", "--json")
     assert failed.exit == 20
@@ -92,7 +99,7 @@ def test_lock_and_partial_snapshot_of_a_killed_task_are_reported_and_can_be_remo
     assert (
         operator.fab("snapshot.delete", "100", "half", "--yes", "--accept", "SNT-W-0006=its maker was killed").exit == 0
     )
-    assert "half" not in names(operator, 100)
+    assert "half" not in listed_snapshot_names(operator, 100)
 
     assert lab.exec("pve01", ["sed", "-i", "1i lock: migrate", "/etc/pve/local/qemu-server/100.conf"])[0] == 0
     assert operator.fab("guest.unlock", "100", "--yes").exit == 0
@@ -107,7 +114,7 @@ def test_snapshot_create_completes_for_every_guest_after_a_short_loss_of_quorum(
     inventory.write_text(inventory.read_text().replace("\npolicy.", "\npolicy.tasks_per_node = 1\npolicy.", 1))
     for name in lab.names:
         lab.exec(name, ["sh", "-c", 'echo \'{"qmsnapshot": 8, "vzsnapshot": 8}\' >/etc/pvelab/durations.json'])
-    run = Changing(inventory, tmp_path / "one", "snapshot.create", "@all", "through", "--yes")
+    run = FabProcess(inventory, tmp_path / "one", "snapshot.create", "@all", "through", "--yes")
     run.until("create/103", "intent")
     prepared = "until grep -q 'snapstate: prepare' /etc/pve/local/*/1*.conf; do sleep 0.1; done"
     for name in lab.names:
@@ -123,7 +130,7 @@ def test_snapshot_create_completes_for_every_guest_after_a_short_loss_of_quorum(
     code, lines, err = run.end()
     assert code == 0, (lines[-1], err)
     assert {step["phase"] for step in lines[-1]["steps"]} == {"done"}
-    found = guests(operator.fab("snapshot.list", "--json"))
+    found = guest_rows(operator.fab("snapshot.list", "--json"))
     taken = [
         snapshot["snapstate"]
         for row in found.values()
@@ -138,7 +145,7 @@ def test_snapshot_create_completes_for_every_guest_after_a_short_loss_of_quorum(
 def test_snapshot_deletion_finishes_after_a_short_loss_of_quorum(operator: Operator, lab: Lab, tmp_path: Path) -> None:
     assert operator.fab("snapshot.create", "100", "expired", "--yes").exit == 0
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmdelsnapshot\": 8}' >/etc/pvelab/durations.json"])
-    run = Changing(operator.hosts, tmp_path / "one", "snapshot.delete", "100", "expired", "--yes")
+    run = FabProcess(operator.hosts, tmp_path / "one", "snapshot.delete", "100", "expired", "--yes")
     run.until("delete/100", "intent")
     marked = "until grep -q 'snapstate: delete' /etc/pve/local/qemu-server/100.conf; do sleep 0.1; done"
     assert lab.exec("pve01", ["sh", "-c", marked])[0] == 0
@@ -151,14 +158,14 @@ def test_snapshot_deletion_finishes_after_a_short_loss_of_quorum(operator: Opera
 
     code, lines, err = run.end()
     assert code == 0, (lines[-1], err)
-    assert "expired" not in names(operator, 100)
+    assert "expired" not in listed_snapshot_names(operator, 100)
     assert operator.fab("snapshot.orphans").exit == 0
 
 
 def test_rollback_to_a_snapshot_with_ram_leaves_the_vm_running(operator: Operator, lab: Lab) -> None:
     options = ("--ram", "--only-running", "--description", "while it ran")
     assert operator.fab("snapshot.create", "100-102", "live", *options, "--yes").exit == 0
-    found = guests(operator.fab("snapshot.list", "--guests", "100-102", "--json"))
+    found = guest_rows(operator.fab("snapshot.list", "--guests", "100-102", "--json"))
     taken = {
         vmid: [snapshot for snapshot in row["snapshots"] if snapshot["name"] == "live"] for vmid, row in found.items()
     }
@@ -212,13 +219,13 @@ zfs snapshot {disk}@later; zfs bookmark {disk}@later {disk}#later; zfs destroy {
 
 
 def test_snapshot_create_waits_for_a_running_replication_job(operator: Operator, lab: Lab, tmp_path: Path) -> None:
-    assert lab.exec("pve02", ["sh", "-c", SEND, "sh", "8", "pvesr", "run", "--id", "101-0"])[0] == 0
+    assert lab.exec("pve02", ["sh", "-c", START_SLOW_SEND, "sh", "8", "pvesr", "run", "--id", "101-0"])[0] == 0
 
-    create = Changing(operator.hosts, tmp_path, "snapshot.create", "101", "after-it", "--yes")
+    create = FabProcess(operator.hosts, tmp_path, "snapshot.create", "101", "after-it", "--yes")
 
     assert "is being replicated" in create.until_waiting("create/101")["why"]
     assert create.end()[0] == 0
-    assert "after-it" in names(operator, 101)
+    assert "after-it" in listed_snapshot_names(operator, 101)
 
 
 def test_snapshot_deletion_that_fails_on_every_retry_leaves_the_guest_unlocked(
@@ -226,9 +233,9 @@ def test_snapshot_deletion_that_fails_on_every_retry_leaves_the_guest_unlocked(
 ) -> None:
     assert lab.exec("pve01", ["qm", "snapshot", "100", "sent"])[0] == 0
     send = ("zfs", "send", "rpool/data/vm-100-disk-0@sent")
-    assert lab.exec("pve01", ["sh", "-c", SEND, "sh", "250", *send])[0] == 0
+    assert lab.exec("pve01", ["sh", "-c", START_SLOW_SEND, "sh", "250", *send])[0] == 0
 
-    code, lines, _ = Changing(operator.hosts, tmp_path, "snapshot.delete", "100", "sent", "--yes").end()
+    code, lines, _ = FabProcess(operator.hosts, tmp_path, "snapshot.delete", "100", "sent", "--yes").end()
 
     assert code == 21
     why = "dataset is busy (exit status 255); the snapshot was only partially deleted, after 5 attempts"
@@ -239,7 +246,7 @@ def test_snapshot_deletion_that_fails_on_every_retry_leaves_the_guest_unlocked(
 
     lab.exec("pve01", ["sh", "-c", "kill $(cat /run/sending)"])
     assert operator.fab("snapshot.delete", "100", "sent", "--yes").exit == 0
-    assert "sent" not in names(operator, 100)
+    assert "sent" not in listed_snapshot_names(operator, 100)
 
 
 def test_snapshot_create_reports_templates_and_disks_without_snapshot_support(operator: Operator, lab: Lab) -> None:
@@ -284,7 +291,7 @@ def test_snapshot_missing_on_one_disk_blocks_rollback_and_needs_acceptance_to_de
     deleted = operator.fab("snapshot.delete", vmid, "torn", "--yes", "--accept", "SNT-W-0007=a disk was replaced")
 
     assert deleted.exit == 0, deleted.err
-    assert names(operator, two_disks) == []
+    assert listed_snapshot_names(operator, two_disks) == []
     assert lab.exec("pve01", ["sh", "-c", "zfs list -H -t snapshot -o name | grep vm-190"])[1] == b""
 
 
@@ -318,7 +325,7 @@ def test_deleting_a_snapshot_that_replication_needs_runs_the_replication_job_fir
         assert deleted.exit == 0, deleted.err
         phases = [(step["id"], step["phase"]) for step in report(deleted)["steps"]]
         assert phases == [("run/101-0", "done")] * is_zfs_readable + [("delete/101/kept", "done")]
-        assert names(operator, 101) == []
+        assert listed_snapshot_names(operator, 101) == []
     finally:
         native("[ ! -e /usr/sbin/zfs.away ] || mv /usr/sbin/zfs.away /usr/sbin/zfs")
         native("pvesr update 101-0 --schedule '*/15'")
@@ -347,7 +354,7 @@ def tpm_vm(lab: Lab) -> Iterator[str]:
 def test_newest_volume_chain_snapshot_of_a_tpm_can_be_deleted_only_while_the_vm_is_off(
     operator: Operator, lab: Lab, tpm_vm: str
 ) -> None:
-    def step_reasons(result: Ran) -> list[str]:
+    def step_reasons(result: CommandResult) -> list[str]:
         return [step["why"] for step in report(result)["steps"]]
 
     live = operator.fab("snapshot.create", tpm_vm, "live", "--ram", "--yes", "--json")

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from lab.client import Lab
-from tests.support.scenarios.lab_snapshots import SEND, tidy
+from tests.support.scenarios.lab_snapshots import START_SLOW_SEND, clean_up_snapshots
 from tests.system.conftest import Operator
 
-__all__ = ["tidy"]
+__all__ = ["clean_up_snapshots"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -83,7 +83,7 @@ def test_snapshot_orphans_finds_the_zfs_snapshot_that_a_forced_deletion_left_on_
 ) -> None:
     sent = "rpool/data/vm-100-disk-0@sent"
     assert lab.exec("pve01", ["qm", "snapshot", "100", "sent"])[0] == 0
-    assert lab.exec("pve01", ["sh", "-c", SEND, "sh", "250", "zfs", "send", sent])[0] == 0
+    assert lab.exec("pve01", ["sh", "-c", START_SLOW_SEND, "sh", "250", "zfs", "send", sent])[0] == 0
 
     assert lab.exec("pve01", ["qm", "delsnapshot", "100", "sent", "--force", "1"])[0] == 0
 

@@ -10,8 +10,8 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.waiting import last_of
-from tests.system.conftest import Operator, Ran, well
+from tests.support.waiting import poll_until
+from tests.system.conftest import CommandResult, Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -32,19 +32,19 @@ def shell(lab: Lab, node: str, command: str) -> None:
     assert code == 0, (command, out, err)
 
 
-def diagnosis(operator: Operator, cause: str) -> Ran:
+def diagnosis(operator: Operator, cause: str) -> CommandResult:
     """Wait until the first finding names *cause*."""
 
-    def is_named(result: Ran) -> bool:
+    def is_named(result: CommandResult) -> bool:
         return any(cause in line for finding in result.document["findings"][:1] for line in finding["evidence"])
 
-    result = last_of(operator.status, is_named, 40)
+    result = poll_until(operator.status, is_named, 40)
     print(operator.fab("cluster.status").out)
     assert is_named(result)
     return result
 
 
-def follow(operator: Operator, lab: Lab, result: Ran, state: Path, *, limit: int | None = None) -> None:
+def follow(operator: Operator, lab: Lab, result: CommandResult, state: Path, *, limit: int | None = None) -> None:
     """Run the commands of the first finding, each on the node that its step names."""
     steps = [step for step in result.document["findings"][0]["advice"] if step["command"]]
     for step in steps[:limit]:
@@ -64,13 +64,13 @@ def test_status_advice_repairs_a_partition_caused_by_a_different_authkey(
     assert [row["name"] for row in operator.fab("runbook.list", "--json").document["runbooks"] if row["fits"]] == []
     follow(operator, lab, result, tmp_path)
 
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 @pytest.mark.parametrize("own_lab", [3], indirect=True)
 def test_status_advice_repairs_a_node_with_an_outdated_corosync_conf(own_lab: Lab, tmp_path: Path) -> None:
     lab, operator = own_lab, Operator(own_lab.hosts_toml)
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
     shell(lab, "pve02", "systemctl stop corosync")
     operator.until(("COR-E-0001", "pve02"), others=True)
     edit = "sed 's/config_version: .*/config_version: 50/' corosync.conf >new.conf && mv new.conf corosync.conf"
@@ -78,7 +78,7 @@ def test_status_advice_repairs_a_node_with_an_outdated_corosync_conf(own_lab: La
 
     follow(operator, lab, diagnosis(operator, "of corosync.conf, but pve01 has version 50"), tmp_path)
 
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_status_advice_for_a_network_partition_points_to_the_cable_or_switch(operator: Operator, lab: Lab) -> None:
@@ -88,25 +88,25 @@ def test_status_advice_for_a_network_partition_points_to_the_cable_or_switch(ope
 
     assert "Repair the cable, switch port" in result.document["findings"][0]["fix"]
     lab.join()
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 @pytest.mark.parametrize("own_lab", [2], indirect=True)
 def test_status_advice_repairs_a_split_two_node_cluster_without_forcing_quorum(own_lab: Lab, tmp_path: Path) -> None:
     lab, operator = own_lab, Operator(own_lab.hosts_toml)
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
     for link in (0, 1):
         shell(lab, "pve01", f"ip neigh replace 10.{77 + link}.0.2 lladdr 02:00:00:00:99:01 dev eth{link} nud permanent")
 
     result = diagnosis(operator, "cause: pve01 has static neighbour (ARP) entries")
     assert "cluster.expected" not in result.out
     follow(operator, lab, result, tmp_path)
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
     shell(lab, "pve01", NEW_KEY)
     follow(operator, lab, diagnosis(operator, "cause: pve01 has a different corosync authkey"), tmp_path, limit=1)
     follow(operator, lab, diagnosis(operator, "cause: corosync on pve01 was not restarted"), tmp_path)
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
 
 
 def test_status_reports_a_slow_corosync_quorumtool_as_a_warning(operator: Operator, lab: Lab) -> None:

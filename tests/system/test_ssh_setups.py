@@ -19,8 +19,8 @@ import pytest
 from lab.client import Lab
 from tests.support.ssh_client import isolated_defaults, path_with_own_ssh
 from tests.support.terminal import Terminal
-from tests.support.waiting import last_of, wait_until
-from tests.system.conftest import Operator, Ran
+from tests.support.waiting import poll_until, wait_until
+from tests.system.conftest import CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
@@ -69,7 +69,7 @@ class Workstation:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def fab(self, *argv: str) -> Ran:
+    def fab(self, *argv: str) -> CommandResult:
         return Operator(self.hosts).fab(*argv, **self.variables)
 
     def new_key(self, name: str) -> None:
@@ -337,6 +337,6 @@ def test_a_change_runs_and_a_dead_node_is_confirmed_behind_a_jump_host(workstati
 
     lab.kill("pve03")
 
-    result = last_of(lambda: workstation.fab(*statement), lambda result: result.exit == 0, 60)
+    result = poll_until(lambda: workstation.fab(*statement), lambda result: result.exit == 0, 60)
     assert result.exit == 0, result.out
     assert "pve03 appears to be down" in workstation.fab("cluster.status").out

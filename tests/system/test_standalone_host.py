@@ -12,8 +12,8 @@ from lab import scenes
 from lab.client import Lab
 from lab.launch import free_block
 from tests.support.ups_examples import nut_command
-from tests.support.waiting import last_of, wait_until
-from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, Operator, Ran
+from tests.support.waiting import poll_until, wait_until
+from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, CommandResult, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -37,7 +37,7 @@ def host(tmp_path: Path) -> Iterator[Lab]:
         lab.down()
 
 
-def fab(lab: Lab, *argv: str) -> Ran:
+def fab(lab: Lab, *argv: str) -> CommandResult:
     result = Operator(lab.hosts_toml).fab(*argv, seconds=CHANGE_SECONDS)
     assert result.exit == 0, result.out + result.err
     return result
@@ -64,8 +64,8 @@ def test_the_guests_of_a_standalone_host_run_again_after_a_ups_shutdown(host: La
     assert wait_until(lambda: {row["state"] for row in host.status()["nodes"]} == {"off"}, 120)
     host.start(HOST)
 
-    assert last_of(lambda: running(host), lambda vmids: len(vmids) == 2, 180) == ["100", "101"]
-    assert last_of(Operator(host.hosts_toml).status, lambda status: status.exit == 0, 60).exit == 0
+    assert poll_until(lambda: running(host), lambda vmids: len(vmids) == 2, 180) == ["100", "101"]
+    assert poll_until(Operator(host.hosts_toml).status, lambda status: status.exit == 0, 60).exit == 0
 
 
 def test_a_standalone_host_is_rebuilt_from_its_backups(host: Lab, tmp_path: Path) -> None:
@@ -84,4 +84,4 @@ def test_a_standalone_host_is_rebuilt_from_its_backups(host: Lab, tmp_path: Path
     fab(host, "guest.restore", "@all", "--held", "--confirm", "reset to backup")
 
     assert running(host) == ["100"]
-    assert last_of(Operator(host.hosts_toml).status, lambda status: status.exit == 0, 60).exit == 0
+    assert poll_until(Operator(host.hosts_toml).status, lambda status: status.exit == 0, 60).exit == 0

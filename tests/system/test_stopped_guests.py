@@ -9,7 +9,7 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from tests.support.waiting import wait_for_script
-from tests.system.conftest import Operator, well
+from tests.system.conftest import Operator, wait_until_healthy
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -61,5 +61,5 @@ def test_the_onboot_guest_of_a_reinstalled_member_is_started_after_the_join(oper
     follow_advice(operator, "GST-W-0025")
 
     assert "running" in scenes.shell(lab, "pve02", "qm status 104")
-    assert well(operator, lab)
+    assert wait_until_healthy(operator, lab)
     scenes.shell(lab, "pve02", "qm set 104 --delete onboot")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.client import Lab
-from tests.support.scenarios.lab_ha import Ha, ha, lab_cluster
+from tests.support.scenarios.lab_ha import LabHa, ha, lab_cluster
 from tests.system.conftest import Operator
 
 __all__ = ["ha", "lab_cluster"]
@@ -33,7 +33,7 @@ config=/etc/pve/local/lxc/105.conf
 
 
 def test_drain_plans_a_container_only_for_a_node_with_its_hookscript_and_bind_mount(
-    operator: Operator, lab: Lab, ha: Ha
+    operator: Operator, lab: Lab, ha: LabHa
 ) -> None:
     def shell(node: str, script: str) -> None:
         result = lab.exec(node, ["sh", "-c", script])

@@ -9,14 +9,14 @@ import pytest
 from lab.client import Lab
 from pvefleet.facts.black_box import LAST_SEEN
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later
+from tests.support.labs import mark_lab_for_replacement
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 def test_the_guests_of_a_crashed_node_return_after_the_agent_has_recorded_again(operator: Operator, lab: Lab) -> None:
-    replace_later()
+    mark_lab_for_replacement()
     assert sh(lab, "pve01", "qm set 100 --onboot 0 && sed -i /^onboot:/d /etc/pve/local/*/103.conf")[0] == 0
     without_agent = operator.fab("guest.start", "--was-running", "--yes")
     assert without_agent.exit == 0, without_agent.out + without_agent.err

@@ -15,8 +15,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.changing import Changing
-from tests.support.labs import shared
+from tests.support.fab_process import FabProcess
+from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.chained, pytest.mark.timeout(240)]
@@ -29,7 +29,7 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("blank"), nodes=4, block=free_block(FIRST_BLOCK), blank=True, tied=True)
 
-    return shared("wizard", start)
+    return shared_lab("wizard", start)
 
 
 def converse(
@@ -62,7 +62,7 @@ def converse(
 
 def run_change(operator: Operator, state: Path, *argv: str) -> None:
     """Run a change, and assert that it succeeds."""
-    code, lines, err = Changing(operator.hosts, state, *argv).end()
+    code, lines, err = FabProcess(operator.hosts, state, *argv).end()
     assert code == 0, (err, lines[-1:])
 
 

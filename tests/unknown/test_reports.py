@@ -19,7 +19,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import list_show_print_command as runbook_command
 from pvefleet.runbooks.runbook import ParameterKind
 from pvefleet.views.json_output import document
-from tests.support.drain_stage import with_ceph
+from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
 from tests.support.world import NOW
@@ -60,7 +60,7 @@ def fixed_clock(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def cluster(state: Path, *, dead_node: bool) -> Fleet:
     """Return a cluster with Ceph, HA, replication and a snapshot, in which pve02 may be dead."""
-    world = with_ceph()
+    world = make_ceph_world()
     world.guest(120, {"pve03": 60}, "memory: 128\nonboot: 1\n", node="pve02")
     world.vm(130, "pve01", "memory: 128\nparent: before\n\n[before]\nmemory: 64\nsnaptime: 1700000000\n")
     if dead_node:

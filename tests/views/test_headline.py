@@ -16,7 +16,7 @@ from pvefleet.status.reports import links_report, status_report
 from pvefleet.views.console import console
 from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline, next_step
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.support.world import World
 
 HEALTHY = ClusterReport(

@@ -27,7 +27,7 @@ from pvefleet.status.html_view import status_page
 from pvefleet.status.reports import status_report
 from pvefleet.status.view import node_table, status_lines
 from pvefleet.views.timeline import timeline_page
-from tests.support.runbooks import filled, with_a_dead_node, written
+from tests.support.runbooks import fill_test_runbook, parse_test_runbook, with_a_dead_node
 
 RECORDINGS = Path(__file__).parents[2] / "docs/recordings"
 HOSTILE = '"><img src=//x.invalid onerror=a()></title><script>a()</script>![a](//x.invalid)'
@@ -68,7 +68,7 @@ def of_run() -> str:
 
 def of_paper() -> str:
     body = f"## {{{{ word }}}}\n{HOSTILE.partition('![')[0]}\n```console\npve01# echo {{{{ word }}}}\n```\n"
-    copy = filled(written(body, '[parameters.word]\nabout = "a"\n'), {"word": HOSTILE})
+    copy = fill_test_runbook(parse_test_runbook(body, '[parameters.word]\nabout = "a"\n'), {"word": HOSTILE})
     return paper_page(PaperReport(HOSTILE, "", (NodeAddresses(HOSTILE, "", (), ""),), (copy,), ()))
 
 
@@ -82,7 +82,7 @@ def test_html_pages_escape_hostile_text_and_reference_no_external_resource(rende
 
 
 def test_image_in_a_runbook_is_not_embedded_in_the_printable_html_page() -> None:
-    copy = filled(written("## a\n![plan](https://x.invalid/plan.png)\n"))
+    copy = fill_test_runbook(parse_test_runbook("## a\n![plan](https://x.invalid/plan.png)\n"))
 
     assert "img" not in Page(paper_page(PaperReport("lab", "", (), (copy,), ()))).tags
 

@@ -17,7 +17,7 @@ from pvefleet.views.live_line import live_line
 from pvefleet.views.outlet import outlet
 from pvefleet.views.present import present_note
 from pvefleet.views.prompt import ask_yes
-from tests.support.terminal import standard_error, terminal
+from tests.support.terminal import open_terminal, stderr_on_terminal
 
 pytestmark = pytest.mark.clocked
 
@@ -39,7 +39,7 @@ def waiting_text(seconds: float, width: int) -> str:
 
 def test_live_line_updates_in_place_and_is_erased_when_the_wait_ends() -> None:
     clock = Clock()
-    with standard_error() as screen:
+    with stderr_on_terminal() as screen:
         present_note("before")
         with live_line(waiting_text, clock):
             assert screen.shows("note  before", "waiting, 0 s")
@@ -51,7 +51,7 @@ def test_live_line_updates_in_place_and_is_erased_when_the_wait_ends() -> None:
 
 
 def test_live_line_is_not_drawn_for_an_operation_that_finishes_immediately() -> None:
-    with standard_error() as screen:
+    with stderr_on_terminal() as screen:
         with live_line(waiting_text, Clock()):
             pass
         time.sleep(0.5)
@@ -62,7 +62,7 @@ def test_live_line_is_not_drawn_for_an_operation_that_finishes_immediately() -> 
 
 
 def test_note_printed_during_a_wait_appears_above_the_live_line() -> None:
-    with standard_error() as screen, live_line(waiting_text, Clock()):
+    with stderr_on_terminal() as screen, live_line(waiting_text, Clock()):
         assert screen.shows("waiting, 0 s")
         present_note("news")
         assert screen.shows("note  news", "waiting, 0 s")
@@ -71,7 +71,7 @@ def test_note_printed_during_a_wait_appears_above_the_live_line() -> None:
 def test_live_line_is_hidden_during_a_prompt_and_restarts_its_timer_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timer restarts after the answer, because the operator's thinking time does not count as waiting."""
     clock = Clock()
-    with standard_error() as screen, os.fdopen(os.dup(screen.program_fd)) as typed, live_line(waiting_text, clock):
+    with stderr_on_terminal() as screen, os.fdopen(os.dup(screen.program_fd)) as typed, live_line(waiting_text, clock):
         monkeypatch.setattr(sys, "stdin", typed)
         assert screen.shows("waiting, 0 s")
         answer = start_in_background(lambda: ask_yes("Do this?"))
@@ -98,7 +98,7 @@ with live_line(lambda *_: "waiting", time.monotonic):
     time.sleep(1)
 print(len(secret))
 """
-    with terminal() as screen:
+    with open_terminal() as screen:
         process = subprocess.Popen(
             [sys.executable, "-c", program],
             cwd=ROOT,
@@ -118,7 +118,7 @@ print(len(secret))
 
 
 def test_live_line_is_not_drawn_while_another_program_has_disabled_terminal_echo() -> None:
-    with standard_error() as screen:
+    with stderr_on_terminal() as screen:
         before = termios.tcgetattr(screen.program_fd)
         termios.tcsetattr(screen.program_fd, termios.TCSANOW, [*before[:3], before[3] & ~termios.ECHO, *before[4:]])
         with live_line(waiting_text, Clock()):
@@ -129,7 +129,7 @@ def test_live_line_is_not_drawn_while_another_program_has_disabled_terminal_echo
 
 
 def test_live_line_does_not_block_when_terminal_output_is_suspended() -> None:
-    with standard_error() as screen:
+    with stderr_on_terminal() as screen:
         termios.tcflow(screen.program_fd, termios.TCOOFF)
         with live_line(waiting_text, Clock()):
             time.sleep(0.8)
@@ -170,7 +170,7 @@ def test_exception_in_the_live_line_text_callback_does_not_affect_the_command() 
     def fails(_seconds: float, _width: int) -> str:
         raise KeyError
 
-    with standard_error() as screen:
+    with stderr_on_terminal() as screen:
         with live_line(fails, Clock()):
             time.sleep(0.5)
         present_note("done")
@@ -179,7 +179,11 @@ def test_exception_in_the_live_line_text_callback_does_not_affect_the_command() 
 
 
 def test_live_line_is_cleared_before_stdout_is_written_to_the_same_terminal() -> None:
-    with standard_error() as screen, redirect_stdout(outlet(sys.stderr, result=True)), live_line(waiting_text, Clock()):
+    with (
+        stderr_on_terminal() as screen,
+        redirect_stdout(outlet(sys.stderr, result=True)),
+        live_line(waiting_text, Clock()),
+    ):
         assert screen.shows("waiting, 0 s")
         print("Cluster  lab", flush=True)
         assert screen.shows("Cluster  lab", "waiting, 0 s")

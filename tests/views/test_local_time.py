@@ -13,7 +13,7 @@ import pytest
 from pvefleet.cluster.run import RunState, ShownRun
 from pvefleet.views.local_time import local_time, with_local_times
 from pvefleet.views.untrusted_text import sanitized
-from tests.support.presented import present
+from tests.support.report_output import present
 
 UTC, LOCAL = "2026-12-26T17:41:20Z", "2026-12-26 18:41:20 CET"
 

@@ -20,10 +20,10 @@ import pytest
 from pvefleet.cluster.run import RunEvent, RunState, ShownRun
 from pvefleet.views.outlet import Outlet, defer_interrupts, outlet
 from pvefleet.views.progress import progress
-from tests.support.presented import present
+from tests.support.report_output import present
+from tests.support.run_with_progress import UNDISTURBED_OUTCOME, told_run
 from tests.support.scenarios.snapshots_rollback_guest import RUN
-from tests.support.swept import moments
-from tests.support.told_run import UNDISTURBED, told_run
+from tests.support.sweep_sampling import moments
 
 pytestmark = pytest.mark.clocked
 
@@ -52,7 +52,7 @@ def run_in_subprocess(
     directory: Path, *options: str, shell: str = "", seconds: float = 60, **streams: int
 ) -> tuple[int, dict[str, object], str]:
     """Execute the sample run in a subprocess, and return its exit code, its final state and its standard error."""
-    argv = [sys.executable, "-m", "tests.support.told_run", str(directory), *options]
+    argv = [sys.executable, "-m", "tests.support.run_with_progress", str(directory), *options]
     if shell:
         argv = ["sh", "-c", f'exec "$@" {shell}', "sh", *argv]
     redirections = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "stdin": subprocess.DEVNULL} | streams
@@ -66,7 +66,7 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_json: bool
 ) -> None:
     count = told_run(tmp_path / "calm", as_json=as_json)[2]
-    assert count > len(UNDISTURBED)
+    assert count > len(UNDISTURBED_OUTCOME)
     for at in sorted({0, *moments(count, 3), count - 1}):
         with pipe() as (reader, writer), os.fdopen(os.dup(writer), "w") as stream:
 
@@ -77,7 +77,7 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
             monkeypatch.setattr(sys, "stdout" if as_json else "stderr", outlet(stream, result=as_json))
             code, outcome, _ = told_run(tmp_path / str(at), as_json=as_json, before=before)
 
-            assert (code, outcome) == (0, UNDISTURBED), at
+            assert (code, outcome) == (0, UNDISTURBED_OUTCOME), at
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_run_completes_when_its_output_goes_to_a_full_disk_or_a_closed_descripto
     """As with cat and sort, the exit code is 0 only if the result was written."""
     exit_code, outcome, err = run_in_subprocess(tmp_path, *options, shell=shell)
 
-    assert (exit_code, outcome) == (code, UNDISTURBED)
+    assert (exit_code, outcome) == (code, UNDISTURBED_OUTCOME)
     assert expected_error in err
     assert "Traceback" not in err
     assert "Exception" not in err
@@ -118,7 +118,7 @@ def test_run_completes_with_a_warning_when_the_local_state_directory_is_full(
 
     code, outcome, _ = told_run(tmp_path, as_json=False, before=fill)
 
-    assert (code, outcome) == (0, UNDISTURBED)
+    assert (code, outcome) == (0, UNDISTURBED_OUTCOME)
     assert "the copy of the run journal on this workstation is incomplete" in capsys.readouterr().out
 
 
@@ -127,7 +127,7 @@ def test_run_completes_when_its_terminal_has_been_closed(tmp_path: Path) -> None
     master_fd, slave_fd = os.openpty()
     os.close(master_fd)
     try:
-        assert run_in_subprocess(tmp_path, stderr=slave_fd)[:2] == (0, UNDISTURBED)
+        assert run_in_subprocess(tmp_path, stderr=slave_fd)[:2] == (0, UNDISTURBED_OUTCOME)
     finally:
         os.close(slave_fd)
 
@@ -137,7 +137,7 @@ def test_run_completes_while_its_output_reader_is_stalled(tmp_path: Path) -> Non
     journal = tmp_path / "stage" / "machine-one" / RUN / "journal"
     with pipe() as (reader, writer):
         filled = os.write(writer, b"." * fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096))
-        argv = [sys.executable, "-m", "tests.support.told_run", str(tmp_path)]
+        argv = [sys.executable, "-m", "tests.support.run_with_progress", str(tmp_path)]
         run = subprocess.Popen(argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=writer)
         deadline = time.monotonic() + 30
         while not (journal.exists() and '"step":"","phase":"done"' in journal.read_text()):
@@ -225,7 +225,7 @@ def test_interrupt_while_printing_the_result_leaves_the_run_complete_and_exits_w
 
     code, outcome, _ = told_run(tmp_path, as_json=False)
 
-    assert (code, outcome) == (1, UNDISTURBED)
+    assert (code, outcome) == (1, UNDISTURBED_OUTCOME)
     hint = f"  hint: show the outcome of the run:\n        fab run.show {RUN}"
     assert f"error: cannot show the result: interrupted\n{hint}" in capsys.readouterr().err
 

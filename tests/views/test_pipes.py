@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -19,7 +19,7 @@ def run_with_closed_stdout(*argv: str) -> tuple[int, str]:
     os.close(reader)
     try:
         result = subprocess.run(
-            argv, cwd=ROOT, stdout=writer, stderr=subprocess.PIPE, text=True, timeout=HANGS, check=False
+            argv, cwd=ROOT, stdout=writer, stderr=subprocess.PIPE, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
         )
     finally:
         os.close(writer)

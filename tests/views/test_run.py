@@ -19,7 +19,7 @@ from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar
 from pvefleet.views.run import print_plan, print_run, print_runs
-from tests.support.presented import present
+from tests.support.report_output import present
 
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs" / "schemas"
 

@@ -26,7 +26,7 @@ from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 from pvefleet.views.prompt import ask_yes
 from pvefleet.views.untrusted_text import one_line, sanitized
-from tests.support.presented import present
+from tests.support.report_output import present
 
 UNSAFE = "a\x1b[2Jb\x1b]0;t\x07c\u2028d\u202ee\x9bf\rg\x85h\ni\ud800j\tk"
 PLAIN = "a [2Jb ]0;t c d e f g h i j k"
@@ -168,7 +168,7 @@ import sys
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
 quiet_on_a_closed_pipe()
 from pvefleet.views.console import print_error
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.views.test_untrusted_text import logs
 text = "caf\\xe9 \\U0001f600 \\ud800"
 present(logs(text), as_json=len(sys.argv) > 1)

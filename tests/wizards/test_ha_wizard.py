@@ -18,11 +18,11 @@ from pvefleet.wizards.ha_report import HaWizardReport
 from pvefleet.wizards.report import StageOutcome
 from tests.support import ha_stage
 from tests.support.fleets import WorldEnvironment, fleet_of
-from tests.support.ha_stage import HaCluster, asked
+from tests.support.ha_stage import HaCluster, ha_manager_commands
 from tests.support.ha_world import HaWorld
-from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
-from tests.support.staged_fleet import fleet_on
+from tests.support.report_output import present
+from tests.support.staged_fleet import fleet_for_stage
 
 SHARED = "memory: 2048\nscsi0: ceph:vm-{}-disk-0,size=4G\n"
 LOCAL = "memory: 2048\nscsi0: local:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
@@ -159,15 +159,15 @@ def test_the_ha_wizard_leaves_the_shutdown_policy_to_the_operator_as_a_manual_co
 def test_the_ha_wizard_runs_all_planned_stages_and_has_nothing_to_do_on_a_second_run(tmp_path: Path) -> None:
     world = HaCluster(3)
     add_guests(world)
-    stage = ha_stage.staged(tmp_path / "stage", world)
+    stage = ha_stage.make_ha_stage(tmp_path / "stage", world)
     answers = tmp_path / "answers.toml"
     answers.write_text('guests = "104,105"\napart = ["104,105"]\nprefer = ["104=pve01"]\n')
-    fleet, options = fleet_on(stage, tmp_path / "state"), ChangeOptions(yes=True, as_json=True)
+    fleet, options = fleet_for_stage(stage, tmp_path / "state"), ChangeOptions(yes=True, as_json=True)
 
     report = wizard(fleet, answers=str(answers), language="en", options=options)
 
     assert [(result.outcome, result.why) for result in report.stages] == [(StageOutcome.DONE, "")] * 3
-    assert asked(stage) == [
+    assert ha_manager_commands(stage) == [
         "ha-manager add vm:104 --state started",
         "ha-manager add vm:105 --state started",
         "ha-manager rules add resource-affinity apart-104-105 --resources=vm:104,vm:105 --affinity=negative",

@@ -15,8 +15,8 @@ from pvefleet.wizards.ha_plan import stage_procedure
 from pvefleet.wizards.ha_report import HaWizardReport, Practice
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.ha_world import HaWorld
-from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
+from tests.support.report_output import present
 
 ZFS = "memory: 512\nscsi0: local-zfs:vm-{}-disk-0,size=4G\n"
 ADD_101 = 'guests = "101"\n'

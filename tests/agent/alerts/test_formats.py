@@ -22,8 +22,8 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.fleet.environment import Environment
 from tests.support.alert_receiver import CANARY, local_receiver
 from tests.support.alerting import Watcher
-from tests.support.disk_faults import ata, disk, host_with_disks
-from tests.support.waiting import HANGS
+from tests.support.disk_faults import ata_smart_output, host_with_disks, set_disk_state
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World
 
 FINDING = Finding("DSK-E-0009", Severity.CRITICAL, "pve02", "disk sda on pve02 is dead", ("serial: Z1",), "Replace it")
@@ -41,7 +41,7 @@ def document_with(text: str) -> dict[str, Any]:
 
 def test_a_message_names_the_disk_its_serial_number_and_the_guests_at_risk() -> None:
     agent = Watcher(world := host_with_disks())
-    disk(world, "sdf", smart=ata(pending=8))
+    set_disk_state(world, "sdf", smart=ata_smart_output(pending=8))
     agent.settle()
 
     (document,) = (event_document(event) for event in agent.events if event.finding.code == "DSK-W-0008")
@@ -145,7 +145,7 @@ def test_a_test_alert_uses_the_configured_webhook_format(
 ) -> None:
     with local_receiver() as receiver:
         receiver.respond(response)
-        target, chosen = HttpTarget(receiver.webhook_url, timeout=HANGS), WebhookFormat(body_format)
+        target, chosen = HttpTarget(receiver.webhook_url, timeout=HANG_TIMEOUT_SECONDS), WebhookFormat(body_format)
         settings = AlertSettings(webhook=target, webhook_format=chosen, chat_id="7")
 
         (row,) = try_channels(settings, Outbox(settings, lambda: 1, tmp_path), EVENT)

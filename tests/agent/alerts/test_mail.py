@@ -19,12 +19,12 @@ from pvefleet.agent.alerts.mail import send_mail
 from pvefleet.agent.alerts.outbox import Outbox
 from pvefleet.agent.alerts.settings import AlertSettings, Mail
 from pvefleet.core.finding import Finding, Severity
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 FINDING = Finding("DSK-E-0009", Severity.CRITICAL, "pve02", "disk sda on pve02 is dead", ("guests at risk: 101",))
 EVENT = AlertEvent(EventState.FIRING, "prod", "pve01", 1_800_000_000, FINDING)
 DOCUMENT = event_document(EVENT)
-TO_ROOT = Mail(("root",), timeout=HANGS)
+TO_ROOT = Mail(("root",), timeout=HANG_TIMEOUT_SECONDS)
 HEADERS = ["From", "To", "Subject", "Date", "Auto-Submitted", "Content-Type", "Content-Transfer-Encoding"]
 
 
@@ -42,12 +42,12 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     write(tmp_path, "etc/pve/.version", "{}")
     write(tmp_path, "root/.forward", "|/usr/libexec/proxmox-mail-forward\n")
     monkeypatch.setattr(outbox_module, "send_mail", partial(send_mail, root=tmp_path))
-    monkeypatch.setattr(mail_module, "_PROBE_SECONDS", HANGS)
+    monkeypatch.setattr(mail_module, "_PROBE_SECONDS", HANG_TIMEOUT_SECONDS)
     return tmp_path
 
 
 def test_a_test_alert_goes_to_the_recipients_in_the_settings(root: Path) -> None:
-    settings = AlertSettings(mail=Mail(("root", "ops@example.net"), "pve@example.net", HANGS))
+    settings = AlertSettings(mail=Mail(("root", "ops@example.net"), "pve@example.net", HANG_TIMEOUT_SECONDS))
 
     (row,) = try_channels(settings, Outbox(settings, lambda: 1, root), EVENT)
 

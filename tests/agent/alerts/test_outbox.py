@@ -20,7 +20,7 @@ from pvefleet.facts.alerts import ALERT_STATUS, ALERTS_DIRECTORY, Channel, NodeA
 from pvefleet.facts.black_box import FOLDER
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.alert_receiver import CANARY, Receiver, local_receiver
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.clocked
 
@@ -43,7 +43,7 @@ class Node:
 
     def shell(self, script: str) -> subprocess.CompletedProcess[bytes]:
         script = script.replace(ALERTS_DIRECTORY, str(self.directory)).replace(FOLDER, str(self.directory))
-        return subprocess.run(["sh", "-uc", script], capture_output=True, timeout=HANGS, check=False)
+        return subprocess.run(["sh", "-uc", script], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
 
     def timer_would_flush(self) -> bool:
         return self.shell(f"{RETRY_IS_DUE}now={self.now}; retry_is_due").returncode == 0
@@ -61,7 +61,9 @@ class Node:
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
     with local_receiver() as receiver:
-        yield Node(receiver, AlertSettings(webhook=HttpTarget(receiver.webhook_url, timeout=HANGS)), tmp_path)
+        yield Node(
+            receiver, AlertSettings(webhook=HttpTarget(receiver.webhook_url, timeout=HANG_TIMEOUT_SECONDS)), tmp_path
+        )
 
 
 def events(*subjects: str) -> list[AlertEvent]:
@@ -111,7 +113,7 @@ def test_a_clock_that_is_set_back_does_not_postpone_the_retry(node: Node) -> Non
 
 
 def test_failing_alert_channel_does_not_delay_the_other_channel(node: Node) -> None:
-    node.settings = replace(node.settings, command=Hook(("/bin/false",), HANGS))
+    node.settings = replace(node.settings, command=Hook(("/bin/false",), HANG_TIMEOUT_SECONDS))
     node.outbox.enqueue(events("a"))
 
     assert [(delivery.delivered, delivery.pending) for delivery in node.outbox.flush()] == [(1, 0), (0, 1)]
@@ -158,7 +160,7 @@ def test_an_alert_is_sent_even_if_the_disk_cannot_be_written(node: Node) -> None
 
 
 def test_a_failed_heartbeat_is_tried_twice_and_never_queued(node: Node) -> None:
-    node.settings = AlertSettings(heartbeat=HttpTarget(node.receiver.heartbeat_url, timeout=HANGS))
+    node.settings = AlertSettings(heartbeat=HttpTarget(node.receiver.heartbeat_url, timeout=HANG_TIMEOUT_SECONDS))
     node.receiver.respond("404")
 
     assert node.outbox.heartbeat().problem == "alert channel heartbeat: HTTP 404 Not Found"
@@ -167,7 +169,7 @@ def test_a_failed_heartbeat_is_tried_twice_and_never_queued(node: Node) -> None:
 
 def test_a_test_alert_reports_and_records_each_channel(node: Node) -> None:
     file = node.directory / "missing/pvefleet.prom"
-    hook = Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 1"), HANGS)
+    hook = Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 1"), HANG_TIMEOUT_SECONDS)
     node.settings = replace(node.settings, command=hook, prometheus_file=str(file))
 
     rows = try_channels(node.settings, node.outbox, events("a")[0])

@@ -18,8 +18,8 @@ from pvefleet.engine.announcement import Announced, Announcement, read_announcem
 from pvefleet.findings.links import LINK_FLAPPED
 from pvefleet.maintenance.reboot_nodes import Reboot
 from tests.support.alerting import Watcher
-from tests.support.drain_stage import cluster
-from tests.support.stage import Stage, restarts
+from tests.support.drain_stage import make_drain_stage
+from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.world import NOW, World
 
 RUN = "20261121T032104Z-reboot"
@@ -158,14 +158,14 @@ def configure_alerts(stage: Stage) -> None:
         settings.touch()
 
 
-def start(stage: Stage, procedure: Any, at_moment: Callable[[int], None] | None = None) -> RunState:
-    site = stage.process("one", at_moment=at_moment).run_context()
+def start(stage: Stage, procedure: Any, on_kill_point: Callable[[int], None] | None = None) -> RunState:
+    site = stage.process("one", on_kill_point=on_kill_point).run_context()
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN).state
 
 
 @pytest.mark.slow
 def test_reboot_run_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
-    stage = cluster(tmp_path / "stage")
+    stage = make_drain_stage(tmp_path / "stage")
     watched = Watched(stage, Watcher(stage.world))
 
     assert watched.run(Reboot(("pve02",))) is RunState.DONE
@@ -175,7 +175,7 @@ def test_reboot_run_announces_every_finding_that_it_causes(tmp_path: Path) -> No
 
 
 def test_corosync_restart_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), restarts)
+    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
     watched = Watched(stage, Watcher(stage.world))
 
     assert watched.run(RestartCorosync(("pve02",))) is RunState.DONE
@@ -187,7 +187,7 @@ def test_corosync_restart_announces_every_finding_that_it_causes(tmp_path: Path)
 
 
 def test_a_run_announces_nothing_unless_alerts_are_configured(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), restarts)
+    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
 
     assert start(stage, RestartCorosync(("pve02",))) is RunState.DONE
     assert list(stage.root.rglob("expected")) == []

@@ -16,7 +16,7 @@ from pvefleet.agent.alerts.settings import Hook, HttpTarget
 from pvefleet.core.finding import Finding, Severity
 from tests.support.alert_receiver import CANARY, Receiver, local_receiver
 from tests.support.tls import write_self_signed
-from tests.support.waiting import HANGS, wait_until
+from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.clocked
 
@@ -48,7 +48,9 @@ def test_text_from_a_guest_cannot_mention_users_or_exceed_discords_limit() -> No
 
 
 def test_a_webhook_gets_the_document_and_its_headers(receiver: Receiver) -> None:
-    target = HttpTarget(receiver.webhook_url + "?m={{.message}}", (("X-Gotify-Key", CANARY),), timeout=HANGS)
+    target = HttpTarget(
+        receiver.webhook_url + "?m={{.message}}", (("X-Gotify-Key", CANARY),), timeout=HANG_TIMEOUT_SECONDS
+    )
 
     assert send_http(target, DOCUMENT) == Attempt()
 
@@ -60,7 +62,9 @@ def test_a_webhook_gets_the_document_and_its_headers(receiver: Receiver) -> None
 
 
 def test_a_login_in_the_url_becomes_basic_authentication(receiver: Receiver) -> None:
-    assert not send_http(HttpTarget(receiver.origin.replace("//", "//me:p%40ss@"), timeout=HANGS), None).error
+    assert not send_http(
+        HttpTarget(receiver.origin.replace("//", "//me:p%40ss@"), timeout=HANG_TIMEOUT_SECONDS), None
+    ).error
 
     (request,) = receiver.requests()
     assert (request["method"], request["headers"]["Authorization"]) == ("GET", "Basic bWU6cEBzcw==")
@@ -79,14 +83,14 @@ def test_a_login_in_the_url_becomes_basic_authentication(receiver: Receiver) -> 
 def test_webhook_error_does_not_quote_the_response(receiver: Receiver, response: str, error: str) -> None:
     receiver.respond(response)
 
-    assert send_http(HttpTarget(receiver.webhook_url, timeout=HANGS), DOCUMENT).error == error
+    assert send_http(HttpTarget(receiver.webhook_url, timeout=HANG_TIMEOUT_SECONDS), DOCUMENT).error == error
     assert len(receiver.requests()) == 1
 
 
 def test_webhook_to_a_closed_port_fails_with_a_one_line_error() -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        target = HttpTarget(f"http://127.0.0.1:{closed.getsockname()[1]}/{CANARY}", timeout=HANGS)
+        target = HttpTarget(f"http://127.0.0.1:{closed.getsockname()[1]}/{CANARY}", timeout=HANG_TIMEOUT_SECONDS)
 
         assert send_http(target, None).error == "connection failed: Connection refused"
 
@@ -100,7 +104,7 @@ def test_webhook_timeout_also_applies_to_a_response_that_arrives_slowly(receiver
 def test_tls_needs_a_trusted_certificate_for_the_host_name(tmp_path: Path) -> None:
     pem = write_self_signed(tmp_path / "server.pem")
     with local_receiver(pem) as receiver:
-        untrusted = HttpTarget(receiver.webhook_url, timeout=HANGS)
+        untrusted = HttpTarget(receiver.webhook_url, timeout=HANG_TIMEOUT_SECONDS)
         trusted = replace(untrusted, ca_pem=pem.read_text())
         misnamed = replace(trusted, url=trusted.url.replace("127.0.0.1", "localhost"))
 
@@ -115,7 +119,10 @@ def test_alert_command_gets_the_alert_document_and_a_clean_environment(
 ) -> None:
     monkeypatch.setenv("WEBHOOK_URL", CANARY)
 
-    assert run_hook(Hook(("/bin/sh", "-c", f"cd {tmp_path}; cat >input; env >env"), HANGS), DOCUMENT) == Attempt()
+    assert (
+        run_hook(Hook(("/bin/sh", "-c", f"cd {tmp_path}; cat >input; env >env"), HANG_TIMEOUT_SECONDS), DOCUMENT)
+        == Attempt()
+    )
 
     assert json.loads((tmp_path / "input").read_text()) == DOCUMENT
     assert "PVEFLEET_ALERT_CODE=NOD-E-0001\n" in (tmp_path / "env").read_text()
@@ -123,7 +130,7 @@ def test_alert_command_gets_the_alert_document_and_a_clean_environment(
 
 
 def test_error_of_an_alert_command_reveals_neither_its_arguments_nor_its_output() -> None:
-    failed = run_hook(Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 7"), HANGS), DOCUMENT)
+    failed = run_hook(Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 7"), HANG_TIMEOUT_SECONDS), DOCUMENT)
 
     assert failed == Attempt("/bin/sh exited with code 7", output=CANARY, exit_code=7)
     assert run_hook(Hook(("/missing", CANARY)), DOCUMENT).error == "cannot run /missing: No such file or directory"

@@ -9,8 +9,8 @@ import pytest
 from pvefleet.app.help.emergency_and_explain import EmergencyReport, explain_code
 from pvefleet.core.errors import UsageError
 from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE
-from tests.support.parsed import parse
-from tests.support.presented import present
+from tests.support.command_line_parser import parse_command_line
+from tests.support.report_output import present
 
 
 def explain_output(code: str) -> str:
@@ -25,7 +25,7 @@ def test_emergency_commands_fit_80_columns_and_are_accepted_by_the_parser() -> N
 
     assert max(map(len, out.getvalue().splitlines())) <= 80
     for entry in EmergencyReport().commands:
-        parse(entry.command.split()[1:])
+        parse_command_line(entry.command.split()[1:])
 
 
 def test_explain_shows_the_name_severity_and_fix_of_a_finding_code() -> None:

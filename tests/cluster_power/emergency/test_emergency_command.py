@@ -31,13 +31,13 @@ from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, Header
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.drain_stage import DrainWorld, inhabited
+from tests.support.drain_stage import DrainWorld, make_drain_world
 from tests.support.emergency_nodes import AUTHKEY_DIGEST, FakeGuest, Site
 from tests.support.fleets import fleet_of
-from tests.support.site_stage import site as staged_site
-from tests.support.staged_fleet import fleet_on
-from tests.support.waiting import HANGS
-from tests.support.world import _Scripted
+from tests.support.site_stage import make_site_stage as staged_site
+from tests.support.staged_fleet import fleet_for_stage
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
+from tests.support.world import WorldConnection
 
 CONFIRMED = ChangeOptions(confirm="lab")
 
@@ -83,7 +83,7 @@ class ClusterNode:
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         cluster, host = self.cluster, self.cluster.site.nodes[self.name]
         if self.name in cluster.hanging:
-            cluster.ended.wait(HANGS)
+            cluster.ended.wait(HANG_TIMEOUT_SECONDS)
         if self.name in cluster.gone or cluster.world[self.name].unreachable:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=UnreachableReason.TIMEOUT, tried=())
         with cluster.lock:
@@ -95,7 +95,7 @@ class ClusterNode:
                 return CommandResult(0, host.read(f"{STATE_DIRECTORY}/records").encode(), b"")
             if argv == ("true",):
                 return CommandResult(0, b"", b"")
-            return _Scripted(cluster.world, self.name).run(argv, timeout=timeout, stdin=stdin)
+            return WorldConnection(cluster.world, self.name).run(argv, timeout=timeout, stdin=stdin)
 
     def close(self) -> None:
         pass
@@ -105,8 +105,8 @@ class ClusterNode:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     monkeypatch.setattr(hand_over_command, "EXCHANGE_INTERVAL", 0.01)
     for name in ("MAX_WAIT_SECONDS", "GRACE_SECONDS"):
-        monkeypatch.setattr(hand_over_command, name, 2 * HANGS)
-    cluster = Cluster(inhabited(), Site(tmp_path))
+        monkeypatch.setattr(hand_over_command, name, 2 * HANG_TIMEOUT_SECONDS)
+    cluster = Cluster(make_drain_world(), Site(tmp_path))
     cluster.world.key = AUTHKEY_DIGEST
     for name in cluster.world.nodes:
         boot_id = str(cluster.world.answer(name, "machine")[1]).splitlines()[1]
@@ -265,7 +265,7 @@ def test_lease_overridden_by_an_emergency_shutdown_is_released_unless_its_run_wa
         (stage.root / "nodes" / name / "pvefleet" / "lease").write_text(lease)
 
     record = NodeRecord("run", "pve01", "boot", overridden_run="other", overridden_epoch="3")
-    release_overridden_lock(fleet_on(stage, tmp_path / "workstation"), [record])
+    release_overridden_lock(fleet_for_stage(stage, tmp_path / "workstation"), [record])
 
     assert sorted(path.parents[1].name for path in stage.root.glob("nodes/*/pvefleet/lease")) == ["pve01", "pve02"]
 

@@ -20,7 +20,7 @@ from pvefleet.cluster_power.emergency.order import STATE_DIRECTORY
 from pvefleet.cluster_power.emergency.record import NodeRecord, read_records
 from tests.support.durability import record_syncs
 from tests.support.emergency_nodes import RUN, Site
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 @pytest.fixture
@@ -66,9 +66,11 @@ def test_emergency_host_links_the_lease_on_a_node_without_a_state_directory(host
 
 
 def test_emergency_host_background_work_returns_its_result_or_its_error(host: Host) -> None:
-    assert host.start("sh", "-c", "cat; exit 3", seconds=HANGS, stdin="text").result(HANGS) == (3, "text")
-    assert host.run((str(host.path("missing")),), HANGS) == (FAILED, "")
-    assert isinstance(host.background(lambda: int("text")).exception(HANGS), ValueError)
+    assert host.start("sh", "-c", "cat; exit 3", seconds=HANG_TIMEOUT_SECONDS, stdin="text").result(
+        HANG_TIMEOUT_SECONDS
+    ) == (3, "text")
+    assert host.run((str(host.path("missing")),), HANG_TIMEOUT_SECONDS) == (FAILED, "")
+    assert isinstance(host.background(lambda: int("text")).exception(HANG_TIMEOUT_SECONDS), ValueError)
 
 
 def test_emergency_host_kills_a_timed_out_command_with_its_children(

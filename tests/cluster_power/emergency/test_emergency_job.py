@@ -22,7 +22,7 @@ from pvefleet.engine.journal import read_entries, run_state
 from pvefleet.facts.ceph import NOOUT_KEY
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from tests.support.emergency_nodes import RUN, FakeGuest, Site
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 @pytest.fixture
@@ -269,7 +269,9 @@ def test_emergency_job_modules_load_with_only_the_python_standard_library() -> N
     """The last module replaces the entry point, so nothing is received or run."""
     bundle = {"modules": [*module_sources(), ("probe", "def main(action, bundle): print(action)")]}
     argv = (sys.executable, "-ISBc", BOOTSTRAP, "loaded")
-    result = subprocess.run(argv, input=json.dumps(bundle), capture_output=True, text=True, timeout=HANGS, check=False)
+    result = subprocess.run(
+        argv, input=json.dumps(bundle), capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+    )
     assert (result.stdout, result.stderr) == ("loaded\n", "")
 
 

@@ -17,22 +17,29 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import Premise, RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
-from tests.support.gates import name_of
+from tests.support.gates import check_name
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.scenarios.evidence_expected_votes import RUN, alone, planned, proof, start, votequorum
+from tests.support.scenarios.evidence_expected_votes import (
+    RUN,
+    apply_votequorum_command,
+    make_proof,
+    plan_expected_votes,
+    run_expected_votes,
+    stage_with_one_survivor,
+)
 from tests.support.stage import Killed, Process, Stage
-from tests.support.takeover import take_up
 from tests.support.world import World
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return alone(tmp_path / "stage")
+    return stage_with_one_survivor(tmp_path / "stage")
 
 
 def test_lowering_expected_votes_succeeds_and_advises_keeping_the_missing_nodes_off(stage: Stage) -> None:
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_expected_votes(process)
     assert plan.report.refusals == ()
     assert plan.report.confirmation == "pve02 is off, pve03 is off"
 
@@ -47,10 +54,10 @@ def test_lowering_expected_votes_succeeds_and_advises_keeping_the_missing_nodes_
 def test_expected_votes_can_be_lowered_again_after_a_corosync_reload_reset_them(stage: Stage) -> None:
     """After ``pvecm delnode`` or any other change of corosync.conf, corosync sums the votes of the nodelist again."""
     process = stage.process("one")
-    runs.start(planned(process), process.run_context(), RUN)
-    votequorum(stage, "pve01", ["corosync-cfgtool", "-R"])
+    runs.start(plan_expected_votes(process), process.run_context(), RUN)
+    apply_votequorum_command(stage, "pve01", ["corosync-cfgtool", "-R"])
 
-    report = runs.start(planned(process), process.run_context(), "20261121-032504-0002")
+    report = runs.start(plan_expected_votes(process), process.run_context(), "20261121-032504-0002")
 
     assert report.state is RunState.DONE
     assert stage.commands_run == [("pve01", "corosync-quorumtool -e 1")] * 2
@@ -58,37 +65,37 @@ def test_expected_votes_can_be_lowered_again_after_a_corosync_reload_reset_them(
 
 @pytest.mark.parametrize("alive", [True, False])
 def test_lowering_expected_votes_is_refused_if_a_missing_node_is_not_proven_down(stage: Stage, alive: bool) -> None:
-    stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=alive))
+    stage.proofs = (make_proof("pve02"), make_proof("pve03", suffices=False, alive=alive))
 
-    report = planned(stage.process("one")).report
+    report = plan_expected_votes(stage.process("one")).report
 
     assert report.refusals[0] in ("EVD-E-0001:pve03", "EVD-E-0003:pve03")
     assert not any(finding.acceptable for finding in report.findings)
 
 
 def test_lowering_expected_votes_is_refused_if_no_evidence_was_collected_for_a_missing_node(stage: Stage) -> None:
-    stage.proofs = (proof("pve02"),)
+    stage.proofs = (make_proof("pve02"),)
 
-    assert planned(stage.process("one")).report.refusals[0] == "EXP-E-0003:pve03"
+    assert plan_expected_votes(stage.process("one")).report.refusals[0] == "EXP-E-0003:pve03"
 
 
 @pytest.mark.parametrize("votes", [2, 3])
 def test_lowering_expected_votes_is_refused_if_the_number_does_not_restore_quorum(stage: Stage, votes: int) -> None:
-    report = planned(stage.process("one"), votes).report
+    report = plan_expected_votes(stage.process("one"), votes).report
 
     assert report.refusals[0] == "VOT-E-0006:lab"
 
 
 def test_lowering_expected_votes_is_refused_if_all_nodes_are_online(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), votequorum)
+    stage = Stage(tmp_path / "stage", World(3), apply_votequorum_command)
 
-    assert "EXP-E-0004:lab" in planned(stage.process("one"), 3).report.refusals
+    assert "EXP-E-0004:lab" in plan_expected_votes(stage.process("one"), 3).report.refusals
 
 
 def test_lowering_expected_votes_is_refused_if_a_node_proves_alive_between_plan_and_lock(stage: Stage) -> None:
     process = stage.process("one")
-    plan = planned(process)
-    stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=True))
+    plan = plan_expected_votes(process)
+    stage.proofs = (make_proof("pve02"), make_proof("pve03", suffices=False, alive=True))
 
     with pytest.raises(Refused, match="EVD-E-0001:pve03"):
         runs.start(plan, process.run_context(), "20261121-032104-0001")
@@ -98,13 +105,13 @@ def test_lowering_expected_votes_is_refused_if_a_node_proves_alive_between_plan_
 
 def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_started(stage: Stage) -> None:
     process = stage.process("one")
-    plan = planned(process)
+    plan = plan_expected_votes(process)
 
     def wake_up(_moment: int) -> None:
         if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
-            stage.proofs = (proof("pve02"), proof("pve03", suffices=False, alive=True))
+            stage.proofs = (make_proof("pve02"), make_proof("pve03", suffices=False, alive=True))
 
-    process.at_moment = wake_up
+    process.on_kill_point = wake_up
     report = runs.start(plan, process.run_context(), "20261121-032104-0001")
 
     assert report.state is RunState.REFUSED
@@ -113,10 +120,10 @@ def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_st
 
 
 def make_stage_with_one_survivor(directory: Path) -> Stage:
-    stage = Stage(directory, World(3), votequorum)
+    stage = Stage(directory, World(3), apply_votequorum_command)
     for node in ("pve02", "pve03"):
         stage.world.kill(node)
-    stage.proofs = (proof("pve02"), proof("pve03"))
+    stage.proofs = (make_proof("pve02"), make_proof("pve03"))
     return stage
 
 
@@ -128,7 +135,7 @@ def bring_missing_nodes_online(stage: Stage) -> None:
 
 def record_kill_points(stage: Stage) -> KillPoints:
     points = KillPoints(stage)
-    start(points.process)
+    run_expected_votes(points.process)
     return points
 
 
@@ -138,8 +145,8 @@ def test_lowering_expected_votes_resumes_from_any_kill_point_without_repeating_t
         stage = make_stage_with_one_survivor(tmp_path / f"killed-{kill_point}")
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.run_context(), RUN)
-        report = take_up(stage.process("two"), SetExpectedVotes)
+            runs.start(plan_expected_votes(process), process.run_context(), RUN)
+        report = resume_open_run(stage.process("two"), SetExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, 1), kill_point
         assert stage.commands_run in ([], [("pve01", "corosync-quorumtool -e 1")]), kill_point
 
@@ -153,16 +160,16 @@ def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nod
         stage = make_stage_with_one_survivor(tmp_path / f"undone-{kill_point}")
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
-            runs.start(planned(process), process.run_context(), RUN)
+            runs.start(plan_expected_votes(process), process.run_context(), RUN)
         set_before = stage.world.expected
 
-        early = take_up(stage.process("two"), SetExpectedVotes, action, sweep=str(final_state))
+        early = resume_open_run(stage.process("two"), SetExpectedVotes, action, sweep=str(final_state))
         if early is not None and set_before is not None:
             assert early.state is RunState.STOPPED, kill_point
             assert "still offline: pve02, pve03" in early.steps[-1].why, kill_point
             assert stage.world.expected == 1, "restoring the votes now would cost pve01 its quorum"
         bring_missing_nodes_online(stage)
-        late = take_up(stage.process("three"), SetExpectedVotes, action, sweep=str(final_state))
+        late = resume_open_run(stage.process("three"), SetExpectedVotes, action, sweep=str(final_state))
 
         assert late is None or late.state is final_state, kill_point
         if early is not None:
@@ -173,7 +180,7 @@ def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nod
 @pytest.mark.sweep
 def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_the_reload(tmp_path: Path) -> None:
     def make_healthy_stage(directory: Path) -> Stage:
-        stage = Stage(directory, World(3), votequorum)
+        stage = Stage(directory, World(3), apply_votequorum_command)
         stage.world.expected = 1
         return stage
 
@@ -188,7 +195,7 @@ def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_
         stage = make_healthy_stage(tmp_path / f"killed-{kill_point}")
         with pytest.raises(Killed):
             restore_votes(stage.process("one", kill_at=kill_point))
-        report = take_up(stage.process("two"), RestoreExpectedVotes)
+        report = resume_open_run(stage.process("two"), RestoreExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, None), kill_point
         assert stage.commands_run in ([], [("pve01", "corosync-cfgtool -R")]), kill_point
 
@@ -196,7 +203,7 @@ def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_
 GATE_FAULTS: dict[str, Callable[[Stage], None]] = {
     "has_exact_members": lambda stage: setattr(stage.world["pve01"], "corosync", "stopped"),
     "are_confirmed_down": lambda stage: setattr(
-        stage, "proofs", (proof("pve02"), proof("pve03", suffices=False, alive=True))
+        stage, "proofs", (make_proof("pve02"), make_proof("pve03", suffices=False, alive=True))
     ),
 }
 
@@ -210,13 +217,13 @@ class SetExpectedVotesWithoutGate(SetExpectedVotes):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for lane in SetExpectedVotes(self.votes, self.off).lanes(premise):
             (step,) = lane.steps
-            yield Lane((replace(step, gate=tuple(check for check in step.gate if name_of(check) != self.dropped)),))
+            yield Lane((replace(step, gate=tuple(check for check in step.gate if check_name(check) != self.dropped)),))
 
 
 def test_every_gate_of_lowering_expected_votes_has_a_fault_in_the_fault_table(stage: Stage) -> None:
-    (step,) = planned(stage.process("one")).lanes[0].steps
+    (step,) = plan_expected_votes(stage.process("one")).lanes[0].steps
 
-    assert {name_of(check) for check in step.gate} == set(GATE_FAULTS)
+    assert {check_name(check) for check in step.gate} == set(GATE_FAULTS)
 
 
 @pytest.mark.sweep
@@ -235,7 +242,7 @@ def test_expected_votes_are_lowered_despite_a_fault_only_if_its_gate_is_removed(
             if list(stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")):
                 GATE_FAULTS[gate](stage)
 
-        process.at_moment = inject_fault_after_start
+        process.on_kill_point = inject_fault_after_start
         runs.start(plan, process.run_context(), RUN)
 
         assert bool(stage.commands_run) is bool(dropped)
@@ -274,14 +281,14 @@ def test_lowering_expected_votes_removes_the_stale_lock_of_a_delnode_but_not_a_n
         shim.write_text(f"{shim.read_text()}touch -d @1000000000 {lock}\n")
     process = stage.process("one")
 
-    report = start(process)
+    report = run_expected_votes(process)
 
     assert report.state is RunState.DONE
     assert lock.exists() is (whose == "somebody else's")
 
 
 def test_lowering_expected_votes_states_the_worst_case(stage: Stage) -> None:
-    impact = planned(stage.process("one")).report.impact
+    impact = plan_expected_votes(stage.process("one")).report.impact
 
     assert impact[0] == "no guest will start by itself when quorum is restored"
     assert impact[-1] == "worst case: split brain and data loss if any of these nodes still runs: pve02, pve03"

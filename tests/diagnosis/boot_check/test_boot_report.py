@@ -11,24 +11,24 @@ from pvefleet.diagnosis.boot_check.report import SECTIONS, boot_check_report
 from tests.support import boot_answers as boot
 from tests.support.boot_answers import (
     BRIDGE,
-    NEW,
+    NEW_KERNEL,
     NODE,
-    OLD,
+    OLD_KERNEL,
     Cause,
-    answers,
     boot_files,
-    grub,
-    images,
-    menu,
-    network,
+    boot_menu,
+    grub_config,
+    kernel_images,
+    network_cause,
     nic,
+    source_outputs,
 )
 from tests.support.guest_world import GuestWorld
-from tests.support.presented import present
+from tests.support.report_output import present
 
-GOOD = menu("AAAA-0001", grub(NEW, OLD), images(OLD, NEW), free=2**29)
-TRUNCATED = GOOD | {"name": "AAAA-0002", "truncated": [f"initrd.img-{NEW}"]}
-PINNED_MENU = grub(NEW, OLD, default=f"gnulinux-advanced-1a>gnulinux-{OLD}-advanced-1a")
+GOOD = boot_menu("AAAA-0001", grub_config(NEW_KERNEL, OLD_KERNEL), kernel_images(OLD_KERNEL, NEW_KERNEL), free=2**29)
+TRUNCATED = GOOD | {"name": "AAAA-0002", "truncated": [f"initrd.img-{NEW_KERNEL}"]}
+PINNED_MENU = grub_config(NEW_KERNEL, OLD_KERNEL, default=f"gnulinux-advanced-1a>gnulinux-{OLD_KERNEL}-advanced-1a")
 BOND = "auto bond0\niface bond0 inet manual\nbond-slaves eno1 eno2\n"
 ENO1 = nic("eno1", "eno1", "enp3s0")
 DHCP = "iface eno2 inet dhcp\niface vmbr0 inet6 auto\n"
@@ -37,11 +37,11 @@ PIN = [{"name": "nic0", "macs": ["mac-eno1"]}]
 
 
 def esps(*menus: dict[str, object], **changes: object) -> Cause:
-    return answers(boot_files=boot_files(*menus, **changes))
+    return source_outputs(boot_files=boot_files(*menus, **changes))
 
 
 def fstab(line: str, more: str = "") -> Cause:
-    return answers(boot_fstab=f"entry {line} 0 0\n{more}")
+    return source_outputs(boot_fstab=f"entry {line} 0 0\n{more}")
 
 
 CASES: dict[str, tuple[Cause, list[str]]] = {
@@ -50,56 +50,62 @@ CASES: dict[str, tuple[Cause, list[str]]] = {
     "every ESP is broken": (esps(TRUNCATED, TRUNCATED), ["BOT-E-0002"]),
     "one ESP is broken and one unread": (esps(TRUNCATED, {"name": "B", "error": "I/O error"}), ["BOT-W-0003"] * 2),
     "an ESP has an older initrd": (
-        esps(GOOD | {"images": images(OLD, NEW) | {f"initrd.img-{NEW}": 9}}),
+        esps(GOOD | {"images": kernel_images(OLD_KERNEL, NEW_KERNEL) | {f"initrd.img-{NEW_KERNEL}": 9}}),
         ["BOT-W-0003"],
     ),
     "an ESP is full": (esps(GOOD | {"free": 2**20}), ["BOT-W-0004"]),
-    "the menu entry has no initrd": (esps(menu("", [f"linux /boot/vmlinuz-{NEW}"], images(NEW))), ["BOT-E-0002"]),
+    "the menu entry has no initrd": (
+        esps(boot_menu("", [f"linux /boot/vmlinuz-{NEW_KERNEL}"], kernel_images(NEW_KERNEL))),
+        ["BOT-E-0002"],
+    ),
     "a missing initrd is one finding": (
-        esps(menu("", grub(NEW), {f"vmlinuz-{NEW}": 1}), images={f"vmlinuz-{NEW}": 1}),
+        esps(boot_menu("", grub_config(NEW_KERNEL), {f"vmlinuz-{NEW_KERNEL}": 1}), images={f"vmlinuz-{NEW_KERNEL}": 1}),
         ["BOT-E-0001"],
     ),
-    "the kernel has no modules": (esps(GOOD, modules=[OLD]), ["BOT-E-0001"]),
-    "GRUB starts the older, complete kernel": (esps(menu("", PINNED_MENU, images(OLD)), images=images(OLD)), []),
+    "the kernel has no modules": (esps(GOOD, modules=[OLD_KERNEL]), ["BOT-E-0001"]),
+    "GRUB starts the older, complete kernel": (
+        esps(boot_menu("", PINNED_MENU, kernel_images(OLD_KERNEL)), images=kernel_images(OLD_KERNEL)),
+        [],
+    ),
     "a pin has not reached the ESP": (
-        boot.together(esps(GOOD), answers(next_boot=f"{boot.PENDING_KERNEL}pinned {OLD}\n")),
+        boot.combine_causes(esps(GOOD), source_outputs(next_boot=f"{boot.PENDING_KERNEL}pinned {OLD_KERNEL}\n")),
         ["BOT-W-0003"],
     ),
-    "a container has no kernel": (answers(next_boot=f"running {NEW}\n"), []),
+    "a container has no kernel": (source_outputs(next_boot=f"running {NEW_KERNEL}\n"), []),
     "nofail": (fstab("UUID=0a1b /mnt ext4 defaults,nofail"), []),
     "a label with a space": (fstab(r'LABEL="a\040b" /mnt ext4 defaults', "device /dev/disk/by-label/a\\x20b\n"), []),
     "an NFS share": (fstab("nas:/export /mnt nfs defaults"), []),
     "an unmounted ESP": (fstab("/dev/sda2 /boot/efi vfat defaults", "device /dev/sda2\n"), ["BOT-W-0007"]),
     "a mounted ESP": (fstab("/dev/sda2 /boot/efi vfat defaults", "device /dev/sda2\nmounted /boot/efi\n"), []),
     "a cycle as systemd 258 prints it": (
-        answers(
+        source_outputs(
             boot_units="a.service: Found ordering cycle: b.service/start after a.service/start - after b.service\n"
         ),
         ["BOT-W-0009"],
     ),
-    "a healthy bridge": (network(BRIDGE.format("eno1"), ENO1), []),
-    "a port by its alternative name": (network(BRIDGE.format("enp3s0"), ENO1), []),
-    "a bond loses one port": (network(BOND + BRIDGE.format("bond0"), ENO1), ["BOT-W-0011"]),
+    "a healthy bridge": (network_cause(BRIDGE.format("eno1"), ENO1), []),
+    "a port by its alternative name": (network_cause(BRIDGE.format("enp3s0"), ENO1), []),
+    "a bond loses one port": (network_cause(BOND + BRIDGE.format("bond0"), ENO1), ["BOT-W-0011"]),
     "a bridge that is already without its NIC": (
-        network(BRIDGE.format("eno1") + "auto vmbr1\niface vmbr1 inet manual\nbridge-ports eno9\n", ENO1),
+        network_cause(BRIDGE.format("eno1") + "auto vmbr1\niface vmbr1 inet manual\nbridge-ports eno9\n", ENO1),
         ["BOT-W-0011"],
     ),
     "pinning with its pending file": (
-        network(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("nic0"), pins=PIN),
+        network_cause(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("nic0"), pins=PIN),
         ["BOT-W-0011"],
     ),
-    "pinning without its pending file": (network(BRIDGE.format("eno1"), ENO1, pins=PIN), ["BOT-E-0010"]),
-    "net.ifnames=0 is added": (network(BRIDGE.format("eno1"), ENO1, kernel_names_next=True), ["BOT-E-0010"]),
+    "pinning without its pending file": (network_cause(BRIDGE.format("eno1"), ENO1, pins=PIN), ["BOT-E-0010"]),
+    "net.ifnames=0 is added": (network_cause(BRIDGE.format("eno1"), ENO1, kernel_names_next=True), ["BOT-E-0010"]),
     "net.ifnames=0 is added with a pending file": (
-        network(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eth0"), kernel_names_next=True),
+        network_cause(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eth0"), kernel_names_next=True),
         ["BOT-W-0011"],
     ),
     "net.ifnames=0 stays": (
-        network(BRIDGE.format("eth0"), nic("eth0", "eno1"), kernel_names_now=True, kernel_names_next=True),
+        network_cause(BRIDGE.format("eth0"), nic("eth0", "eno1"), kernel_names_now=True, kernel_names_next=True),
         [],
     ),
     "an OVS port is renamed": (
-        network(
+        network_cause(
             BRIDGE.format("eno1").replace("bridge-", "ovs_") + "iface eno1\novs_type OVSPort\n", nic("eno1", "eno2")
         ),
         ["BOT-E-0010"],
@@ -109,32 +115,41 @@ CASES: dict[str, tuple[Cause, list[str]]] = {
         esps(GOOD, mounted_esp={"free": 2**29, "has_loader": True, "is_updated": True, "has_stale_fallback": True}),
         ["BOT-W-0003"],
     ),
-    "a pin was deleted": (network(BRIDGE.format("nic0"), nic("nic0", "eno1")), ["BOT-E-0010"]),
-    "a name of unknown origin": (network(BRIDGE.format("lan"), nic("lan", "eno1")), []),
+    "a pin was deleted": (network_cause(BRIDGE.format("nic0"), nic("nic0", "eno1")), ["BOT-E-0010"]),
+    "a name of unknown origin": (network_cause(BRIDGE.format("lan"), nic("lan", "eno1")), []),
     "a pending file drops the address": (
-        network(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eno1").replace("0.2/", "0.22/")),
+        network_cause(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eno1").replace("0.2/", "0.22/")),
         ["BOT-E-0010"],
     ),
-    "an address that was set by hand": (network(BRIDGE.format("eno1").replace("0.2/", "0.22/"), ENO1), ["BOT-W-0011"]),
+    "an address that was set by hand": (
+        network_cause(BRIDGE.format("eno1").replace("0.2/", "0.22/"), ENO1),
+        ["BOT-W-0011"],
+    ),
     "the next kernel has no driver": (
-        network(BRIDGE.format("eno1"), nic("eno1", "eno1", without_driver=[NEW])),
+        network_cause(BRIDGE.format("eno1"), nic("eno1", "eno1", without_driver=[NEW_KERNEL])),
         ["BOT-E-0010"],
     ),
     "DHCP elsewhere does not replace a dropped address": (
-        network(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eno1").replace("0.2/", "0.22/") + DHCP),
+        network_cause(BRIDGE.format("eno1"), ENO1, pending=BRIDGE.format("eno1").replace("0.2/", "0.22/") + DHCP),
         ["BOT-E-0010"],
     ),
-    "an address from DHCP": (network("auto vmbr0\niface vmbr0 inet dhcp\nbridge-ports eno1\n", ENO1), []),
-    "allow-hotplug": (network(BRIDGE.format("eno1").replace("auto", "allow-hotplug"), ENO1), []),
-    "an address on lo": (network("auto lo\niface lo inet loopback\naddress 10.77.0.2/32\n"), []),
+    "an address from DHCP": (network_cause("auto vmbr0\niface vmbr0 inet dhcp\nbridge-ports eno1\n", ENO1), []),
+    "allow-hotplug": (network_cause(BRIDGE.format("eno1").replace("auto", "allow-hotplug"), ENO1), []),
+    "an address on lo": (network_cause("auto lo\niface lo inet loopback\naddress 10.77.0.2/32\n"), []),
     "SDN follows a pinned name at boot": (
-        network(BRIDGE.format("eno1") + SDN, ENO1, pending=BRIDGE.format("nic0") + SDN, pins=PIN),
+        network_cause(BRIDGE.format("eno1") + SDN, ENO1, pending=BRIDGE.format("nic0") + SDN, pins=PIN),
         ["BOT-W-0011"],
     ),
-    "another host name": (answers(boot_hostname="name debian\nhosts 10.77.0.2\nresolved 10.77.0.2\n"), ["BOT-E-0013"]),
-    "a unit loads a key file": (answers(boot_keys="key file tank\nunit\n"), []),
-    "nothing loads a key file": (answers(boot_keys="key file tank\n"), ["BOT-W-0017"]),
-    "a hook may unlock the root": (answers(boot_keys="key prompt rpool\nroot rpool/ROOT\nhook\n"), ["BOT-W-0017"]),
+    "another host name": (
+        source_outputs(boot_hostname="name debian\nhosts 10.77.0.2\nresolved 10.77.0.2\n"),
+        ["BOT-E-0013"],
+    ),
+    "a unit loads a key file": (source_outputs(boot_keys="key file tank\nunit\n"), []),
+    "nothing loads a key file": (source_outputs(boot_keys="key file tank\n"), ["BOT-W-0017"]),
+    "a hook may unlock the root": (
+        source_outputs(boot_keys="key prompt rpool\nroot rpool/ROOT\nhook\n"),
+        ["BOT-W-0017"],
+    ),
 }
 
 
@@ -142,25 +157,25 @@ CASES: dict[str, tuple[Cause, list[str]]] = {
 def test_boot_check_reports_only_a_certain_boot_failure_as_critical(name: str) -> None:
     cause, codes = CASES[name]
 
-    assert [finding.code for finding in boot.report_of(GuestWorld(), cause).findings] == codes
+    assert [finding.code for finding in boot.run_boot_check(GuestWorld(), cause).findings] == codes
 
 
 def test_boot_check_of_a_healthy_node_says_that_it_cannot_prove_a_successful_boot(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    report = boot.report_of(GuestWorld(), esps(GOOD))
+    report = boot.run_boot_check(GuestWorld(), esps(GOOD))
     present(report)
 
     text = " ".join(capsys.readouterr().out.split())
     assert report.exit_code is ExitCode.OK
-    assert f"{NODE} {NEW} {NEW} no known obstacle" in text
+    assert f"{NODE} {NEW_KERNEL} {NEW_KERNEL} no known obstacle" in text
     assert "cannot prove that a node will boot" in text
 
 
 def test_boot_check_json_has_the_result_of_each_check(capsys: pytest.CaptureFixture[str]) -> None:
     world = GuestWorld()
     world[NODE].overrides["boot-units"] = (124, "", "")
-    present(boot.report_of(world, boot.MISSING_DISK), as_json=True)
+    present(boot.run_boot_check(world, boot.MISSING_DISK), as_json=True)
 
     document = json.loads(capsys.readouterr().out)
     (node,) = document["nodes"]

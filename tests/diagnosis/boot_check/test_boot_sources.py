@@ -16,9 +16,9 @@ from pvefleet.facts.boot_files import BOOT_FILES, BootMenu
 from pvefleet.facts.boot_system import FSTAB
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers
-from tests.support.boot_answers import FIXTURES, NEW, NODE, OLD, answers
+from tests.support.boot_answers import FIXTURES, NEW_KERNEL, NODE, OLD_KERNEL, source_outputs
 from tests.support.fake_host import FakeHost
-from tests.support.sources import run
+from tests.support.local_sources import run_sources
 from tests.support.world import World
 
 UUID = "1A2B-3C4D"
@@ -34,7 +34,7 @@ def content(name: str, lines: int = 300) -> str:
 
 
 def install_esp(root: Path, loader: str) -> Path:
-    for name in (f"{file}-{kernel}" for kernel in (OLD, NEW) for file in ("vmlinuz", "initrd.img")):
+    for name in (f"{file}-{kernel}" for kernel in (OLD_KERNEL, NEW_KERNEL) for file in ("vmlinuz", "initrd.img")):
         write(root, f"boot/{name}", content(name))
     write(root, "etc/kernel/proxmox-boot-uuids", f"{UUID}\n")
     write(root, "sys/firmware/efi/systab" if loader == "systemd-boot" else "sys/firmware/acpi")
@@ -46,7 +46,7 @@ def install_esp(root: Path, loader: str) -> Path:
 
 def menu_of(root: Path) -> BootMenu:
     world = World()
-    answers(boot_files=json.dumps(boot_files_program.collect(root)))(world)
+    source_outputs(boot_files=json.dumps(boot_files_program.collect(root)))(world)
     files = world.facts(BOOT_FILES).nodes[1][BOOT_FILES].value
     assert files is not None, NODE
     return files.menus[0]
@@ -58,17 +58,22 @@ def test_an_esp_is_read_without_mounting_it(tmp_path: Path, loader: str, free: i
 
     menu = menu_of(tmp_path)
 
-    assert (menu.error, menu.default, menu.entries, menu.free) == ("", NEW, {NEW: True, OLD: True}, free)
+    assert (menu.error, menu.default, menu.entries, menu.free) == (
+        "",
+        NEW_KERNEL,
+        {NEW_KERNEL: True, OLD_KERNEL: True},
+        free,
+    )
     assert menu.images == {file.name: file.stat().st_size for file in (tmp_path / "boot").iterdir()}
     assert "secret" not in json.dumps(boot_files_program.collect(tmp_path))
 
 
 def test_boot_check_distinguishes_a_truncated_initrd_on_the_esp_from_an_older_one(tmp_path: Path) -> None:
     install_esp(tmp_path, "grub")
-    write(tmp_path, f"boot/initrd.img-{NEW}", content(f"initrd.img-{NEW}", 400))
-    write(tmp_path, f"boot/initrd.img-{OLD}", content("a rebuilt initrd with other content", 400))
+    write(tmp_path, f"boot/initrd.img-{NEW_KERNEL}", content(f"initrd.img-{NEW_KERNEL}", 400))
+    write(tmp_path, f"boot/initrd.img-{OLD_KERNEL}", content("a rebuilt initrd with other content", 400))
 
-    assert menu_of(tmp_path).truncated == (f"initrd.img-{NEW}",)
+    assert menu_of(tmp_path).truncated == (f"initrd.img-{NEW_KERNEL}",)
 
 
 @pytest.mark.parametrize("length", [0, 512, 40_000])
@@ -101,8 +106,8 @@ def test_boot_check_reads_the_pinned_names_and_drivers_of_a_nic(
         "sys/class/net/enp3s0/device/modalias": "pci:v000010ECd00008168sv00001043sd00008677bc02sc00i00",
         "sys/class/net/enp3s0/device/driver/module/taint": "OE",
         "etc/modprobe.d/r8168.conf": "blacklist r8169",
-        f"lib/modules/{OLD}/modules.alias": "alias pci:v000010ECd00008168sv*sd*bc*sc*i* r8168",
-        f"lib/modules/{NEW}/modules.alias": "alias pci:v000010ECd00008168sv*sd*bc*sc*i* r8169",
+        f"lib/modules/{OLD_KERNEL}/modules.alias": "alias pci:v000010ECd00008168sv*sd*bc*sc*i* r8168",
+        f"lib/modules/{NEW_KERNEL}/modules.alias": "alias pci:v000010ECd00008168sv*sd*bc*sc*i* r8169",
         "usr/local/lib/systemd/network/50-pmx-nic0.link": (
             "[Match]\nMACAddress=AA:BB:CC:DD:EE:01\nType=ether\n\n[Link]\nName=nic0\n"
         ),
@@ -114,7 +119,9 @@ def test_boot_check_reads_the_pinned_names_and_drivers_of_a_nic(
     found = boot_nics_program.collect(tmp_path)
 
     mac, udev_names = "aa:bb:cc:dd:ee:01", ["ens2np0", "enp3s0np0"]
-    assert found["nics"] == [{"name": "enp3s0", "mac": mac, "udev_names": udev_names, "kernels_without_driver": [NEW]}]
+    assert found["nics"] == [
+        {"name": "enp3s0", "mac": mac, "udev_names": udev_names, "kernels_without_driver": [NEW_KERNEL]}
+    ]
     assert (found["pins"], found["kernel_names_next"]) == ([{"name": "nic0", "macs": [mac]}], False)
 
 
@@ -123,7 +130,7 @@ def test_fstab_is_read_despite_short_lines_and_without_passwords(tmp_path: Path)
     write(tmp_path, "fstab", "\n".join(lines))
     (source,) = FSTAB.sources
     shell = source.shell.replace("/etc/fstab", f"{tmp_path}/fstab").replace("/dev/disk", str(tmp_path))
-    output: Any = run(replace(source, shell=shell))
+    output: Any = run_sources(replace(source, shell=shell))
 
     entries = FSTAB.parse(output).value or ()
 

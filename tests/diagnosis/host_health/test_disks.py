@@ -12,8 +12,8 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
 from tests.support import disk_faults as faults
-from tests.support.disk_faults import FAULTS, TARGET, check, host_with_disks
-from tests.support.fixes import objection
+from tests.support.disk_faults import FAULTS, TARGET, disk_findings, host_with_disks
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
@@ -43,24 +43,28 @@ SPARES = "\tcache\n\t  sdg       ONLINE       0     0     0\n\tspares\n\t  sdh  
 def test_each_disk_fault_gives_one_finding_with_its_device_guests_and_next_step(code: str) -> None:
     world = host_with_disks()
     FAULTS[code](world)
-    (finding,) = check(world)
+    (finding,) = disk_findings(world)
 
     assert (finding.code, finding.subject, finding.message, *finding.affected) == (code, "pve01", *EXPECTED[code])
     assert finding.evidence[-1].startswith(f"guests at risk: {finding.affected[0]}")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 @pytest.mark.parametrize(
     "state",
     [
         lambda _world: None,
-        lambda world: faults.pool(
-            world, "ONLINE", faults.mirror("ONLINE       0     0     0", state="ONLINE", more=SPARES)
+        lambda world: faults.set_pool_state(
+            world, "ONLINE", faults.mirror_status("ONLINE       0     0     0", state="ONLINE", more=SPARES)
         ),
-        lambda world: faults.disk(world, "sdf", smart=faults.ata(pending=1, pending_name="Current_Pending_ECC_Cnt")),
-        lambda world: faults.raid(world, "zd16p1[0]", "[2/1] [U_]"),
-        lambda world: faults.raid(world, "sdb1[1] sda1[0]", "[2/2] [UU]", "      [==>....]  check = 12.6% (1/8)\n"),
-        lambda world: faults.thin_pool(world, data=94, metadata=89),
+        lambda world: faults.set_disk_state(
+            world, "sdf", smart=faults.ata_smart_output(pending=1, pending_name="Current_Pending_ECC_Cnt")
+        ),
+        lambda world: faults.set_raid_state(world, "zd16p1[0]", "[2/1] [U_]"),
+        lambda world: faults.set_raid_state(
+            world, "sdb1[1] sda1[0]", "[2/2] [UU]", "      [==>....]  check = 12.6% (1/8)\n"
+        ),
+        lambda world: faults.set_thin_pool_usage(world, data=94, metadata=89),
     ],
     ids=["usual", "cache and spare", "other attribute 197", "array of a guest", "md check", "thin pool"],
 )
@@ -68,7 +72,7 @@ def test_healthy_disks_pools_and_arrays_give_no_finding(state: Callable[[World],
     world = host_with_disks()
     state(world)
 
-    assert not check(world)
+    assert not disk_findings(world)
 
 
 @pytest.mark.parametrize("code", ["DSK-W-0001", "DSK-E-0002"])
@@ -89,7 +93,9 @@ def test_degraded_pool_and_thin_pool_findings_suggest_their_runbooks(code: str, 
     FAULTS[code](world)
 
     assert [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits][:1] == [runbook]
-    assert check(world)[0].commands[0].startswith(f"{PROGRAM} runbook.show {runbook} --set node=pve01 --set pool=")
+    assert (
+        disk_findings(world)[0].commands[0].startswith(f"{PROGRAM} runbook.show {runbook} --set node=pve01 --set pool=")
+    )
 
 
 @pytest.mark.parametrize("code", ["DSK-W-0005", "DSK-W-0010"])
@@ -97,15 +103,15 @@ def test_disk_query_timeout_on_an_overloaded_node_is_unknown_and_not_a_hang(code
     world = host_with_disks()
     FAULTS[code](world)
     world["pve01"].load = "2 37.77 36 99.10 0.00"
-    (finding,) = check(world)
+    (finding,) = disk_findings(world)
 
     assert finding.code == "DSK-W-0017"
 
 
 def test_a_degraded_pool_is_reported_when_zpool_status_hangs() -> None:
     world = host_with_disks()
-    faults.pool(world, "DEGRADED", status=124)
-    (finding,) = check(world)
+    faults.set_pool_state(world, "DEGRADED", status=124)
+    (finding,) = disk_findings(world)
 
     assert finding.evidence[0] == "the failed disk is unknown: zpool status rpool timed out"
 
@@ -113,15 +119,17 @@ def test_a_degraded_pool_is_reported_when_zpool_status_hangs() -> None:
 def test_an_offline_member_of_a_degraded_array_is_not_a_second_finding() -> None:
     world = host_with_disks()
     FAULTS["DSK-W-0006"](world)
-    faults.disk(world, "sdb", "offline")
+    faults.set_disk_state(world, "sdb", "offline")
 
-    assert [finding.code for finding in check(world)] == ["DSK-W-0006"]
+    assert [finding.code for finding in disk_findings(world)] == ["DSK-W-0006"]
 
 
 def test_finding_for_a_rebuilding_md_array_does_not_advise_replacing_a_disk() -> None:
     world = host_with_disks()
-    faults.raid(world, "sdb1[2] sda1[0]", "[2/1] [U_]", "      [==>.....]  recovery = 12.6% (1024/8192) finish=1min\n")
-    (finding,) = check(world)
+    faults.set_raid_state(
+        world, "sdb1[2] sda1[0]", "[2/1] [U_]", "      [==>.....]  recovery = 12.6% (1024/8192) finish=1min\n"
+    )
+    (finding,) = disk_findings(world)
 
     assert finding.message.endswith("it is being rebuilt (12.6%)")
     assert finding.commands == ("cat /proc/mdstat",)
@@ -129,8 +137,8 @@ def test_finding_for_a_rebuilding_md_array_does_not_advise_replacing_a_disk() ->
 
 def test_a_hot_nvme_disk_needs_cooling_and_not_replacement() -> None:
     world = host_with_disks()
-    faults.disk(world, "nvme0n1", "live", smart=faults.nvme(2), status=8)
-    (finding,) = check(world)
+    faults.set_disk_state(world, "nvme0n1", "live", smart=faults.nvme_smart_output(2), status=8)
+    (finding,) = disk_findings(world)
 
     assert finding.evidence[0] == "the temperature is out of range"
     assert finding.fix.startswith("Check the cooling")
@@ -138,15 +146,15 @@ def test_a_hot_nvme_disk_needs_cooling_and_not_replacement() -> None:
 
 def test_lost_iscsi_sessions_count_as_lost_paths_before_multipath_notices() -> None:
     world = host_with_disks()
-    faults.san(world, "A", "A", sessions=("FAILED", "FAILED"))
+    faults.set_san_paths(world, "A", "A", sessions=("FAILED", "FAILED"))
 
-    assert [finding.code for finding in check(world)] == ["DSK-E-0015"]
+    assert [finding.code for finding in disk_findings(world)] == ["DSK-E-0015"]
 
 
 def summary(world: World) -> str:
     """Return the code and message of each finding, without the name of the node."""
-    findings = check(world)
-    assert not any(map(objection, findings))
+    findings = disk_findings(world)
+    assert not any(map(fix_problem, findings))
     return "; ".join(f"{finding.code} {finding.message.replace(' on pve01', '')}" for finding in findings)
 
 
@@ -180,7 +188,7 @@ def test_an_md_array_is_healthy_only_if_active_and_complete(
     kind: str, members: str, details: str, expected: str
 ) -> None:
     world = host_with_disks()
-    faults.raid(world, members, details, kind=kind)
+    faults.set_raid_state(world, members, details, kind=kind)
 
     assert summary(world) == expected
 
@@ -199,15 +207,15 @@ def test_an_md_array_is_healthy_only_if_active_and_complete(
 )
 def test_the_images_of_an_lvm_raid_volume_are_checked(status: str, code: str, fault: str) -> None:
     world = host_with_disks()
-    faults.answer(world, "dm-status", f"vg-data: 0 8 {status}\n")
+    faults.set_source_output(world, "dm-status", f"vg-data: 0 8 {status}\n")
 
     assert summary(world) == (code and f"{code} LVM RAID volume vg-data {fault}")
 
 
 def test_unknown_states_of_a_thin_pool_and_a_path_are_not_healthy() -> None:
     pool, path = host_with_disks(), host_with_disks()
-    faults.thin_pool(pool, mode="frozen")
-    faults.san(path, "A", "X")
+    faults.set_thin_pool_usage(pool, mode="frozen")
+    faults.set_san_paths(path, "A", "X")
 
     assert summary(pool) == "DSK-E-0013 thin pool vm-data/vm-data is in an unknown state (frozen)"
     assert summary(path).startswith("DSK-W-0014")
@@ -226,7 +234,7 @@ def test_unknown_states_of_a_thin_pool_and_a_path_are_not_healthy() -> None:
 )
 def test_a_disk_is_healthy_only_if_the_kernel_uses_it(states: str, expected: str) -> None:
     world = host_with_disks()
-    faults.disk(world, "nvme0n1", states)
+    faults.set_disk_state(world, "nvme0n1", states)
 
     assert summary(world) == expected
 
@@ -263,7 +271,7 @@ def test_failing_disk_is_reported_although_it_passes_the_overall_smart_check(
     report: dict[str, object], expected: str
 ) -> None:
     world = host_with_disks()
-    faults.disk(world, "sdf", smart=json.dumps({"smart_status": {"passed": True}} | report))
+    faults.set_disk_state(world, "sdf", smart=json.dumps({"smart_status": {"passed": True}} | report))
 
     assert summary(world) == expected
 
@@ -281,8 +289,8 @@ def test_disk_without_a_smart_result_is_reported_with_the_reason(
 ) -> None:
     world = host_with_disks()
     document = {"smartctl": {"messages": [{"string": text, "severity": severity}] if text else []}}
-    faults.disk(world, "sdf", smart=json.dumps(document), status=2)
-    (finding,) = check(world)
+    faults.set_disk_state(world, "sdf", smart=json.dumps(document), status=2)
+    (finding,) = disk_findings(world)
 
     assert finding.code == code
     assert finding.evidence[0].endswith(evidence)
@@ -292,8 +300,8 @@ def test_unchecked_disks_are_one_note_per_node() -> None:
     world = host_with_disks()
     reasons = {"sda": "raid", "sdb": "usb", "sdc": "raid"}
     listing = "".join(f"{name} running\nskipped {name} {reason}\n" for name, reason in reasons.items())
-    faults.answer(world, "disk-health", f"{listing}\n@probe 0 script\n")
-    (finding,) = check(world)
+    faults.set_source_output(world, "disk-health", f"{listing}\n@probe 0 script\n")
+    (finding,) = disk_findings(world)
 
     assert finding.severity is Severity.INFO
     assert finding.message == "the health of 3 disks on pve01 was not checked: sda, sdb, sdc"

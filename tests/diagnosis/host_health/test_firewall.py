@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.guest_world import GuestWorld
-from tests.support.host_network import BRIDGED, ENABLED, link, of_network, set_firewall, set_network, usual_links
+from tests.support.host_network import BRIDGED, ENABLED, link, network_findings, set_firewall, set_network, usual_links
 
 DROP_SSH = "[RULES]\nIN SSH(DROP)\n"
 
@@ -13,7 +13,7 @@ DROP_SSH = "[RULES]\nIN SSH(DROP)\n"
 def messages(cluster: str, host: str = "", **options: str) -> list[str]:
     world = GuestWorld()
     set_firewall(world, cluster, host, **options)
-    return [finding.message.removeprefix("the firewall of pve01 ") for finding in of_network(world)]
+    return [finding.message.removeprefix("the firewall of pve01 ") for finding in network_findings(world)]
 
 
 @pytest.mark.parametrize(
@@ -61,14 +61,14 @@ def test_a_node_that_is_administered_through_a_vpn_is_not_locked_out() -> None:
     set_firewall(world, f"{ENABLED}[ALIASES]\nlocal_network 10.77.0.1\n", client="")
     set_network(world, BRIDGED, *usual_links(), link("tailscale0", "100.64.0.1", kind="tun"))
 
-    assert "NET-E-0007" not in [finding.code for finding in of_network(world)]
+    assert "NET-E-0007" not in [finding.code for finding in network_findings(world)]
 
 
 def test_firewall_lockout_finding_quotes_the_rule_and_the_time_of_the_change() -> None:
     world = GuestWorld()
     set_firewall(world, ENABLED + DROP_SSH, client="")
 
-    (finding,) = of_network(world)
+    (finding,) = network_findings(world)
 
     assert finding.evidence == (
         "/etc/pve/firewall/cluster.fw line 4: IN SSH(DROP)",

@@ -7,8 +7,8 @@ import pytest
 from pvefleet.facts.kernel_log import MAX_REPEATS
 from pvefleet.facts.kernel_messages import Fault, classify
 from tests.support import kernel_faults as faults
-from tests.support.fixes import objection
-from tests.support.kernel_faults import busy_host, check, log, oom_kill, pressure
+from tests.support.fixes import fix_problem
+from tests.support.kernel_faults import busy_host, kernel_findings, oom_kill, set_kernel_log, set_pressure
 
 HARMLESS = (
     "blk_update_request: I/O error, dev fd0, sector 0 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0",
@@ -60,9 +60,9 @@ def test_harmless_kernel_messages_and_machine_checks_at_boot_give_no_finding() -
     world = busy_host()
     world["pve01"].uptime = 3600
     at_boot = [(3599 - bank, f"mce: [Hardware Error]: CPU 0: Machine Check: 0 Bank {bank}: ee00") for bank in range(12)]
-    log(world, *at_boot, (90, faults.CORRECTED), *((60, message) for message in HARMLESS))
+    set_kernel_log(world, *at_boot, (90, faults.CORRECTED), *((60, message) for message in HARMLESS))
 
-    assert check(world) == ()
+    assert kernel_findings(world) == ()
 
 
 @pytest.mark.parametrize("code", faults.FAULTS)
@@ -70,28 +70,28 @@ def test_each_kernel_fault_gives_exactly_one_finding(code: str) -> None:
     world = busy_host()
     faults.FAULTS[code](world)
 
-    assert [finding.code for finding in check(world)] == [code]
+    assert [finding.code for finding in kernel_findings(world)] == [code]
 
 
 def test_oom_finding_distinguishes_a_containers_memory_limit_from_a_nested_limit() -> None:
     world = busy_host()
     faults.FAULTS["KRN-W-0002"](world)
-    (own,) = check(world)
+    (own,) = kernel_findings(world)
     docker = "/lxc/101/ns/system.slice/docker-91e4dfe239d1.scope"
-    log(world, *oom_kill(60, docker, "workerd", limit=docker))
-    (nested,) = check(world)
+    set_kernel_log(world, *oom_kill(60, docker, "workerd", limit=docker))
+    (nested,) = kernel_findings(world)
 
     assert own.message == "CT 101 (ct101) on pve01 reached its own memory limit, and the kernel killed apt-get"
     assert (own.subject, own.commands) == ("101", ("pct config 101",))
     assert nested.message.startswith("a part of CT 101")
-    assert objection(nested) == ""
+    assert fix_problem(nested) == ""
 
 
 def test_oom_kill_without_a_logged_cgroup_names_only_the_process() -> None:
     world = busy_host()
-    log(world, oom_kill(60, "/qemu.slice/100.scope")[1])
+    set_kernel_log(world, oom_kill(60, "/qemu.slice/100.scope")[1])
 
-    assert [finding.message for finding in check(world)] == [
+    assert [finding.message for finding in kernel_findings(world)] == [
         "pve01 ran out of memory, and the kernel killed process kvm"
     ]
 
@@ -99,8 +99,8 @@ def test_oom_kill_without_a_logged_cgroup_names_only_the_process() -> None:
 def test_a_failing_disk_is_one_finding_with_its_guests_and_consequences() -> None:
     world = busy_host()
     above = faults.MEDIUM_ERROR.replace("sdb", "dm-3")
-    log(world, (200, faults.MEDIUM_ERROR), (200, above), (199, faults.EXT4_ERROR), (60, faults.HUNG_TASK))
-    (finding,) = check(world)
+    set_kernel_log(world, (200, faults.MEDIUM_ERROR), (200, above), (199, faults.EXT4_ERROR), (60, faults.HUNG_TASK))
+    (finding,) = kernel_findings(world)
 
     assert finding.message == "the kernel on pve01 reported I/O errors on sdb"
     assert (finding.affected, finding.commands) == (("101",), ("smartctl -a /dev/sdb",))
@@ -110,8 +110,8 @@ def test_a_failing_disk_is_one_finding_with_its_guests_and_consequences() -> Non
 def test_flood_of_kernel_errors_is_truncated_and_does_not_hide_an_earlier_fault() -> None:
     world = busy_host()
     flood = [(60, faults.MEDIUM_ERROR.replace("4096208", str(sector))) for sector in range(1, 5000)]
-    log(world, (7200, faults.SOFT_LOCKUP), *flood)
-    disk, lockup = check(world)
+    set_kernel_log(world, (7200, faults.SOFT_LOCKUP), *flood)
+    disk, lockup = kernel_findings(world)
 
     assert world["pve01"].overrides["kernel-log"][1].count("\n") == MAX_REPEATS + 1
     assert disk.evidence[0].startswith(f"at least {MAX_REPEATS} times, last 1m ago: critical medium error")
@@ -120,12 +120,12 @@ def test_flood_of_kernel_errors_is_truncated_and_does_not_hide_an_earlier_fault(
 
 def test_a_hung_task_is_attributed_to_its_guest_unless_the_pid_was_reused() -> None:
     world = busy_host()
-    log(world, (60, "INFO: task kvm:4194999 blocked for more than 122 seconds."))
+    set_kernel_log(world, (60, "INFO: task kvm:4194999 blocked for more than 122 seconds."))
     logged, found = world["pve01"].overrides["kernel-log"][1], []
     for name in ("kvm", "bash"):
         lines = (f"status:Name:\t{name}", "status:State:\tD (disk sleep)", "cgroup:0::/qemu.slice/100.scope")
         world["pve01"].overrides["kernel-log"] = (0, logged + "".join(f"/proc/4194999/{x}\n" for x in lines), "")
-        found += check(world)
+        found += kernel_findings(world)
 
     assert [finding.affected for finding in found] == [("100",), ()]
     assert "still blocked: kvm" in found[0].evidence
@@ -133,24 +133,26 @@ def test_a_hung_task_is_attributed_to_its_guest_unless_the_pid_was_reused() -> N
 
 def test_a_journal_that_cannot_be_read_is_not_reported_as_healthy() -> None:
     world = busy_host()
-    log(world, exit_status=1)
+    set_kernel_log(world, exit_status=1)
 
-    assert [finding.message.partition(":")[0] for finding in check(world)] == ["could not read journalctl -k on pve01"]
+    assert [finding.message.partition(":")[0] for finding in kernel_findings(world)] == [
+        "could not read journalctl -k on pve01"
+    ]
 
 
 @pytest.mark.parametrize("latency_ms", [0, 1], ids=["idle disks", "busy but fast disk"])
 def test_io_pressure_without_a_slow_disk_gives_no_finding(latency_ms: int) -> None:
     world = busy_host()
-    pressure(world, io=95, latency_ms=latency_ms)
+    set_pressure(world, io=95, latency_ms=latency_ms)
 
-    assert check(world) == ()
+    assert kernel_findings(world) == ()
 
 
 def test_a_node_without_free_memory_is_blamed_instead_of_its_container_and_its_swap_disk() -> None:
     world = busy_host()
-    pressure(world, memory=40, container=80, free_gib=1, io=60, latency_ms=400)
+    set_pressure(world, memory=40, container=80, free_gib=1, io=60, latency_ms=400)
 
-    assert [(finding.code, finding.affected) for finding in check(world)] == [("KRN-W-0012", ("100", "101"))]
+    assert [(finding.code, finding.affected) for finding in kernel_findings(world)] == [("KRN-W-0012", ("100", "101"))]
 
 
 @pytest.mark.parametrize(
@@ -164,16 +166,18 @@ def test_a_node_without_free_memory_is_blamed_instead_of_its_container_and_its_s
 )
 def test_a_failing_controller_port_volume_or_nic_is_named(message: str, times: int, expected: str) -> None:
     world = busy_host()
-    log(world, *[(60, message)] * times)
-    (finding,) = check(world)
+    set_kernel_log(world, *[(60, message)] * times)
+    (finding,) = kernel_findings(world)
 
     assert finding.message.endswith(expected)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
     assert not any("smartctl" in command for command in finding.commands)
 
 
 def test_a_few_exceptions_on_each_sata_port_give_no_finding() -> None:
     world = busy_host()
-    log(world, *[(60, f"ata{port}: exception Emask 0x10 SAct 0x0 SErr 0x4050000 action 0xe") for port in (1, 2)] * 9)
+    set_kernel_log(
+        world, *[(60, f"ata{port}: exception Emask 0x10 SAct 0x0 SErr 0x4050000 action 0xe") for port in (1, 2)] * 9
+    )
 
-    assert check(world) == ()
+    assert kernel_findings(world) == ()

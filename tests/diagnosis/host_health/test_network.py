@@ -24,7 +24,7 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report
 from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.guest_world import GuestWorld
 from tests.support.host_network import (
@@ -34,12 +34,12 @@ from tests.support.host_network import (
     NO_CARRIER,
     cut_off_by_firewall,
     link,
-    of_network,
+    network_findings,
     rename_nics,
     set_network,
     usual_links,
 )
-from tests.support.scenarios.evidence_checks import silent
+from tests.support.scenarios.evidence_checks import evidence_of_no_response
 from tests.support.world import World
 
 BOND = "auto vmbr1\niface vmbr1 inet manual\nbridge-ports bond0.20\niface bond0 inet manual\nbond-slaves eno3 eno4\n"
@@ -74,7 +74,7 @@ def test_each_network_fault_gives_exactly_one_finding(code: str) -> None:
     world = GuestWorld()
     FAULTS[code](world)
 
-    assert [(finding.code, finding.subject) for finding in of_network(world)] == [(code, "pve01")]
+    assert [(finding.code, finding.subject) for finding in network_findings(world)] == [(code, "pve01")]
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_an_ordinary_network_has_no_finding(config: str, links: list[dict[str, o
     world = GuestWorld()
     set_network(world, BRIDGED + config, *usual_links(), *links)
 
-    assert of_network(world) == []
+    assert network_findings(world) == []
 
 
 @pytest.mark.parametrize(("failed", "code"), [(["eno3"], "NET-W-0005"), (["eno3", "eno4"], "NET-E-0004")])
@@ -120,7 +120,7 @@ def test_a_failed_bond_port_names_the_guests_above_the_bond(failed: list[str], c
         world.vm(vmid, "pve01", f"net0: virtio=BC:24:11:00:00:01,bridge={bridge}\n", status="running")
     set_network(world, BRIDGED + BOND, *usual_links(), *bond_links(**dict.fromkeys(failed, NO_CARRIER)))
 
-    (finding,) = of_network(world)
+    (finding,) = network_findings(world)
 
     assert (finding.code, finding.affected) == (code, ("101",))
     assert "eno3 (port of bond0) has no carrier" in finding.evidence
@@ -184,10 +184,10 @@ def test_status_advises_using_a_console_if_all_nodes_time_out() -> None:
 
 
 def test_advice_for_an_unresponsive_node_that_is_powered_on_is_to_use_its_console() -> None:
-    proof = evaluate_evidence(silent(power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E4)
+    proof = evaluate_evidence(evidence_of_no_response(power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E4)
 
     assert "console" in fix_text(next_step(proof.findings))
-    assert objection(proof.findings[0]) == ""
+    assert fix_problem(proof.findings[0]) == ""
 
 
 def test_hotplug_and_ovs_interfaces_are_brought_up_at_boot() -> None:
@@ -231,9 +231,9 @@ def test_a_missing_port_with_its_own_stanza_is_reported(config: str, links: list
     healthy, faulty = GuestWorld(), GuestWorld()
     set_network(healthy, BRIDGED + config, *usual_links(), *links)
     set_network(faulty, BRIDGED + config, *usual_links(), *links[:-1])
-    (finding,) = of_network(faulty)
+    (finding,) = network_findings(faulty)
 
-    assert of_network(healthy) == []
+    assert network_findings(healthy) == []
     assert (finding.code, finding.message.rpartition(": ")[2]) == (code, "eno3 does not exist")
 
 
@@ -243,7 +243,7 @@ def test_a_bond_port_with_a_carrier_must_also_pass_the_bonds_monitor() -> None:
         port["linkinfo"] = {"info_slave_kind": "bond", "info_slave_data": {"state": "BACKUP", "mii_status": status}}
     config = BOND.replace("inet manual", "inet dhcp", 1)
     set_network(world, BRIDGED + config, *usual_links(), *links)
-    (finding,) = of_network(world)
+    (finding,) = network_findings(world)
 
     assert finding.code == "NET-W-0005"
     assert finding.evidence[0] == "eno4 (port of bond0) fails the bond's link check: MII status DOWN"

@@ -16,8 +16,8 @@ from pvefleet.facts.health import HEALTH
 from pvefleet.facts.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import nodes_report, status_report
-from tests.support import sources
-from tests.support.fixes import objection
+from tests.support import local_sources
+from tests.support.fixes import fix_problem
 from tests.support.world import NOW, World
 
 MALFORMED = "[database] crit: unable to set WAL mode: database disk image is malformed#010"
@@ -76,7 +76,7 @@ def test_status_quotes_why_pmxcfs_does_not_start(error: str, cause: str, first_c
     assert (finding.code, finding.message) == ("PMX-E-0001", f"pmxcfs is not running on pve02{cause}")
     assert {f"journal of pve-cluster: {error}", "also not running: pvestatd"} <= set(finding.evidence)
     assert finding.commands[0].startswith(first_command)
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
     assert nodes_report(world.facts(*SERVICE_SECTIONS)).findings == (finding,)
 
 
@@ -156,7 +156,9 @@ def test_service_sources_read_only_the_journals_of_stopped_units(tmp_path: Path)
         shell = shell.replace("/run/systemd/units", "@@").replace("/run/systemd", "@@").replace("/etc/", "@@/etc/")
         return 'journalctl() { echo "1.5 pve01 systemd[1]: $5"; }\n' + shell.replace("@@", str(tmp_path))
 
-    answers = sources.run(*(replace(s, shell=moved(s.shell), seconds=60) for x in SERVICE_SECTIONS for s in x.sources))
+    answers = local_sources.run_sources(
+        *(replace(s, shell=moved(s.shell), seconds=60) for x in SERVICE_SECTIONS for s in x.sources)
+    )
 
     assert parse_stopped_daemons(answers).value == ("pvestatd",)
     stopped = ("pvestatd", "ceph-osd@2")

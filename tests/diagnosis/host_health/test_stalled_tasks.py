@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.silent_tasks import SILENT_TASKS, parse_silent_tasks
-from tests.support import sources
-from tests.support.fixes import objection
-from tests.support.kernel_faults import UPID, busy_host, check, silent_task
+from tests.support import local_sources
+from tests.support.fixes import fix_problem
+from tests.support.kernel_faults import UPID, add_silent_task, busy_host, kernel_findings
 
 
 @pytest.fixture
@@ -56,7 +56,9 @@ def test_only_live_tasks_with_a_silent_log_are_sampled_with_their_children(
     start_task(processes, tmp_path, "qmclone", "sleep 60", silent=3600, ticks=1)
     (source,) = SILENT_TASKS.sources
 
-    answers = sources.run(replace(source, shell=source.shell.replace("/var/log/pve/tasks", str(tmp_path)), seconds=50))
+    answers = local_sources.run_sources(
+        replace(source, shell=source.shell.replace("/var/log/pve/tasks", str(tmp_path)), seconds=50)
+    )
 
     backup, *others = parse_silent_tasks(answers).value or ()
     assert (backup.upid.type, backup.vmid, backup.last_line, backup.is_working) == (
@@ -75,24 +77,24 @@ def test_only_live_tasks_with_a_silent_log_are_sampled_with_their_children(
 )
 def test_task_without_log_output_is_not_stalled_if_working_waiting_or_briefly_idle(sample: dict[str, object]) -> None:
     world = busy_host()
-    silent_task(world, **sample)
+    add_silent_task(world, **sample)
 
-    assert check(world) == ()
+    assert kernel_findings(world) == ()
 
 
 def test_a_backup_that_is_blocked_in_the_kernel_is_named_after_five_minutes() -> None:
     world = busy_host()
-    silent_task(world, silent=360, blocked=[[2231, "zstd", "rpc_wait_bit_killable"]])
-    (finding,) = check(world)
+    add_silent_task(world, silent=360, blocked=[[2231, "zstd", "rpc_wait_bit_killable"]])
+    (finding,) = kernel_findings(world)
 
     assert finding.message == "task vzdump for CT 101 (ct101) on pve01 has shown no progress for 6m"
     assert finding.evidence[-1] == "process zstd (PID 2231) is blocked in the kernel in rpc_wait_bit_killable"
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
 
 
 @pytest.mark.parametrize(("kind", "codes"), [("qmreboot", ["TSK-W-0001"]), ("qmshutdown", [])])
 def test_a_reboot_that_a_stop_cannot_overrule_is_stalled_after_five_minutes(kind: str, codes: list[str]) -> None:
     world = busy_host()
-    silent_task(world, upid=UPID.replace("vzdump:", f"{kind}:100"), silent=300, backup="")
+    add_silent_task(world, upid=UPID.replace("vzdump:", f"{kind}:100"), silent=300, backup="")
 
-    assert [finding.code for finding in check(world)] == codes
+    assert [finding.code for finding in kernel_findings(world)] == codes

@@ -16,8 +16,8 @@ from pvefleet.core.node import CommandResult
 from pvefleet.diagnosis.logs.command import follow_logs, parse_query, read_logs
 from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.fleet.local import LocalNode
-from tests.support.presented import present
-from tests.support.scenarios.logs import NOW, Journal, asked, fleet, row, said
+from tests.support.report_output import present
+from tests.support.scenarios.logs import NOW, JournalNode, journal_answer, journal_row, make_log_fleet, make_log_query
 
 
 def json_output(report: LogsReport) -> str:
@@ -36,13 +36,16 @@ class DiscardedOutput(io.StringIO):
 def test_logs_peak_memory_grows_by_less_than_100_bytes_per_message(as_json: bool) -> None:
     def peak(count: int) -> int:
         rows = [
-            row(NOW - 100 + index / 1000, f"[KNET  ] link: host: {index} link: 0 is down") for index in range(count)
+            journal_row(NOW - 100 + index / 1000, f"[KNET  ] link: host: {index} link: 0 is down")
+            for index in range(count)
         ]
-        node = Journal("pve01", result=said(*rows))
+        node = JournalNode("pve01", result=journal_answer(*rows))
         del rows
         tracemalloc.start()
         try:
-            present(read_logs(fleet(node), asked(lines=count)), as_json=as_json, out=DiscardedOutput())
+            present(
+                read_logs(make_log_fleet(node), make_log_query(lines=count)), as_json=as_json, out=DiscardedOutput()
+            )
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
@@ -55,10 +58,10 @@ def test_logs_peak_memory_grows_by_less_than_100_bytes_per_message(as_json: bool
 @pytest.mark.parametrize(
     ("journalctl", "messages", "error"),
     [
-        (f"echo '{row(NOW, 'up')}'", ["up"], ""),
+        (f"echo '{journal_row(NOW, 'up')}'", ["up"], ""),
         ("exit 1", [], ""),
         ("echo Failed to open >&2; exit 1", [], "journalctl failed on pve01: Failed to open"),
-        (f"echo '{row(NOW, 'up')}'; exit 124", [], "journalctl failed on pve01: exit status 124"),
+        (f"echo '{journal_row(NOW, 'up')}'; exit 124", [], "journalctl failed on pve01: exit status 124"),
     ],
 )
 @pytest.mark.clocked
@@ -69,7 +72,7 @@ def test_logs_distinguishes_a_journalctl_failure_from_an_empty_result(
     program.write_text(f"#!/bin/sh\n{journalctl}\n")
     program.chmod(0o755)
 
-    report = read_logs(fleet(LocalNode("pve01", {"PATH": f"{tmp_path}:/usr/bin:/bin"})), asked())
+    report = read_logs(make_log_fleet(LocalNode("pve01", {"PATH": f"{tmp_path}:/usr/bin:/bin"})), make_log_query())
 
     assert [line.message for line in report.lines] == messages
     assert report.nodes[0].error == error
@@ -77,20 +80,20 @@ def test_logs_distinguishes_a_journalctl_failure_from_an_empty_result(
 
 def test_logs_rejects_oversized_and_truncated_journal_output() -> None:
     a_megabyte = gzip.compress(bytes(1 << 20))
-    endless = Journal("pve01", result=CommandResult(0, a_megabyte * 129, b""))
-    truncated = Journal("pve02", result=CommandResult(0, said(row(NOW, "up")).stdout[:-9], b""))
+    endless = JournalNode("pve01", result=CommandResult(0, a_megabyte * 129, b""))
+    truncated = JournalNode("pve02", result=CommandResult(0, journal_answer(journal_row(NOW, "up")).stdout[:-9], b""))
 
-    errors = [source.error for source in read_logs(fleet(endless, truncated), asked()).nodes]
+    errors = [source.error for source in read_logs(make_log_fleet(endless, truncated), make_log_query()).nodes]
 
     assert "printed more than 128 MB" in errors[0]
     assert "is incomplete" in errors[1]
 
 
 def test_logs_merges_messages_by_time_corrected_for_clock_offsets() -> None:
-    pve01 = Journal("pve01", 0.0, [(NOW - 30, "first"), (NOW - 10, "third")])
-    pve02 = Journal("pve02", 300.0, [(NOW - 20, "second"), (NOW - 5, "fourth")])
+    pve01 = JournalNode("pve01", 0.0, [(NOW - 30, "first"), (NOW - 10, "third")])
+    pve02 = JournalNode("pve02", 300.0, [(NOW - 20, "second"), (NOW - 5, "fourth")])
 
-    report = read_logs(fleet(pve01, pve02), asked())
+    report = read_logs(make_log_fleet(pve01, pve02), make_log_query())
 
     assert [(line.node, line.message) for line in report.lines] == [
         ("pve01", "first"),
@@ -103,56 +106,61 @@ def test_logs_merges_messages_by_time_corrected_for_clock_offsets() -> None:
 
 
 def test_logs_keeps_the_newest_lines_and_marks_the_result_as_truncated() -> None:
-    node = Journal("pve01", 0.0, [(NOW - 100 + index, f"m{index}") for index in range(50)])
+    node = JournalNode("pve01", 0.0, [(NOW - 100 + index, f"m{index}") for index in range(50)])
 
-    report = read_logs(fleet(node), asked(lines=3))
+    report = read_logs(make_log_fleet(node), make_log_query(lines=3))
 
     assert [line.message for line in report.lines] == ["m47", "m48", "m49"]
     assert report.nodes[0].cut
-    assert not read_logs(fleet(node), asked(lines=50)).nodes[0].cut
+    assert not read_logs(make_log_fleet(node), make_log_query(lines=50)).nodes[0].cut
 
 
 @pytest.mark.parametrize("turns", [True, False])
 def test_logs_with_grep_keeps_the_newest_matches_in_chronological_order(tmp_path: Path, turns: bool) -> None:
     nodes = [
-        Journal(
+        JournalNode(
             name, messages=[(NOW - 100 + 2 * index + odd, f"m{2 * index + odd}") for index in range(20)], turns=turns
         )
         for odd, name in enumerate(("pve01", "pve02"))
     ]
 
-    report = read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked(lines=2, grep="m"))
+    report = read_logs(replace(make_log_fleet(*nodes), record=tmp_path / "rec"), make_log_query(lines=2, grep="m"))
 
     assert [line.message for line in report.lines] == ["m36", "m37", "m38", "m39"]
     assert all(node.cut for node in report.nodes)
-    assert json_output(read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(lines=2, grep="m"))) == json_output(
-        report
-    )
+    assert json_output(
+        read_logs(replace(make_log_fleet(), replay=tmp_path / "rec"), make_log_query(lines=2, grep="m"))
+    ) == json_output(report)
 
 
 def test_logs_reports_an_unreachable_node_and_still_shows_the_others() -> None:
-    report = read_logs(fleet(Journal("pve01", messages=[(NOW, "here")]), Journal("pve02", dead=True)), asked())
+    report = read_logs(
+        make_log_fleet(JournalNode("pve01", messages=[(NOW, "here")]), JournalNode("pve02", dead=True)),
+        make_log_query(),
+    )
 
     assert [line.message for line in report.lines] == ["here"]
     assert report.nodes[1].error == "pve02: no answer"
     assert report.exit_code is ExitCode.WARNING
-    assert read_logs(fleet(Journal("pve02", dead=True)), asked()).exit_code is ExitCode.NO_NODE_READ
+    assert (
+        read_logs(make_log_fleet(JournalNode("pve02", dead=True)), make_log_query()).exit_code is ExitCode.NO_NODE_READ
+    )
 
 
 def test_logs_treats_no_matches_as_ok_but_reports_journalctl_errors_and_invalid_output() -> None:
-    nothing = Journal("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b""))
-    assert read_logs(fleet(nothing), asked(grep="x")).exit_code is ExitCode.OK
+    nothing = JournalNode("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b""))
+    assert read_logs(make_log_fleet(nothing), make_log_query(grep="x")).exit_code is ExitCode.OK
 
-    broken = Journal("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b"Failed to open journal"))
-    assert "Failed to open journal" in read_logs(fleet(broken), asked()).nodes[0].error
+    broken = JournalNode("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b"Failed to open journal"))
+    assert "Failed to open journal" in read_logs(make_log_fleet(broken), make_log_query()).nodes[0].error
 
-    garbage = Journal("pve01", result=CommandResult(0, f"{NOW}\nnot json\n".encode(), b""))
-    assert read_logs(fleet(garbage), asked()).nodes[0].error
+    garbage = JournalNode("pve01", result=CommandResult(0, f"{NOW}\nnot json\n".encode(), b""))
+    assert read_logs(make_log_fleet(garbage), make_log_query()).nodes[0].error
 
 
 def test_logs_follow_shows_each_message_once_even_with_equal_timestamps() -> None:
-    node = Journal("pve01", 0.0, [(NOW - 2, "a"), (NOW - 1, "b")])
-    rounds = follow_logs(fleet(node), asked())
+    node = JournalNode("pve01", 0.0, [(NOW - 2, "a"), (NOW - 1, "b")])
+    rounds = follow_logs(make_log_fleet(node), make_log_query())
 
     assert [line.message for line in next(rounds).lines] == ["a", "b"]
     node.messages.append((NOW - 1, "c"))
@@ -197,16 +205,16 @@ def test_log_query_has_an_explicit_range_only_with_since_grep_or_lines(options: 
 
 
 def test_logs_passes_a_grep_pattern_that_looks_like_an_option_as_a_pattern() -> None:
-    node = Journal("pve01", messages=[(NOW, "x")])
-    read_logs(fleet(node), asked(grep="--flush"))
+    node = JournalNode("pve01", messages=[(NOW, "x")])
+    read_logs(make_log_fleet(node), make_log_query(grep="--flush"))
 
     argv = node.commands_run[0]
     assert argv[argv.index("-g") + 1] == "--flush"
 
 
 def test_logs_follow_reports_an_unreachable_node_once_per_outage() -> None:
-    dead = Journal("pve02", dead=True)
-    rounds = follow_logs(fleet(Journal("pve01"), dead), parse_query(unit="", since="", grep="", lines=""))
+    dead = JournalNode("pve02", dead=True)
+    rounds = follow_logs(make_log_fleet(JournalNode("pve01"), dead), parse_query(unit="", since="", grep="", lines=""))
 
     def text() -> str:
         out = io.StringIO()
@@ -224,15 +232,15 @@ def test_logs_follow_reports_an_unreachable_node_once_per_outage() -> None:
 
 def test_logs_replay_gives_the_same_messages_and_errors_as_the_recorded_run(tmp_path: Path) -> None:
     nodes = (
-        Journal("pve01", messages=[(NOW - 5, "first"), (NOW - 3, "third")]),
-        Journal("pve02", off=90.0, messages=[(NOW - 4, "second")]),
-        Journal("pve03", dead=True),
-        Journal("pve04", result=CommandResult(1, b"1795000000.0\n", b"Failed to open the journal\n")),
-        Journal("pve05", result=CommandResult(0, b"1795000000.0\nno JSON\n", b"")),
+        JournalNode("pve01", messages=[(NOW - 5, "first"), (NOW - 3, "third")]),
+        JournalNode("pve02", off=90.0, messages=[(NOW - 4, "second")]),
+        JournalNode("pve03", dead=True),
+        JournalNode("pve04", result=CommandResult(1, b"1795000000.0\n", b"Failed to open the journal\n")),
+        JournalNode("pve05", result=CommandResult(0, b"1795000000.0\nno JSON\n", b"")),
     )
 
-    report = read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
-    again = read_logs(replace(fleet(), replay=tmp_path / "rec"), asked())
+    report = read_logs(replace(make_log_fleet(*nodes), record=tmp_path / "rec"), make_log_query())
+    again = read_logs(replace(make_log_fleet(), replay=tmp_path / "rec"), make_log_query())
 
     assert json_output(again) == json_output(report)
     assert [line.message for line in again.lines] == ["first", "second", "third"]
@@ -241,31 +249,31 @@ def test_logs_replay_gives_the_same_messages_and_errors_as_the_recorded_run(tmp_
 
 def test_logs_recording_stores_the_cluster_fingerprint(tmp_path: Path) -> None:
     key = "a" * 64
-    nodes = Journal("pve01", result=said(key=key)), Journal("pve02", messages=[(NOW - 5, "up")])
-    read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
+    nodes = JournalNode("pve01", result=journal_answer(key=key)), JournalNode("pve02", messages=[(NOW - 5, "up")])
+    read_logs(replace(make_log_fleet(*nodes), record=tmp_path / "rec"), make_log_query())
 
     assert json.loads((tmp_path / "rec" / "logs.json").read_text())["fingerprint"] == key
-    assert read_logs(replace(fleet(), replay=tmp_path / "rec"), asked()).exit_code is ExitCode.OK
+    assert read_logs(replace(make_log_fleet(), replay=tmp_path / "rec"), make_log_query()).exit_code is ExitCode.OK
 
 
 def test_logs_replay_refuses_options_that_differ_from_the_recording(tmp_path: Path) -> None:
-    read_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked())
+    read_logs(replace(make_log_fleet(JournalNode("pve01")), record=tmp_path / "rec"), make_log_query())
 
     with pytest.raises(UsageError, match="made with different options"):
-        read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(grep="quorum"))
+        read_logs(replace(make_log_fleet(), replay=tmp_path / "rec"), make_log_query(grep="quorum"))
 
 
 def test_logs_replay_refuses_a_missing_or_invalid_recording(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
-        read_logs(replace(fleet(), replay=tmp_path), asked())
+        read_logs(replace(make_log_fleet(), replay=tmp_path), make_log_query())
     (tmp_path / "logs.json").write_text('{"format": 1, "asked": {}, "nodes": []}')
     with pytest.raises(UsageError, match="not a valid recording"):
-        read_logs(replace(fleet(), replay=tmp_path), asked())
+        read_logs(replace(make_log_fleet(), replay=tmp_path), make_log_query())
 
 
 def test_logs_refuses_follow_together_with_record(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="--follow"):
-        next(follow_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked()))
+        next(follow_logs(replace(make_log_fleet(JournalNode("pve01")), record=tmp_path / "rec"), make_log_query()))
 
 
 @pytest.mark.parametrize("since", ["2026-11-18T03:10:00Z", "2026-11-18T04:10:00+01:00", "2026-11-18 03:10:00 UTC"])

@@ -10,8 +10,8 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport
-from tests.support.operations import count_operations
-from tests.support.presented import present
+from tests.support.operation_count import count_operations
+from tests.support.report_output import present
 
 LONG = "host: 2 has no active links, " * 20
 

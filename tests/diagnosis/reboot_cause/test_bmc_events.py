@@ -16,7 +16,7 @@ SUPPLY = "Power Supply / Converter"
 
 
 def verdict_of(*events: tuple[float, str]) -> Verdict:
-    return OutageWorld().reboot(back=900).peers_log().bmc_logs(*events).verdict()
+    return OutageWorld().reboot(back=900).with_peer_log().with_bmc_events(*events).verdict()
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_routine_bmc_events_are_not_evidence_of_a_reboot_cause() -> None:
 
 
 def test_a_slower_source_does_not_shift_the_clock_of_the_bmc() -> None:
-    report = OutageWorld().reboot().peers_log().bmc_logs((0, LOST), read=20).why()
+    report = OutageWorld().reboot().with_peer_log().with_bmc_events((0, LOST), read=20).why()
 
     assert (report.boots[0].verdict.cause, report.notes) == (Cause.POWER_LOSS, ())
 

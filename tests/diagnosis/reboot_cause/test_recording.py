@@ -36,7 +36,7 @@ def replayed(directory: Path, *, last: str = "5") -> RebootCauseReport:
 
 
 def test_node_why_replays_a_recording_without_hosts_toml(tmp_path: Path) -> None:
-    world = OutageWorld().reboot().peers_log().bmc_logs((0, "Processor #0x60 | IERR | Asserted"), ahead=3600)
+    world = OutageWorld().reboot().with_peer_log().with_bmc_events((0, "Processor #0x60 | IERR | Asserted"), ahead=3600)
     report = world.why(record=tmp_path / "outage")
 
     result = pvefleet("node.why", "--replay", str(tmp_path / "outage"), "--json", PVEFLEET_HOSTS=str(tmp_path / "none"))
@@ -55,7 +55,7 @@ def test_node_why_replay_includes_the_bmc_and_peer_logs_of_a_dead_node(
 ) -> None:
     bmc = Mock(status=lambda: PowerReading(0, Power.OFF, "off"), event_log=Mock(side_effect=[log]))
     monkeypatch.setattr(command, "bmc_of", lambda *_: bmc)
-    world = OutageWorld().peers_log()
+    world = OutageWorld().with_peer_log()
     world.kill("pve02")
 
     report = world.why(record=tmp_path, bmc=BMC)

@@ -136,7 +136,7 @@ def test_indirect_evidence_gives_only_a_probable_reboot_cause(lines: list[Line],
 def test_reboot_cause_is_unknown_if_the_journal_ends_without_evidence(lines: list[Line]) -> None:
     fenced_by_crm = (130, "pve-ha-crm", "fencing: acknowledged - got agent lock for node 'pve02'")
 
-    verdict = rebooted(*lines).peers_log([*LEFT_WITHOUT_NOTICE, fenced_by_crm]).verdict()
+    verdict = rebooted(*lines).with_peer_log([*LEFT_WITHOUT_NOTICE, fenced_by_crm]).verdict()
 
     assert (verdict.cause, verdict.confirmed) == (Cause.UNKNOWN, False)
     assert any("netconsole" in advice.text for advice in verdict.advice)
@@ -163,7 +163,7 @@ def test_a_shutdown_that_never_finishes_is_not_clean() -> None:
 def test_a_pstore_record_counts_for_the_boot_that_wrote_it(when: float, lines: list[str], cause: Cause) -> None:
     record = (f"<0>[ 246.08835{number}] {line}" for number, line in enumerate(lines))
 
-    assert rebooted().pstore_holds(when, "Panic#1 Part1", *record).verdict().cause is cause
+    assert rebooted().with_pstore_record(when, "Panic#1 Part1", *record).verdict().cause is cause
 
 
 @pytest.mark.parametrize("ahead", [0, 3 * 3600, -400 * 86400])
@@ -185,7 +185,7 @@ def test_a_pstore_record_counts_for_the_boot_that_wrote_it(when: float, lines: l
 def test_bmc_event_is_matched_to_an_outage_by_its_clock_corrected_time(
     when: float, event: str, cause: Cause, confirmed: bool, ahead: float
 ) -> None:
-    verdict = rebooted().peers_log().bmc_logs((when, event), ahead=ahead).verdict()
+    verdict = rebooted().with_peer_log().with_bmc_events((when, event), ahead=ahead).verdict()
 
     assert (verdict.cause, verdict.confirmed) == (cause, confirmed)
 
@@ -194,7 +194,7 @@ def test_bmc_event_is_matched_to_an_outage_by_its_clock_corrected_time(
 def test_powering_off_a_node_that_had_already_failed_is_not_the_cause(when: float, cause: Cause) -> None:
     command = (when, "pvefleet", "powering off pve02 through its BMC (node.power, alice@laptop)")
 
-    assert rebooted().peers_log([command, *LEFT_WITHOUT_NOTICE]).verdict().cause is cause
+    assert rebooted().with_peer_log([command, *LEFT_WITHOUT_NOTICE]).verdict().cause is cause
 
 
 def test_the_reset_reason_of_an_amd_processor_is_read_from_the_next_boot() -> None:

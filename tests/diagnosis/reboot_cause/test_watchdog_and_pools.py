@@ -58,7 +58,7 @@ def test_the_watchdog_message_is_ignored_if_the_journal_contradicts_a_reset(line
 def test_the_watchdog_message_counts_only_if_the_node_left_the_cluster_soon(left: int, cause: Cause) -> None:
     departure = [(left, program, message) for _, program, message in LEFT_WITHOUT_NOTICE]
 
-    assert rebooted(*SOFTDOG_RESET).peers_log(departure).verdict().cause is cause
+    assert rebooted(*SOFTDOG_RESET).with_peer_log(departure).verdict().cause is cause
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from pvefleet.diagnosis.reboot_cause.report import Cause, NodeState, Origin
 from pvefleet.diagnosis.reboot_cause.view import reboot_cause_page
 from pvefleet.facts.black_box import LastGuest, LastSeen
 from tests.support.outages import END, IDLE, LEFT_WITHOUT_NOTICE, OutageWorld
-from tests.support.presented import present
-from tests.support.waiting import HANGS
+from tests.support.report_output import present
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import NOW
 
 CAPTURES = Path(__file__).with_name("captures")
@@ -87,9 +87,9 @@ def test_node_why_exits_0_for_a_node_that_never_rebooted() -> None:
 def test_node_why_timeline_merges_all_sources_by_clock_corrected_time() -> None:
     world = with_guests(OutageWorld())
     world["pve02"].clock, world["pve01"].clock = 500.0, -90.0
-    world.reboot().peers_log().bmc_logs((3, "Watchdog2 #0x03 | Hard reset | Asserted"), ahead=7200)
+    world.reboot().with_peer_log().with_bmc_events((3, "Watchdog2 #0x03 | Hard reset | Asserted"), ahead=7200)
     # The node's own clock dates the record, and is also the reference for its BMC.
-    world.pstore_holds(502, "<0>[ 246.088355] Kernel panic - not syncing: Fatal exception")
+    world.with_pstore_record(502, "<0>[ 246.088355] Kernel panic - not syncing: Fatal exception")
 
     report = world.why()
 
@@ -112,7 +112,7 @@ def test_the_guests_that_stayed_off_are_listed_with_the_command_that_starts_them
 
 
 def test_a_node_that_is_still_down_is_reported_from_its_peers() -> None:
-    world = with_guests(OutageWorld().peers_log())
+    world = with_guests(OutageWorld().with_peer_log())
     world.kill("pve02")
 
     report = world.why()
@@ -125,7 +125,7 @@ def test_a_node_that_is_still_down_is_reported_from_its_peers() -> None:
 
 @pytest.mark.parametrize(("task", "cause"), [("stopall", Cause.SHUTDOWN), ("vzdump", Cause.UNKNOWN)])
 def test_an_orderly_departure_alone_proves_no_shutdown(task: str, cause: Cause) -> None:
-    world = OutageWorld().peers_log(LEFT_WITHOUT_NOTICE[:1])
+    world = OutageWorld().with_peer_log(LEFT_WITHOUT_NOTICE[:1])
     world.kill("pve02")
     message = f"starting task UPID:pve02:00001000:00002000:6B000000:{task}::root@pam:"
     entry = {"uid": 1, "time": int(END) - 30, "pri": 6, "tag": "pvesh", "pid": 1, "node": "pve02", "user": "root@pam"}
@@ -169,7 +169,7 @@ def test_node_why_rejects_an_invalid_boot_number(last: str, boot: str) -> None:
 
 
 def test_node_why_shows_its_verdict_as_text_json_and_html(capsys: pytest.CaptureFixture[str]) -> None:
-    report = with_guests(OutageWorld().reboot([IDLE, (0, "app", "<script>")]).peers_log()).why()
+    report = with_guests(OutageWorld().reboot([IDLE, (0, "app", "<script>")]).with_peer_log()).why()
 
     present(report, width=80)
     text = capsys.readouterr().out
@@ -189,7 +189,9 @@ def test_the_pstore_source_reads_the_records_that_systemd_archived(tmp_path: Pat
     record.write_text("Panic#1 Part1\n<6>[    1.0] usb 1-1: new device\n<0>[   13.06] Kernel panic - not syncing: x\n")
     shell = sources.PSTORE.shell.replace("/sys/fs/pstore /var/lib/systemd/pstore", str(tmp_path))
 
-    output = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, text=True, check=True, timeout=HANGS).stdout
+    output = subprocess.run(
+        ["/bin/sh", "-c", shell], capture_output=True, text=True, check=True, timeout=HANG_TIMEOUT_SECONDS
+    ).stdout
 
     events = sources.parse_pstore(output, node="pve02").events
     assert [event.message for event in events] == ["Kernel panic - not syncing: x", "Panic#1 Part1"]

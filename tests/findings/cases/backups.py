@@ -16,10 +16,10 @@ from tests.findings.cases.common import (
     add_guest,
     with_guests,
 )
-from tests.support.backup_world import backed_up, of_backups
+from tests.support.backup_world import backup_checker, make_backed_up_world
 from tests.support.guest_world import GuestWorld
 from tests.support.replication_world import DAY, HOUR, ReplicationWorld
-from tests.support.restore_point_world import FAILED, of_restore_points, with_restore_point
+from tests.support.restore_point_world import FAILED, restore_point_findings, with_restore_point
 from tests.support.world import NOW
 
 
@@ -52,36 +52,50 @@ CASES = (
     Case("SNP-W-0004", snapshot_list_findings, with_guests, add_guest(snapshot_section("vzdump"))),
     Case("SNP-I-0005", snapshot_list_findings, with_guests, add_guest(snapshot_section("s1", at=NOW + 30 * DAY))),
     Case("SNP-W-0006", orphan_findings, ReplicationWorld, unresponsive_storage),
-    Case("SNP-I-0007", of_backups(), backed_up, lambda world: world.snapshots(100, 11)),
-    Case("SNP-W-0008", of_backups(max_snapshots=2), backed_up, lambda world: world.snapshots(100, 3)),
+    Case("SNP-I-0007", backup_checker(), make_backed_up_world, lambda world: world.snapshots(100, 11)),
+    Case("SNP-W-0008", backup_checker(max_snapshots=2), make_backed_up_world, lambda world: world.snapshots(100, 3)),
     Case(
         "SNP-I-0009",
-        of_backups(max_snapshots_exempt="vm100"),
-        backed_up,
+        backup_checker(max_snapshots_exempt="vm100"),
+        make_backed_up_world,
         lambda world: world.vm(100, "pve01", name="a"),
     ),
-    Case("BKP-I-0001", of_backups(), backed_up, lambda world: world.jobs.clear()),
-    Case("BKP-W-0002", of_backups(backup_rpo_seconds=DAY), backed_up, lambda world: world.jobs.clear()),
-    Case("BKP-I-0003", of_backups(), backed_up, lambda world: world.backups.clear()),
-    Case("BKP-W-0004", of_backups(backup_rpo_seconds=DAY), backed_up, lambda world: world.backups.clear()),
-    Case("BKP-I-0005", of_backups(), backed_up, lambda world: world.attempt("pve01", 100, "no space")),
+    Case("BKP-I-0001", backup_checker(), make_backed_up_world, lambda world: world.jobs.clear()),
+    Case("BKP-W-0002", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.jobs.clear()),
+    Case("BKP-I-0003", backup_checker(), make_backed_up_world, lambda world: world.backups.clear()),
+    Case(
+        "BKP-W-0004", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.backups.clear()
+    ),
+    Case("BKP-I-0005", backup_checker(), make_backed_up_world, lambda world: world.attempt("pve01", 100, "no space")),
     Case(
         "BKP-W-0006",
-        of_backups(backup_rpo_seconds=DAY),
-        backed_up,
+        backup_checker(backup_rpo_seconds=DAY),
+        make_backed_up_world,
         lambda world: world.attempt("pve01", 100, "no space"),
     ),
-    Case("BKP-I-0007", of_backups(), backed_up, lambda world: world.hung.add("pbs")),
-    Case("BKP-W-0008", of_backups(backup_rpo_seconds=DAY), backed_up, lambda world: world.hung.add("pbs")),
-    Case("BKP-I-0009", of_backups(backup_exempt="vm100"), backed_up, lambda world: world.vm(100, "pve01", name="a")),
-    Case("BKP-W-0010", of_backups(), backed_up, lambda world: world.encrypt("pbs", "a")),
-    Case("BKP-W-0020", of_restore_points, with_restore_point, lambda world: world.offline.add(("pve02", "local"))),
-    Case("BKP-W-0021", of_restore_points, with_restore_point, lambda world: world.add_backup("pbs", 100, encrypted=1)),
+    Case("BKP-I-0007", backup_checker(), make_backed_up_world, lambda world: world.hung.add("pbs")),
+    Case(
+        "BKP-W-0008", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.hung.add("pbs")
+    ),
+    Case(
+        "BKP-I-0009",
+        backup_checker(backup_exempt="vm100"),
+        make_backed_up_world,
+        lambda world: world.vm(100, "pve01", name="a"),
+    ),
+    Case("BKP-W-0010", backup_checker(), make_backed_up_world, lambda world: world.encrypt("pbs", "a")),
+    Case("BKP-W-0020", restore_point_findings, with_restore_point, lambda world: world.offline.add(("pve02", "local"))),
+    Case(
+        "BKP-W-0021",
+        restore_point_findings,
+        with_restore_point,
+        lambda world: world.add_backup("pbs", 100, encrypted=1),
+    ),
     Case(
         "BKP-W-0022",
-        of_restore_points,
+        restore_point_findings,
         with_restore_point,
         lambda world: world.add_backup("pbs", 100, verification=FAILED),
     ),
-    Case("BKP-I-0023", of_restore_points, with_restore_point, lambda world: world.disabled_storages.append("usb")),
+    Case("BKP-I-0023", restore_point_findings, with_restore_point, lambda world: world.disabled_storages.append("usb")),
 )

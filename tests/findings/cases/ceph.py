@@ -10,7 +10,7 @@ from tests.findings.cases.common import (
     storage_check_findings,
 )
 from tests.support import recorded_ceph
-from tests.support.drain_stage import DrainWorld, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world
 
 
 def ceph_answers(source: Callable[..., DrainWorld], *state: str) -> Callable[[DrainWorld], None]:
@@ -23,25 +23,56 @@ def ceph_answers(source: Callable[..., DrainWorld], *state: str) -> Callable[[Dr
 
 def leave_noout_set(world: DrainWorld) -> None:
     assert world.ceph is not None
-    world.asks_ceph("pve01", ["osd", "set", "noout"])
-    world.asks_ceph("pve01", ["config-key", "set", "pvefleet/noout", "node.shutdown pve03"])
+    world.run_ceph("pve01", ["osd", "set", "noout"])
+    world.run_ceph("pve01", ["config-key", "set", "pvefleet/noout", "node.shutdown pve03"])
 
 
 CASES = (
-    Case("CEP-E-0001", reboot_findings, with_ceph, lambda world: setattr(world.ceph, "min_size", 3)),
-    Case("CEP-W-0002", reboot_findings, with_ceph, leave_noout_set),
-    Case("CEP-W-0003", storage_check_findings, with_ceph, lambda world: world.ceph.down.append(1)),
-    Case("CEP-W-0004", storage_check_findings, with_ceph, lambda world: world.kill("pve03")),
-    Case("CEP-W-0005", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "nearfull")),
-    Case("CEP-E-0006", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.without_quorum)),
-    Case("CEP-W-0007", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "mon-down")),
-    Case("CEP-W-0008", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "mgr-down")),
-    Case("CEP-E-0009", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "size1-osd-lost")),
-    Case("CEP-E-0010", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "inconsistent")),
-    Case("CEP-E-0011", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.with_other_error)),
-    Case("CEP-E-0012", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "full")),
-    Case("CEP-W-0013", storage_check_findings, with_ceph, ceph_answers(recorded_ceph.degraded_with_all_osds_up)),
-    Case("CEP-W-0014", reboot_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "inconsistent")),
-    Case("CEP-W-0015", reboot_findings, with_ceph, ceph_answers(recorded_ceph.recorded, "size2-min1")),
-    Case("CEP-W-0016", storage_check_findings, with_ceph, lambda world: world.ceph.mons.clear()),
+    Case("CEP-E-0001", reboot_findings, make_ceph_world, lambda world: setattr(world.ceph, "min_size", 3)),
+    Case("CEP-W-0002", reboot_findings, make_ceph_world, leave_noout_set),
+    Case("CEP-W-0003", storage_check_findings, make_ceph_world, lambda world: world.ceph.down.append(1)),
+    Case("CEP-W-0004", storage_check_findings, make_ceph_world, lambda world: world.kill("pve03")),
+    Case(
+        "CEP-W-0005",
+        storage_check_findings,
+        make_ceph_world,
+        ceph_answers(recorded_ceph.world_from_recording, "nearfull"),
+    ),
+    Case("CEP-E-0006", storage_check_findings, make_ceph_world, ceph_answers(recorded_ceph.without_quorum)),
+    Case(
+        "CEP-W-0007",
+        storage_check_findings,
+        make_ceph_world,
+        ceph_answers(recorded_ceph.world_from_recording, "mon-down"),
+    ),
+    Case(
+        "CEP-W-0008",
+        storage_check_findings,
+        make_ceph_world,
+        ceph_answers(recorded_ceph.world_from_recording, "mgr-down"),
+    ),
+    Case(
+        "CEP-E-0009",
+        storage_check_findings,
+        make_ceph_world,
+        ceph_answers(recorded_ceph.world_from_recording, "size1-osd-lost"),
+    ),
+    Case(
+        "CEP-E-0010",
+        storage_check_findings,
+        make_ceph_world,
+        ceph_answers(recorded_ceph.world_from_recording, "inconsistent"),
+    ),
+    Case("CEP-E-0011", storage_check_findings, make_ceph_world, ceph_answers(recorded_ceph.with_other_error)),
+    Case(
+        "CEP-E-0012", storage_check_findings, make_ceph_world, ceph_answers(recorded_ceph.world_from_recording, "full")
+    ),
+    Case("CEP-W-0013", storage_check_findings, make_ceph_world, ceph_answers(recorded_ceph.degraded_with_all_osds_up)),
+    Case(
+        "CEP-W-0014", reboot_findings, make_ceph_world, ceph_answers(recorded_ceph.world_from_recording, "inconsistent")
+    ),
+    Case(
+        "CEP-W-0015", reboot_findings, make_ceph_world, ceph_answers(recorded_ceph.world_from_recording, "size2-min1")
+    ),
+    Case("CEP-W-0016", storage_check_findings, make_ceph_world, lambda world: world.ceph.mons.clear()),
 )

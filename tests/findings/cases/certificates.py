@@ -14,7 +14,7 @@ from tests.findings.cases.common import (
     pve02_answers,
     three_nodes,
 )
-from tests.support.certificates import AUTHORITY, NODE, shown
+from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.world import World
 
 
@@ -29,18 +29,18 @@ def failed_acme_order(world: World) -> None:
 
 
 def certificate(path: str, **fields: str) -> Fault:
-    authority = "" if path == AUTHORITY else shown(AUTHORITY, mark="CA")
-    return pve02_answers("certificates", shown(path, **fields) + authority)
+    authority = "" if path == CA_CERTIFICATE else openssl_output(CA_CERTIFICATE, mark="CA")
+    return pve02_answers("certificates", openssl_output(path, **fields) + authority)
 
 
 CASES = (
-    Case("CRT-W-0001", check_findings, three_nodes, certificate(NODE, ends="Nov 29 00:00:00 2026 GMT")),
-    Case("CRT-E-0002", check_findings, three_nodes, certificate(NODE, ends="Nov 20 00:00:00 2026 GMT")),
+    Case("CRT-W-0001", check_findings, three_nodes, certificate(NODE_CERTIFICATE, ends="Nov 29 00:00:00 2026 GMT")),
+    Case("CRT-E-0002", check_findings, three_nodes, certificate(NODE_CERTIFICATE, ends="Nov 20 00:00:00 2026 GMT")),
     Case(
         "CRT-W-0003", check_findings, three_nodes, pve02_answers("certificates", "missing=/etc/pve/local/pve-ssl.pem\n")
     ),
-    Case("CRT-W-0004", check_findings, three_nodes, certificate(AUTHORITY, ends="Jan  5 00:00:00 2027 GMT")),
-    Case("CRT-W-0005", check_findings, three_nodes, certificate(NODE, mark="CD")),
+    Case("CRT-W-0004", check_findings, three_nodes, certificate(CA_CERTIFICATE, ends="Jan  5 00:00:00 2027 GMT")),
+    Case("CRT-W-0005", check_findings, three_nodes, certificate(NODE_CERTIFICATE, mark="CD")),
     Case("CRT-W-0006", check_findings, three_nodes, pve02_answers("certificate-signed", "no\n")),
     Case("CRT-W-0007", check_findings, three_nodes, pve02_answers("certificate-served", "")),
     Case(

@@ -24,9 +24,9 @@ from tests.findings.cases.common import (
     three_nodes,
     with_ha_resources,
 )
-from tests.support.device import Device
-from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
 from tests.support.ha_world import HaWorld
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.world import World
 
 
@@ -71,7 +71,7 @@ def leave_shutdown_marker(world: World) -> None:
 
 
 def with_agent() -> DrainWorld:
-    world = inhabited()
+    world = make_drain_world()
     world["pve01"].overrides["agent"] = (0, f"{VERSION} 0\n", "")
     return world
 
@@ -83,13 +83,13 @@ def migration_findings(world: HaWorld) -> Sequence[Finding]:
 
 def two_nodes_with_guests() -> DrainWorld:
     """Return a two-node cluster with guests and a voting QDevice."""
-    world = inhabited(2)
-    world.device = Device()
+    world = make_drain_world(2)
+    world.device = QDeviceModel()
     return world
 
 
 def with_two_ha_vms() -> DrainWorld:
-    world = inhabited()
+    world = make_drain_world()
     world.add("vm:110", "pve01")
     return world
 
@@ -114,30 +114,35 @@ def resource_affinity_rule(affinity: str) -> Fault:
 
 
 CASES = (
-    Case("DRN-E-0001", reboot_findings, inhabited, add_passthrough_vm),
-    Case("DRN-E-0002", reboot_findings, inhabited, disarm_ha),
+    Case("DRN-E-0001", reboot_findings, make_drain_world, add_passthrough_vm),
+    Case("DRN-E-0002", reboot_findings, make_drain_world, disarm_ha),
     Case(
         "DRN-W-0003", reboot_findings, two_nodes_with_guests, lambda world: world.device.states.update(pve01="stopped")
     ),
     Case(
         "DRN-W-0004",
         reboot_findings,
-        with_ceph,
+        make_ceph_world,
         lambda world: world["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")}),
     ),
-    Case("DRN-E-0005", node_shutdown_findings, inhabited, lambda world: setattr(world["pve02"], "hostname", "office")),
+    Case(
+        "DRN-E-0005",
+        node_shutdown_findings,
+        make_drain_world,
+        lambda world: setattr(world["pve02"], "hostname", "office"),
+    ),
     Case("DRN-I-0006", migration_findings, with_two_ha_vms, resource_affinity_rule("positive")),
     Case("DRN-E-0007", migration_findings, with_two_ha_vms, resource_affinity_rule("negative")),
     Case(
         "DRN-W-0008",
         migration_findings,
-        inhabited,
+        make_drain_world,
         lambda world: world.node_affinity("home", "vm:103", "pve02", strict=True),
     ),
     Case(
         "DRN-W-0009",
         migration_findings,
-        inhabited,
+        make_drain_world,
         lambda world: world.vm(103, "pve02", "hostpci0: 01:00.0\n", status="running"),
     ),
     Case("DRN-W-0010", ha_findings, with_ha_resources, suspended_rule),
@@ -147,38 +152,48 @@ CASES = (
         three_nodes,
         pve02_answers("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n"),
     ),
-    Case("RBT-I-0002", reboot_findings, inhabited, lambda world: setattr(world["pve02"], "hostname", "office")),
-    Case("RBT-E-0003", update_findings, inhabited, pending_upgrade("Remv proxmox-ve [9.1.0]", removed=1)),
+    Case("RBT-I-0002", reboot_findings, make_drain_world, lambda world: setattr(world["pve02"], "hostname", "office")),
+    Case("RBT-E-0003", update_findings, make_drain_world, pending_upgrade("Remv proxmox-ve [9.1.0]", removed=1)),
     Case(
         "RBT-E-0004",
         update_findings,
-        inhabited,
+        make_drain_world,
         pending_upgrade("Inst pve-manager [8.4.14] (9.0.10 Proxmox:stable [all])"),
     ),
-    Case("RBT-E-0005", update_findings, inhabited, pve02_answers("packages", "half dpkg\n")),
-    Case("RBT-E-0006", update_findings, inhabited, pve02_answers("upgrade", "E: Unmet dependencies.\n")),
-    Case("RBT-I-0007", update_findings, inhabited, pending_upgrade("Remv libfoo1 [1.0]", removed=1)),
+    Case("RBT-E-0005", update_findings, make_drain_world, pve02_answers("packages", "half dpkg\n")),
+    Case("RBT-E-0006", update_findings, make_drain_world, pve02_answers("upgrade", "E: Unmet dependencies.\n")),
+    Case("RBT-I-0007", update_findings, make_drain_world, pending_upgrade("Remv libfoo1 [1.0]", removed=1)),
     Case(
         "RBT-I-0008",
         reboot_findings,
-        lambda: with_pending_kernel(inhabited()),
+        lambda: with_pending_kernel(make_drain_world()),
         pve02_answers("next-boot", "running 6.14.8-2-pve\n"),
     ),
-    Case("SIT-W-0001", cluster_shutdown_findings, inhabited, lambda world: world.kill("pve03")),
-    Case("SIT-E-0002", cluster_shutdown_findings, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
+    Case("SIT-W-0001", cluster_shutdown_findings, make_drain_world, lambda world: world.kill("pve03")),
+    Case("SIT-E-0002", cluster_shutdown_findings, make_drain_world, lambda world: world.task("pve02", "vzdump", 101)),
     Case(
         "SIT-E-0003",
         cluster_shutdown_findings,
-        inhabited,
+        make_drain_world,
         lambda world: world.vm(105, "pve02", "lock: backup\n", status="running"),
     ),
-    Case("SIT-W-0004", cluster_shutdown_findings, inhabited, lambda world: world.add("vm:105", "pve02", state="error")),
-    Case("SIT-E-0005", cluster_shutdown_findings, inhabited, disarm_ha),
-    Case("SIT-W-0007", cluster_shutdown_findings, with_ceph, lambda world: world.ceph.down.append(1)),
-    Case("SIT-W-0008", emergency_shutdown_findings, inhabited, lambda world: world.kill("pve03")),
-    Case("SIT-W-0009", emergency_shutdown_findings, inhabited, lambda world: setattr(world["pve02"], "partition", 1)),
-    Case("SIT-W-0010", emergency_shutdown_findings, inhabited, open_run(0)),
-    Case("SIT-W-0011", emergency_shutdown_findings, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
-    Case("SIT-E-0020", last_shutdown_findings, inhabited, leave_shutdown_marker),
+    Case(
+        "SIT-W-0004",
+        cluster_shutdown_findings,
+        make_drain_world,
+        lambda world: world.add("vm:105", "pve02", state="error"),
+    ),
+    Case("SIT-E-0005", cluster_shutdown_findings, make_drain_world, disarm_ha),
+    Case("SIT-W-0007", cluster_shutdown_findings, make_ceph_world, lambda world: world.ceph.down.append(1)),
+    Case("SIT-W-0008", emergency_shutdown_findings, make_drain_world, lambda world: world.kill("pve03")),
+    Case(
+        "SIT-W-0009",
+        emergency_shutdown_findings,
+        make_drain_world,
+        lambda world: setattr(world["pve02"], "partition", 1),
+    ),
+    Case("SIT-W-0010", emergency_shutdown_findings, make_drain_world, open_run(0)),
+    Case("SIT-W-0011", emergency_shutdown_findings, make_drain_world, lambda world: world.task("pve02", "vzdump", 101)),
+    Case("SIT-E-0020", last_shutdown_findings, make_drain_world, leave_shutdown_marker),
     Case("SIT-W-0021", auto_start_findings, with_agent, lambda world: world["pve01"].overrides.pop("agent")),
 )

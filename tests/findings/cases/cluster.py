@@ -29,11 +29,11 @@ from tests.findings.cases.common import (
     set_on_pve02,
     three_nodes,
 )
-from tests.support.device import Device
 from tests.support.guest_world import GuestWorld
-from tests.support.interfaces import lay_links
+from tests.support.interfaces import set_link_interfaces
 from tests.support.power_loss import lose_power
-from tests.support.reinstalled import reinstall, with_guests_on_pve02
+from tests.support.qdevice_model import QDeviceModel
+from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
 from tests.support.world import NOW, World, WorldNode
 
 
@@ -76,20 +76,20 @@ def compare_findings(world: World) -> Sequence[Finding]:
 
 def two_nodes_with_qdevice() -> World:
     world = World(2)
-    world.device = Device()
+    world.device = QDeviceModel()
     return world
 
 
 def four_nodes_with_qdevice() -> World:
     world = World(4)
-    world.device = Device()
+    world.device = QDeviceModel()
     return world
 
 
 def with_bridges() -> GuestWorld:
     world = GuestWorld(3)
     world.vm(100, "pve01", "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\nnet1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
-    lay_links(world, "vmbr0", "ens19")
+    set_link_interfaces(world, "vmbr0", "ens19")
     return world
 
 
@@ -98,7 +98,7 @@ def pve02_unreachable(reason: UnreachableReason) -> Fault:
 
 
 def set_qdevice(**states: Any) -> Fault:
-    return lambda world: setattr(world, "device", Device(**states))
+    return lambda world: setattr(world, "device", QDeviceModel(**states))
 
 
 def remove_qdevice(world: World) -> None:
@@ -194,7 +194,7 @@ def diverged_databases(majority_version: int, pve02_version: int) -> Fault:
         world["pve02"].partition = 1
         for node in world.nodes.values():
             path, version = ("minority", pve02_version) if node.name == "pve02" else ("majority", majority_version)
-            node.wrote = [(path, version, int(NOW))]
+            node.database_entries = [(path, version, int(NOW))]
 
     return diverge
 
@@ -217,7 +217,7 @@ CASES = (
     Case("NOD-W-0006", status_findings, three_nodes, pve02_unreachable(UnreachableReason.AUTH_TIMEOUT)),
     Case("NOD-W-0007", status_findings, three_nodes, pve02_unreachable(UnreachableReason.KEY_FILE)),
     Case("NOD-W-0008", status_findings, three_nodes, pve02_unreachable(UnreachableReason.GATEWAY)),
-    Case("NOD-W-0009", status_findings, three_nodes, set_on_pve02("breaks_off", True)),
+    Case("NOD-W-0009", status_findings, three_nodes, set_on_pve02("truncates_output", True)),
     Case("NOD-W-0010", status_findings, three_nodes, kill_all_nodes),
     Case("NOD-E-0011", status_findings, three_nodes, set_on_pve02("hostname", "pve07")),
     Case("NOD-E-0012", status_findings, three_nodes, sshd_and_corosync_stopped),
@@ -230,9 +230,9 @@ CASES = (
     ),
     Case("NOD-W-0015", status_findings, three_nodes, overloaded),
     Case("NOD-I-0016", check_findings_after_boot, three_nodes, lose_power),
-    Case("NOD-W-0020", status_findings_with_internal_error, three_nodes, set_on_pve02("breaks_off", True)),
+    Case("NOD-W-0020", status_findings_with_internal_error, three_nodes, set_on_pve02("truncates_output", True)),
     Case("QUO-E-0001", status_findings, three_nodes, kill_pve02_and_pve03),
-    Case("QUO-E-0002", status_findings, three_nodes, set_on_pve02("part", 1)),
+    Case("QUO-E-0002", status_findings, three_nodes, set_on_pve02("partition", 1)),
     Case("QUO-W-0003", status_findings, three_nodes, lower_expected_votes),
     Case("QUO-W-0004", status_findings, three_nodes, outdated_ring_id),
     Case("QUO-W-0005", status_findings, three_nodes, just_booted),
@@ -291,7 +291,7 @@ CASES = (
     Case("RUN-W-0001", open_run_findings, three_nodes, open_run(7200)),
     Case("RUN-I-0002", open_run_findings, three_nodes, open_run(3)),
     Case("RUN-W-0003", open_run_findings, three_nodes, open_run(7200, header="")),
-    Case("RUN-W-0004", runbook_alert_findings, three_nodes, set_on_pve02("breaks_off", True)),
+    Case("RUN-W-0004", runbook_alert_findings, three_nodes, set_on_pve02("truncates_output", True)),
     Case(
         "PRE-I-0001",
         check_findings,
@@ -304,7 +304,7 @@ CASES = (
     Case("ARC-W-0004", check_findings, three_nodes, set_qdevice()),
     Case("ARC-I-0005", check_findings, lambda: World(32), add_33rd_node),
     Case("ARC-W-0006", check_findings, three_nodes, slow_timers),
-    Case("ARC-I-0007", link_check_findings, with_bridges, lambda world: lay_links(world, "vmbr0", "vmbr1")),
+    Case("ARC-I-0007", link_check_findings, with_bridges, lambda world: set_link_interfaces(world, "vmbr0", "vmbr1")),
     Case("OUT-E-0001", status_findings, three_nodes, pve02_answers("quorum", "Quorum-Informationen\n")),
     Case("OUT-W-0002", status_findings, three_nodes, pve02_answers("pveversion", "", 1, "boom")),
     Case(

@@ -50,7 +50,7 @@ def lrm_status(name: str, **values: str) -> Fault:
 
 
 def stale_lrm(name: str, seconds: float) -> Fault:
-    return lambda world: world.ha.agent_ages.update({name: seconds})
+    return lambda world: world.ha.lrm_ages.update({name: seconds})
 
 
 def node_affinity_rule(resources: str, nodes: str, **options: object) -> Fault:
@@ -101,7 +101,7 @@ CASES = (
     Case("HAV-E-0003", ha_findings, with_ha_resources, add_resource("vm:200", "pve01", state="error")),
     Case("HAV-E-0004", ha_findings, with_ha_resources, add_resource("vm:200", "pve01", state="recovery")),
     Case("HAV-E-0005", ha_findings, with_ha_resources, fencing(300)),
-    Case("HAV-E-0006", ha_findings, with_ha_resources, set_on_pve02("part", 1)),
+    Case("HAV-E-0006", ha_findings, with_ha_resources, set_on_pve02("partition", 1)),
     Case("HAV-E-0007", ha_findings, with_ha_resources, lrm_status("pve02", state="lost_agent_lock")),
     Case("HAV-W-0008", ha_findings, with_ha_resources, disarm_ha),
     Case("HAV-W-0009", ha_findings, with_ha_resources, lambda world: world.maintenance("pve03")),

@@ -63,8 +63,14 @@ CASES = (
         lambda world: mount_share(world["pve02"], directory="/mnt/media"),
     ),
     Case("STO-W-0006", host_storage_findings, with_share, pve02_answers("room-storages", "", 124)),
-    *(Case(code, host_network.of_network, GuestWorld, fault) for code, fault in host_network.FAULTS.items()),
+    *(Case(code, host_network.network_findings, GuestWorld, fault) for code, fault in host_network.FAULTS.items()),
     *(Case(code, boot_answers.boot_findings, with_guests, cause) for code, cause in boot_answers.CAUSES.items()),
-    *(Case(code, disk_faults.check, disk_faults.host_with_disks, fault) for code, fault in disk_faults.FAULTS.items()),
-    *(Case(code, kernel_faults.check, kernel_faults.busy_host, fault) for code, fault in kernel_faults.FAULTS.items()),
+    *(
+        Case(code, disk_faults.disk_findings, disk_faults.host_with_disks, fault)
+        for code, fault in disk_faults.FAULTS.items()
+    ),
+    *(
+        Case(code, kernel_faults.kernel_findings, kernel_faults.busy_host, fault)
+        for code, fault in kernel_faults.FAULTS.items()
+    ),
 )

@@ -14,7 +14,7 @@ from tests.findings.cases.common import (
     add_resource,
 )
 from tests.support.ha_world import HaWorld
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 from tests.support.world import World
 
@@ -64,7 +64,7 @@ def jobs_of_a_dead_node(world: ReplicationWorld) -> None:
 
 
 def only_replica_has_volumes(world: ReplicationWorld) -> None:
-    copied(world, 100, "pve02")
+    add_replicas(world, 100, "pve02")
 
 
 def jobs_of_an_unlisted_node(world: ReplicationWorld) -> None:

@@ -13,7 +13,7 @@ from tests.support.pasting import paste
 from tests.support.world import World
 
 
-def typed(code: str, arguments: str, build: Callable[[], World], *faults: Fault) -> Case:
+def command_case(code: str, arguments: str, build: Callable[[], World], *faults: Fault) -> Case:
     """Return the case in which the command with these *arguments* reports *code* after the *faults*."""
 
     def report(world: World) -> Sequence[Finding]:

@@ -9,7 +9,7 @@ from pvefleet.facts.qnetd import QnetdServer
 from tests.findings.cases.case import Fault
 from tests.findings.cases.cluster import boot_removed_node, two_nodes_with_qdevice
 from tests.findings.cases.common import three_nodes, with_ha_resources
-from tests.findings.change_cases.case import answers, kill, set_on, typed
+from tests.findings.change_cases.case import answers, command_case, kill, set_on
 from tests.support.corosync_world import CorosyncWorld, conf_text
 from tests.support.world import World
 
@@ -36,7 +36,7 @@ def only_link_1(count: int, totem: str = "") -> Callable[[], CorosyncWorld]:
     def build() -> CorosyncWorld:
         text = conf_text(count, totem=totem).replace("  interface {\n    linknumber: 0\n  }\n", "")
         world = CorosyncWorld(count, text=re.sub(r" +ring0_addr: .*\n", "", text))
-        world.carried = {1: world.running_links()[1]}
+        world.link_addresses = {1: world.running_links()[1]}
         return world
 
     return build
@@ -56,31 +56,33 @@ SHARED_SERVER = QnetdServer("witness", installed=True, runs=True, signed=("lab",
 OTHER_AUTHKEY = answers("pve03", "authkey", "b" * 64 + "  /etc/corosync/authkey\n")
 
 CASES = (
-    typed("QNT-E-0002", SET_UP_QDEVICE, lambda: World(4), kill("pve04")),
-    typed("QNT-E-0003", "cluster.qdevice-setup 192.0.2.7", two_nodes_with_qdevice),
-    typed("QNT-E-0008", "cluster.qdevice-setup 10.77.0.1", two_nodes),
-    typed("QNT-E-0010", SET_UP_QDEVICE, only_link_1(2)),
-    typed(
+    command_case("QNT-E-0002", SET_UP_QDEVICE, lambda: World(4), kill("pve04")),
+    command_case("QNT-E-0003", "cluster.qdevice-setup 192.0.2.7", two_nodes_with_qdevice),
+    command_case("QNT-E-0008", "cluster.qdevice-setup 10.77.0.1", two_nodes),
+    command_case("QNT-E-0010", SET_UP_QDEVICE, only_link_1(2)),
+    command_case(
         "QNT-E-0011", "cluster.qdevice-remove --purge-host", two_nodes_with_qdevice, qnetd_side(server=SHARED_SERVER)
     ),
-    typed("QNT-W-0012", "cluster.qdevice-status", two_nodes, qnetd_side(leftovers=True)),
-    typed("TOT-E-0001", "cluster.set-totem --set token=5000 --set consensus=6000", configured(count=5)),
-    typed("TOT-E-0001", "cluster.corosync", configured("token: 5000\nconsensus: 6000", 5)),
-    typed("TOT-E-0002", "cluster.set-totem --set token=5000", configured("consensus: 6000", 2)),
-    typed("TOT-I-0003", "cluster.corosync", configured("consensus: 9000")),
-    typed("TOT-E-0004", "cluster.corosync", configured("token: 14000"), add_ha_vm),
-    typed("TOT-W-0006", "cluster.corosync", configured("token: 900\ntoken_coefficient: 0")),
-    typed("TOT-W-0007", "cluster.set-totem --set interface.0.knet_ping_timeout=9000", configured()),
-    typed("TOT-W-0007", "cluster.corosync", configured(), slow_ping_timeout),
-    typed("TOT-W-0012", "cluster.add-link --link 0", only_link_1(3, "token_coefficient: 650")),
-    typed("TOT-I-0008", "cluster.set-totem --set link_mode=active", configured()),
-    typed("DRF-W-0002", "cluster.corosync", configured(), pending_restart),
-    typed("EDT-E-0014", "cluster.remove-link --link 0", two_nodes_with_qdevice),
-    typed("VOT-E-0006", "cluster.expected 9", three_nodes, kill("pve02", "pve03")),
-    typed("EXP-I-0005", "cluster.expected 1", three_nodes, kill("pve02", "pve03")),
-    typed("RST-W-0001", "cluster.restart-corosync", with_ha_resources),
-    typed("RST-W-0002", "cluster.restart-corosync", two_nodes),
-    typed("RST-E-0003", "cluster.restart-corosync --disarm-ha", with_ha_resources, set_on("pve03", version="8.4.1")),
-    typed("CHG-E-0003", "cluster.refresh-node pve03", three_nodes, boot_removed_node),
-    typed("CHG-E-0005", "cluster.refresh-node pve03", three_nodes, set_on("pve03", partition=1), OTHER_AUTHKEY),
+    command_case("QNT-W-0012", "cluster.qdevice-status", two_nodes, qnetd_side(leftovers=True)),
+    command_case("TOT-E-0001", "cluster.set-totem --set token=5000 --set consensus=6000", configured(count=5)),
+    command_case("TOT-E-0001", "cluster.corosync", configured("token: 5000\nconsensus: 6000", 5)),
+    command_case("TOT-E-0002", "cluster.set-totem --set token=5000", configured("consensus: 6000", 2)),
+    command_case("TOT-I-0003", "cluster.corosync", configured("consensus: 9000")),
+    command_case("TOT-E-0004", "cluster.corosync", configured("token: 14000"), add_ha_vm),
+    command_case("TOT-W-0006", "cluster.corosync", configured("token: 900\ntoken_coefficient: 0")),
+    command_case("TOT-W-0007", "cluster.set-totem --set interface.0.knet_ping_timeout=9000", configured()),
+    command_case("TOT-W-0007", "cluster.corosync", configured(), slow_ping_timeout),
+    command_case("TOT-W-0012", "cluster.add-link --link 0", only_link_1(3, "token_coefficient: 650")),
+    command_case("TOT-I-0008", "cluster.set-totem --set link_mode=active", configured()),
+    command_case("DRF-W-0002", "cluster.corosync", configured(), pending_restart),
+    command_case("EDT-E-0014", "cluster.remove-link --link 0", two_nodes_with_qdevice),
+    command_case("VOT-E-0006", "cluster.expected 9", three_nodes, kill("pve02", "pve03")),
+    command_case("EXP-I-0005", "cluster.expected 1", three_nodes, kill("pve02", "pve03")),
+    command_case("RST-W-0001", "cluster.restart-corosync", with_ha_resources),
+    command_case("RST-W-0002", "cluster.restart-corosync", two_nodes),
+    command_case(
+        "RST-E-0003", "cluster.restart-corosync --disarm-ha", with_ha_resources, set_on("pve03", version="8.4.1")
+    ),
+    command_case("CHG-E-0003", "cluster.refresh-node pve03", three_nodes, boot_removed_node),
+    command_case("CHG-E-0005", "cluster.refresh-node pve03", three_nodes, set_on("pve03", partition=1), OTHER_AUTHKEY),
 )

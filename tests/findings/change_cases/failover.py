@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from pvefleet.core.errors import UnreachableReason
 from tests.findings.cases.case import Fault
-from tests.findings.change_cases.case import kill, policy, set_on, typed
-from tests.support.drain_stage import DrainWorld, inhabited
-from tests.support.failover_world import DEAD_FOR, FailoverWorld
+from tests.findings.change_cases.case import command_case, kill, policy, set_on
+from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
 from tests.support.replication_world import DAY
 
 FAILOVER = "guest.failover pve02"
@@ -32,7 +32,7 @@ def replica(**fields: int) -> Fault:
 
 def without_crm(world: FailoverWorld) -> None:
     world.add("vm:100", "pve02")
-    world.ha.manager_age = DEAD_FOR
+    world.ha.manager_age = SECONDS_SINCE_FAILURE
 
 
 def mention_pve02(world: FailoverWorld) -> None:
@@ -47,7 +47,7 @@ def unreplicated_data(*, disable: bool) -> Callable[[], DrainWorld]:
     """Return a builder for a cluster in which pve02 has newer data of VM 120, which was failed over to pve03."""
 
     def build() -> DrainWorld:
-        world = inhabited()
+        world = make_drain_world()
         world.job("120-0", "pve02", on="pve03", **({"disable": 1} if disable else {}))
         world.replicated(120, 0, 60, "pve02", "pve03")
         world.pools.volume("pve02", "vm-120-disk-0", written=2**20)
@@ -61,24 +61,24 @@ def add_local_vm(world: DrainWorld) -> None:
 
 
 CASES = (
-    typed("FOV-E-0003", FAILOVER, lost_guest(), kill("pve01")),
-    typed("FOV-W-0010", FAILOVER, lost_guest(pve03=9 * DAY), policy(rpo_seconds=DAY)),
-    typed("FOV-W-0011", FAILOVER, lost_guest(), replica(written=2**20)),
-    typed("FOV-W-0012", FAILOVER, lost_guest("onboot: 1\nmemory: 99999\n")),
-    typed("FOV-W-0013", FAILOVER, lost_guest("onboot: 1\nhostpci0: 0000:01:00.0\n")),
-    typed("FOV-W-0014", FAILOVER, lost_guest(), without_crm),
-    typed("FOV-I-0016", FAILOVER, lost_guest(), mention_pve02),
-    typed("FOV-W-0020", "guest.migrate 120 pve02", unreplicated_data(disable=True)),
-    typed("FOV-W-0021", FAILOVER, lost_guest(pve03=-300)),
-    typed("FOV-W-0022", FAILOVER, lost_guest(pve01=3600, pve03=60), set_on("pve03", memory=2**20)),
-    typed("FOV-I-0023", FAILOVER, lost_guest()),
-    typed("FOV-W-0024", FAILOVER, lost_guest(nodes=4), set_on("pve04", unreachable=UnreachableReason.TIMEOUT)),
-    typed("FOV-W-0025", FAILOVER, lost_guest("onboot: 1\nscsi1: nas:100/vm-100-disk-1.raw,size=4G\n")),
-    typed("FOV-W-0028", FAILOVER, lost_guest("onboot: 1\nhookscript: local:snippets/hook.pl\n")),
-    typed("FOV-W-0029", FAILOVER, lost_guest(), replica(locked=True)),
-    typed("FOV-W-0030", FAILOVER, lost_guest(pve01=30, pve03=60), unavailable_pool),
-    typed("JOB-E-0005", "replication.enable 120-0", unreplicated_data(disable=True)),
-    typed("JOB-E-0008", "replication.delete 120-0", unreplicated_data(disable=False), kill("pve02")),
-    typed("JOB-E-0008", "replication.delete 100-0", lost_guest()),
-    typed("DRL-E-0001", "runbook.drill", inhabited, add_local_vm),
+    command_case("FOV-E-0003", FAILOVER, lost_guest(), kill("pve01")),
+    command_case("FOV-W-0010", FAILOVER, lost_guest(pve03=9 * DAY), policy(rpo_seconds=DAY)),
+    command_case("FOV-W-0011", FAILOVER, lost_guest(), replica(written=2**20)),
+    command_case("FOV-W-0012", FAILOVER, lost_guest("onboot: 1\nmemory: 99999\n")),
+    command_case("FOV-W-0013", FAILOVER, lost_guest("onboot: 1\nhostpci0: 0000:01:00.0\n")),
+    command_case("FOV-W-0014", FAILOVER, lost_guest(), without_crm),
+    command_case("FOV-I-0016", FAILOVER, lost_guest(), mention_pve02),
+    command_case("FOV-W-0020", "guest.migrate 120 pve02", unreplicated_data(disable=True)),
+    command_case("FOV-W-0021", FAILOVER, lost_guest(pve03=-300)),
+    command_case("FOV-W-0022", FAILOVER, lost_guest(pve01=3600, pve03=60), set_on("pve03", memory=2**20)),
+    command_case("FOV-I-0023", FAILOVER, lost_guest()),
+    command_case("FOV-W-0024", FAILOVER, lost_guest(nodes=4), set_on("pve04", unreachable=UnreachableReason.TIMEOUT)),
+    command_case("FOV-W-0025", FAILOVER, lost_guest("onboot: 1\nscsi1: nas:100/vm-100-disk-1.raw,size=4G\n")),
+    command_case("FOV-W-0028", FAILOVER, lost_guest("onboot: 1\nhookscript: local:snippets/hook.pl\n")),
+    command_case("FOV-W-0029", FAILOVER, lost_guest(), replica(locked=True)),
+    command_case("FOV-W-0030", FAILOVER, lost_guest(pve01=30, pve03=60), unavailable_pool),
+    command_case("JOB-E-0005", "replication.enable 120-0", unreplicated_data(disable=True)),
+    command_case("JOB-E-0008", "replication.delete 120-0", unreplicated_data(disable=False), kill("pve02")),
+    command_case("JOB-E-0008", "replication.delete 100-0", lost_guest()),
+    command_case("DRL-E-0001", "runbook.drill", make_drain_world, add_local_vm),
 )

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from tests.findings.cases.case import Fault
 from tests.findings.cases.common import disarm_ha
-from tests.findings.change_cases.case import answers, kill, policy, typed
-from tests.support.drain_stage import CONF, DrainWorld, inhabited
+from tests.findings.change_cases.case import answers, command_case, kill, policy
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
 from tests.support.machine_states import machine_states_answer
 from tests.support.replication_world import DAY
 from tests.support.restore_stage import RestoreWorld, vm_config
-from tests.support.trial_stage import record, result
+from tests.support.trial_stage import restore_test_result, set_restore_test_records
 from tests.support.world import NOW
 
 FULL_POOL = "Name Type Status Total Used Available %\nlocal-zfs zfspool active 100 91 9 91.00%\n"
@@ -43,11 +43,11 @@ def add_listed_backup(world: RestoreWorld) -> None:
 
 
 def failed_restore_test(world: RestoreWorld) -> None:
-    record(world, {100: [result("failed")]})
+    set_restore_test_records(world, {100: [restore_test_result("failed")]})
 
 
 def locked(lock: str, status: str = "stopped") -> Fault:
-    return lambda world: world.vm(101, "pve02", f"{CONF.format(101)}lock: {lock}\n", status=status)
+    return lambda world: world.vm(101, "pve02", f"{SHARED_DISK_CONF.format(101)}lock: {lock}\n", status=status)
 
 
 def qemu_state(state: str) -> Fault:
@@ -61,12 +61,12 @@ def ha_error(world: DrainWorld) -> None:
 
 def stop_ha_services(world: DrainWorld) -> None:
     answers("pve02", "ha-units", "inactive\ninactive\nactive\n")(world)
-    world.ha.agent_ages["pve02"] = 600
+    world.ha.lrm_ages["pve02"] = 600
 
 
 def with_snapshots(more: str = "") -> DrainWorld:
     """Return a cluster whose VM 120 on pve01 has the snapshots "old" and "new"."""
-    world, disk = inhabited(), "scsi0: local-zfs:vm-120-disk-0,size=4G\n"
+    world, disk = make_drain_world(), "scsi0: local-zfs:vm-120-disk-0,size=4G\n"
     old = f"\n[old]\n{disk}snaptime: {int(NOW) - 2 * DAY}\n"
     new = f"\n[new]\nparent: old\n{disk}snaptime: {int(NOW) - DAY}\n"
     world.vm(120, "pve01", f"{more}parent: new\n{disk}{old}{new}")
@@ -82,34 +82,36 @@ def add_disabled_job(world: DrainWorld) -> None:
 
 
 CASES = (
-    typed(
+    command_case(
         "GST-E-0041",
         "guest.start 110",
-        inhabited,
+        make_drain_world,
         lambda world: world["pve01"].vms.update({110: "stopped"}),
         kill("pve02", "pve03"),
     ),
-    typed("GST-E-0044", "guest.start 101", inhabited, locked("backup")),
-    typed("GST-E-0044", "guest.start 101", inhabited, locked("rollback")),
-    typed("GST-E-0044", "guest.shutdown 101", inhabited, locked("migrate", "running")),
-    typed("GST-E-0045", "guest.shutdown 100", inhabited, qemu_state("paused")),
-    typed("GST-E-0045", "guest.shutdown 100", inhabited, qemu_state("internal-error")),
-    typed("GST-E-0046", "guest.shutdown 103", inhabited, disarm_ha),
-    typed("GST-E-0046", "guest.shutdown 100", inhabited, ha_error),
-    typed("GST-E-0046", "guest.shutdown 103", inhabited, stop_ha_services),
-    typed("HAV-W-0033", "ha.set 103 --state stopped", inhabited),
-    typed("GRS-E-0001", "guest.restore 100", lambda: with_backup("running")),
-    typed("GRS-W-0014", "guest.restore 100", with_backup, add_replica),
-    typed("GRS-W-0014", "guest.restore 100", with_backup, add_replica, kill("pve02")),
-    typed("GRS-W-0017", "guest.restore @all --held", with_backup, hold_guest),
-    typed("GRS-I-0020", "guest.restore @all", with_backup, lambda world: world.backup(300)),
-    typed("GRT-W-0001", "runbook.drill", with_backup, add_listed_backup, failed_restore_test),
-    typed("DRL-W-0005", "runbook.drill", with_backup, add_listed_backup, policy(rto_seconds=5)),
-    typed("SNT-W-0003", "snapshot.create 120 next", lambda: with_snapshots("lock: backup\n")),
-    typed("SNT-W-0009", "snapshot.delete 120 old", with_snapshots, add_disabled_job),
-    typed("SNT-E-0010", "guest.unlock 101", inhabited, locked("suspended")),
-    typed("SNT-E-0010", "snapshot.unlock 101", inhabited, locked("copy")),
-    typed("SNT-W-0016", "snapshot.rollback 120 old", with_snapshots),
-    typed("SNT-W-0021", "snapshot.create 120 next", with_snapshots, answers("pve01", "room-storages", FULL_POOL)),
-    typed("SNT-W-0026", "snapshot.create 120 new", with_snapshots),
+    command_case("GST-E-0044", "guest.start 101", make_drain_world, locked("backup")),
+    command_case("GST-E-0044", "guest.start 101", make_drain_world, locked("rollback")),
+    command_case("GST-E-0044", "guest.shutdown 101", make_drain_world, locked("migrate", "running")),
+    command_case("GST-E-0045", "guest.shutdown 100", make_drain_world, qemu_state("paused")),
+    command_case("GST-E-0045", "guest.shutdown 100", make_drain_world, qemu_state("internal-error")),
+    command_case("GST-E-0046", "guest.shutdown 103", make_drain_world, disarm_ha),
+    command_case("GST-E-0046", "guest.shutdown 100", make_drain_world, ha_error),
+    command_case("GST-E-0046", "guest.shutdown 103", make_drain_world, stop_ha_services),
+    command_case("HAV-W-0033", "ha.set 103 --state stopped", make_drain_world),
+    command_case("GRS-E-0001", "guest.restore 100", lambda: with_backup("running")),
+    command_case("GRS-W-0014", "guest.restore 100", with_backup, add_replica),
+    command_case("GRS-W-0014", "guest.restore 100", with_backup, add_replica, kill("pve02")),
+    command_case("GRS-W-0017", "guest.restore @all --held", with_backup, hold_guest),
+    command_case("GRS-I-0020", "guest.restore @all", with_backup, lambda world: world.backup(300)),
+    command_case("GRT-W-0001", "runbook.drill", with_backup, add_listed_backup, failed_restore_test),
+    command_case("DRL-W-0005", "runbook.drill", with_backup, add_listed_backup, policy(rto_seconds=5)),
+    command_case("SNT-W-0003", "snapshot.create 120 next", lambda: with_snapshots("lock: backup\n")),
+    command_case("SNT-W-0009", "snapshot.delete 120 old", with_snapshots, add_disabled_job),
+    command_case("SNT-E-0010", "guest.unlock 101", make_drain_world, locked("suspended")),
+    command_case("SNT-E-0010", "snapshot.unlock 101", make_drain_world, locked("copy")),
+    command_case("SNT-W-0016", "snapshot.rollback 120 old", with_snapshots),
+    command_case(
+        "SNT-W-0021", "snapshot.create 120 next", with_snapshots, answers("pve01", "room-storages", FULL_POOL)
+    ),
+    command_case("SNT-W-0026", "snapshot.create 120 new", with_snapshots),
 )

@@ -7,7 +7,7 @@ import json
 from pvefleet.facts.acme import PRODUCTION, STAGING
 from tests.findings.cases.case import Fault
 from tests.findings.cases.common import three_nodes, with_ha_resources
-from tests.findings.change_cases.case import answers, set_on, typed
+from tests.findings.change_cases.case import answers, command_case, set_on
 from tests.support.world import World
 
 ORDER = "-H pve01 cluster.acme-order --account default --domain pve01.example.com"
@@ -32,9 +32,11 @@ def acme_accounts(**directories: str) -> Fault:
 STOPPED_PMXCFS = set_on("pve02", pmxcfs="stopped")
 
 CASES = (
-    typed("CDB-E-0001", "node.check-db pve02", three_nodes, damaged_database(stops_pmxcfs=True), STOPPED_PMXCFS),
-    typed("CDB-W-0002", "node.check-db pve02", three_nodes, damaged_database(stops_pmxcfs=False)),
-    typed("CDB-E-0004", "node.repair-db pve02", with_ha_resources, damaged_database(stops_pmxcfs=True), STOPPED_PMXCFS),
-    typed("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION, staging=STAGING)),
-    typed("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION)),
+    command_case("CDB-E-0001", "node.check-db pve02", three_nodes, damaged_database(stops_pmxcfs=True), STOPPED_PMXCFS),
+    command_case("CDB-W-0002", "node.check-db pve02", three_nodes, damaged_database(stops_pmxcfs=False)),
+    command_case(
+        "CDB-E-0004", "node.repair-db pve02", with_ha_resources, damaged_database(stops_pmxcfs=True), STOPPED_PMXCFS
+    ),
+    command_case("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION, staging=STAGING)),
+    command_case("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION)),
 )

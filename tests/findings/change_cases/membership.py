@@ -6,10 +6,10 @@ from pvefleet.core.inventory import BmcEntry, Endpoint
 from tests.findings.cases.cluster import boot_removed_node, four_nodes_with_qdevice, two_nodes_with_qdevice
 from tests.findings.cases.common import three_nodes, with_guests
 from tests.findings.cases.guests import guest_of_removed_node
-from tests.findings.change_cases.case import answers, kill, set_on, typed
-from tests.support.drain_stage import DrainWorld, inhabited
-from tests.support.reinstalled import reinstall, with_guests_on_pve02
-from tests.support.replication_stage import copied
+from tests.findings.change_cases.case import answers, command_case, kill, set_on
+from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
+from tests.support.replication_stage import add_replicas
 from tests.support.world import World
 
 AUTHKEY = "b" * 64 + "  /etc/corosync/authkey\n"
@@ -38,7 +38,7 @@ def interrupt_join(world: World) -> None:
 
 def replicate_to_pve03(world: DrainWorld) -> None:
     world.job("120-0", "pve03")
-    copied(world, 120, "pve01", "pve03")
+    add_replicas(world, 120, "pve01", "pve03")
     world.node_mentions.append(("replication.cfg", "local: 120-0", "target pve03"))
 
 
@@ -47,33 +47,33 @@ def add_replicated_guest(world: DrainWorld) -> None:
 
 
 CASES = (
-    typed("REM-W-0010", "cluster.remove pve09 --dead", with_guests, guest_of_removed_node),
-    typed("REM-E-0002", "cluster.remove pve02", inhabited),
-    typed("REM-E-0003", "cluster.remove pve03", inhabited, replicate_to_pve03),
-    typed("REM-W-0006", "cluster.remove pve03", three_nodes),
-    typed("REM-E-0007", "cluster.remove pve03", three_nodes),
-    typed("REM-E-0008", "cluster.remove pve03", three_nodes, kill("pve03")),
-    typed("REM-E-0009", "cluster.remove pve03 --dead", three_nodes),
-    typed("REM-E-0009", "cluster.remove pve03 --dead", three_nodes, add_bmc),
-    typed("REM-E-0009", "cluster.remove pve02 --dead", inhabited),
-    typed("REM-W-0010", "cluster.remove pve03 --dead", inhabited, add_replicated_guest, kill("pve03")),
-    typed("REM-W-0011", "cluster.remove pve04", four_nodes_with_qdevice),
-    typed("REM-W-0012", "cluster.remove pve05 --dead", lambda: World(5), kill("pve04", "pve05")),
-    typed("REM-E-0013", "cluster.remove pve01", lambda: World(1)),
-    typed("SEP-E-0001", "cluster.reset pve03", three_nodes),
-    typed("SEP-E-0003", "cluster.reset pve09", three_nodes, add_standalone_node),
-    typed("SEP-W-0008", "cluster.reset pve03", three_nodes, set_on("pve03", corosync="stopped")),
-    typed("PFL-E-0003", "-H pve09 cluster.create lab", three_nodes, add_standalone_node),
-    typed("PFL-E-0006", "-H pve09 cluster.preflight", three_nodes, interrupt_join),
-    typed("PFL-E-0006", "-H pve02 cluster.preflight", with_guests_on_pve02, reinstall),
-    typed("PFL-E-0007", "-H pve03 cluster.preflight", three_nodes, set_on("pve03", corosync="stopped")),
-    typed("PFL-E-0008", "-H pve03 cluster.preflight", three_nodes, boot_removed_node),
-    typed(
+    command_case("REM-W-0010", "cluster.remove pve09 --dead", with_guests, guest_of_removed_node),
+    command_case("REM-E-0002", "cluster.remove pve02", make_drain_world),
+    command_case("REM-E-0003", "cluster.remove pve03", make_drain_world, replicate_to_pve03),
+    command_case("REM-W-0006", "cluster.remove pve03", three_nodes),
+    command_case("REM-E-0007", "cluster.remove pve03", three_nodes),
+    command_case("REM-E-0008", "cluster.remove pve03", three_nodes, kill("pve03")),
+    command_case("REM-E-0009", "cluster.remove pve03 --dead", three_nodes),
+    command_case("REM-E-0009", "cluster.remove pve03 --dead", three_nodes, add_bmc),
+    command_case("REM-E-0009", "cluster.remove pve02 --dead", make_drain_world),
+    command_case("REM-W-0010", "cluster.remove pve03 --dead", make_drain_world, add_replicated_guest, kill("pve03")),
+    command_case("REM-W-0011", "cluster.remove pve04", four_nodes_with_qdevice),
+    command_case("REM-W-0012", "cluster.remove pve05 --dead", lambda: World(5), kill("pve04", "pve05")),
+    command_case("REM-E-0013", "cluster.remove pve01", lambda: World(1)),
+    command_case("SEP-E-0001", "cluster.reset pve03", three_nodes),
+    command_case("SEP-E-0003", "cluster.reset pve09", three_nodes, add_standalone_node),
+    command_case("SEP-W-0008", "cluster.reset pve03", three_nodes, set_on("pve03", corosync="stopped")),
+    command_case("PFL-E-0003", "-H pve09 cluster.create lab", three_nodes, add_standalone_node),
+    command_case("PFL-E-0006", "-H pve09 cluster.preflight", three_nodes, interrupt_join),
+    command_case("PFL-E-0006", "-H pve02 cluster.preflight", with_guests_on_pve02, reinstall),
+    command_case("PFL-E-0007", "-H pve03 cluster.preflight", three_nodes, set_on("pve03", corosync="stopped")),
+    command_case("PFL-E-0008", "-H pve03 cluster.preflight", three_nodes, boot_removed_node),
+    command_case(
         "PFL-E-0008", "-H pve09 cluster.join", three_nodes, add_standalone_node, answers("pve09", "authkey", AUTHKEY)
     ),
-    typed("PFL-E-0021", "-H pve09 cluster.join", two_nodes_with_qdevice, add_standalone_node),
-    typed("PFL-I-0032", "-H pve09 cluster.preflight", three_nodes, add_standalone_node),
-    typed("PFL-I-0034", "cluster.preflight", standalone_nodes),
-    typed("JOI-I-0001", "-H pve09 cluster.join", three_nodes, interrupt_join),
-    typed("JOI-W-0003", "-H pve09 cluster.join", three_nodes, add_standalone_node),
+    command_case("PFL-E-0021", "-H pve09 cluster.join", two_nodes_with_qdevice, add_standalone_node),
+    command_case("PFL-I-0032", "-H pve09 cluster.preflight", three_nodes, add_standalone_node),
+    command_case("PFL-I-0034", "cluster.preflight", standalone_nodes),
+    command_case("JOI-I-0001", "-H pve09 cluster.join", three_nodes, interrupt_join),
+    command_case("JOI-W-0003", "-H pve09 cluster.join", three_nodes, add_standalone_node),
 )

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
-from tests.findings.change_cases.case import typed
-from tests.support.standby import OTHER_UUID, SiteWorld, restored_without_start, site_lost, two_clusters, vm_of
+from tests.findings.change_cases.case import command_case
+from tests.support.standby import (
+    OTHER_UUID,
+    SiteWorld,
+    restored_without_start,
+    site_lost,
+    two_clusters,
+    vm_config_with_identity,
+)
 
 
 def with_unlisted_source(standby: SiteWorld) -> None:
@@ -11,7 +18,7 @@ def with_unlisted_source(standby: SiteWorld) -> None:
 
 
 def with_own_guest(standby: SiteWorld) -> None:
-    standby.add_guest(100, vm_of(100, uuid=OTHER_UUID))
+    standby.add_guest(100, vm_config_with_identity(100, uuid=OTHER_UUID))
 
 
 def lost_production() -> SiteWorld:
@@ -34,19 +41,21 @@ def hide_source_guests(standby: SiteWorld) -> None:
 
 RESTORE = "guest.restore 100 --from prod"
 CASES = (
-    typed("SBY-E-0001", "guest.start 100", restored_without_start, with_unlisted_source),
-    typed("SBY-E-0002", f"{RESTORE} --backups usb", site_lost),
-    typed("SBY-E-0003", f"{RESTORE} --map-bridge vmbr1=vmbr7", site_lost),
-    typed("SBY-E-0004", RESTORE, site_lost, with_own_guest),
-    typed("SBY-E-0004", RESTORE, site_lost, lambda standby: standby.add_guest(100, standby.other.config(100))),
-    typed("SBY-E-0004", f"{RESTORE} --as 901", site_lost, hold_under_other_vmid),
-    typed("SBY-E-0005", RESTORE, two_clusters),
-    typed("SBY-E-0005", RESTORE, two_clusters, hide_source_guests),
-    typed("SBY-E-0006", "cluster.status", two_clusters, take_over),
-    typed("SBY-W-0010", RESTORE, two_clusters, lambda standby: standby.other.hold(100, site="dr", age=60)),
-    typed("SBY-W-0011", "cluster.status", restored_without_start, lambda standby: standby.other.hold(100, site="dr")),
-    typed("SBY-W-0012", "cluster.status", two_clusters, take_over, hide_source_guests),
-    typed("SBY-W-0013", "cluster.status", lost_production),
-    typed("SBY-I-0021", "cluster.status", restored_without_start),
-    typed("SBY-I-0022", "guest.restore @all --from prod", site_lost),
+    command_case("SBY-E-0001", "guest.start 100", restored_without_start, with_unlisted_source),
+    command_case("SBY-E-0002", f"{RESTORE} --backups usb", site_lost),
+    command_case("SBY-E-0003", f"{RESTORE} --map-bridge vmbr1=vmbr7", site_lost),
+    command_case("SBY-E-0004", RESTORE, site_lost, with_own_guest),
+    command_case("SBY-E-0004", RESTORE, site_lost, lambda standby: standby.add_guest(100, standby.other.config(100))),
+    command_case("SBY-E-0004", f"{RESTORE} --as 901", site_lost, hold_under_other_vmid),
+    command_case("SBY-E-0005", RESTORE, two_clusters),
+    command_case("SBY-E-0005", RESTORE, two_clusters, hide_source_guests),
+    command_case("SBY-E-0006", "cluster.status", two_clusters, take_over),
+    command_case("SBY-W-0010", RESTORE, two_clusters, lambda standby: standby.other.hold(100, site="dr", age=60)),
+    command_case(
+        "SBY-W-0011", "cluster.status", restored_without_start, lambda standby: standby.other.hold(100, site="dr")
+    ),
+    command_case("SBY-W-0012", "cluster.status", two_clusters, take_over, hide_source_guests),
+    command_case("SBY-W-0013", "cluster.status", lost_production),
+    command_case("SBY-I-0021", "cluster.status", restored_without_start),
+    command_case("SBY-I-0022", "guest.restore @all --from prod", site_lost),
 )

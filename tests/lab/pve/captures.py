@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lab.client import Lab
-from tests.support.waiting import last_of
+from tests.support.waiting import poll_until
 
 CAPTURES = Path(__file__).parent / "fixtures"
 MASKS = [
@@ -61,7 +61,9 @@ class Shell:
 
     def until(self, node: str, script: str, *, seconds: float = 30.0) -> str:
         """Retry *script* until it succeeds, for at most *seconds*, and return its standard output."""
-        code, out, err = last_of(lambda: self.run(node, script), lambda result: result[0] == 0, seconds, min_pause=0.1)
+        code, out, err = poll_until(
+            lambda: self.run(node, script), lambda result: result[0] == 0, seconds, min_pause=0.1
+        )
         assert code == 0, f"{script} never succeeded on {node}: {err}"
         return out
 

@@ -9,7 +9,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Capture, Shell
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 
 FIRST_BLOCK = 107
 
@@ -24,7 +24,7 @@ def formed_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab-pve"), guests=0, block=free_block(FIRST_BLOCK), tied=True)
 
-    return shared("lab-pve", start)
+    return shared_lab("lab-pve", start)
 
 
 @pytest.fixture

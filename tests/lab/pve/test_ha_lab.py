@@ -9,8 +9,8 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Shell
-from tests.support.labs import shared
-from tests.support.waiting import last_of
+from tests.support.labs import shared_lab
+from tests.support.waiting import poll_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -40,7 +40,7 @@ class Ha:
         return {row["name"]: row["boots"] for row in self.lab.status()["nodes"]}
 
     def until(self, condition: Callable[[], bool], *, seconds: float) -> None:
-        assert last_of(condition, bool, seconds, min_pause=0.2), self.lab.status()
+        assert poll_until(condition, bool, seconds, min_pause=0.2), self.lab.status()
 
     def place(self, sid: str, node: str = "pve01") -> str:
         line = next(line for line in self.status(node).splitlines() if line.startswith(f"service {sid} "))
@@ -49,7 +49,9 @@ class Ha:
 
 @pytest.fixture(scope="module")
 def formed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    return shared("lab-pve-ha", lambda: Lab.up(tmp_path_factory.mktemp("ha"), block=free_block(FIRST_BLOCK), tied=True))
+    return shared_lab(
+        "lab-pve-ha", lambda: Lab.up(tmp_path_factory.mktemp("ha"), block=free_block(FIRST_BLOCK), tied=True)
+    )
 
 
 @pytest.fixture

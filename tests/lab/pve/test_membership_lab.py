@@ -16,7 +16,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Capture, Shell, mask_cluster_details, with_lab_node_names
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 
 pytestmark = pytest.mark.lab
 
@@ -100,7 +100,7 @@ def blank(tmp_path_factory: pytest.TempPathFactory) -> Shell:
         directory = tmp_path_factory.mktemp("membership")
         return Lab.up(directory, nodes=4, blank=True, block=free_block(FIRST_BLOCK), tied=True)
 
-    return Shell(shared("membership", start))
+    return Shell(shared_lab("membership", start))
 
 
 @pytest.fixture(scope="module")

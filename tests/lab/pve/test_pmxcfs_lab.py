@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.facts.sources import read_once
 from tests.lab.pve.captures import Shell
-from tests.support.corosync_lab import reload_the_rest
+from tests.support.corosync_lab import reload_outdated_nodes
 
 pytestmark = pytest.mark.lab
 
@@ -314,7 +314,7 @@ class TestBrokenEdit:
         shell.out(
             "pve01", f"sed '{edit}' /etc/pve/corosync.conf | sed '/interface {{/{{N;/}}/d}}' > /root/new; {APPLY}"
         )
-        reload_the_rest(shell.lab, before + 1)
+        reload_outdated_nodes(shell.lab, before + 1)
         yield before
         for number, node in enumerate(ALL, 1):
             shell.out(node, f"ip addr del 10.81.0.{number}/24 dev lo")

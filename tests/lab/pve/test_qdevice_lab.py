@@ -13,7 +13,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.lab.pve.captures import Capture, Shell, assert_matches_capture, mask_cluster_details
-from tests.support.labs import shared
+from tests.support.labs import shared_lab
 
 pytestmark = pytest.mark.lab
 
@@ -41,7 +41,7 @@ def device(tmp_path_factory: pytest.TempPathFactory) -> QDeviceCluster:
         directory = tmp_path_factory.mktemp("qdevice")
         return Lab.up(directory, guests=0, block=free_block(FIRST_BLOCK), tied=True)
 
-    shell = Shell(shared("qdevice", start))
+    shell = Shell(shared_lab("qdevice", start))
     address = shell.lab.qnetd()
     key = shell.out("pve01", "cat /root/.ssh/id_rsa.pub").strip()
     host_key = shell.out("qnetd", "cut -d' ' -f1,2 /etc/ssh/ssh_host_ed25519_key.pub").strip()

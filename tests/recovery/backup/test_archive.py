@@ -24,9 +24,9 @@ from pvefleet.recovery.backup.command import backup
 from pvefleet.recovery.backup.contents import INTERFACES, BackupFile, HostFiles, Nic
 from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
 from pvefleet.recovery.backup.report import BackupReport
-from tests.support.config_backups import PBS_KEY, fleet_of, install
-from tests.support.disk import SECRET, STORAGE
-from tests.support.presented import present
+from tests.support.config_backups import PBS_KEY, create_node_files, fleet_of
+from tests.support.node_files import SECRET, STORAGE_CFG
+from tests.support.report_output import present
 
 RELEASED = Path(__file__).parents[2] / "fixtures/released"
 HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
@@ -40,9 +40,9 @@ def passphrase() -> bytes:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """pve01 and pve02 form a cluster, in which pve02 has the newer database. pve09 belongs to another cluster."""
     directory = tmp_path_factory.mktemp("site")
-    install(directory / "pve01")
-    install(directory / "pve02", extra=("user.cfg",))
-    install(directory / "pve09", authkey=b"another key", extra=("user.cfg", "jobs.cfg"))
+    create_node_files(directory / "pve01")
+    create_node_files(directory / "pve02", extra=("user.cfg",))
+    create_node_files(directory / "pve09", authkey=b"another key", extra=("user.cfg", "jobs.cfg"))
     (directory / "passphrase").write_bytes(passphrase() + b"\r\n")
     return directory
 
@@ -123,8 +123,8 @@ def test_opening_a_backup_directory_selects_the_newest_database_of_the_nodes_clu
 
 
 def test_peer_backup_with_only_a_newer_ha_status_does_not_count_as_newer(tmp_path: Path) -> None:
-    install(tmp_path / "pve01")
-    install(tmp_path / "pve02", extra=("ha/manager_status",))
+    create_node_files(tmp_path / "pve01")
+    create_node_files(tmp_path / "pve02", extra=("ha/manager_status",))
 
     own, peer = backup(fleet_of(tmp_path, "pve01", "pve02"), to=str(tmp_path / "to"), with_secrets=False).nodes
 
@@ -134,7 +134,7 @@ def test_peer_backup_with_only_a_newer_ha_status_does_not_count_as_newer(tmp_pat
 
 def test_backup_includes_the_job_files_of_pve_zsync_and_sanoid(tmp_path: Path) -> None:
     jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
-    install(tmp_path / "pve01")
+    create_node_files(tmp_path / "pve01")
     for path in jobs:
         (tmp_path / "pve01" / path).parent.mkdir()
         (tmp_path / "pve01" / path).write_text(path)
@@ -185,7 +185,7 @@ def test_unpacked_backup_is_checked_against_its_manifest(
     plain: BackupReport, tmp_path: Path, command: str, error: str
 ) -> None:
     subprocess.run(["tar", "-xzf", plain.nodes[0].fetched, "--strip-components=1"], cwd=tmp_path, check=True)
-    assert open_backup(str(tmp_path), passphrase).pve_files["storage.cfg"] == STORAGE
+    assert open_backup(str(tmp_path), passphrase).pve_files["storage.cfg"] == STORAGE_CFG
     subprocess.run(["/bin/sh", "-c", command], cwd=tmp_path, check=True)
 
     with pytest.raises(UsageError, match=error):

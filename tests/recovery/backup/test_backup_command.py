@@ -19,8 +19,8 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import project_root
 from pvefleet.recovery.backup.command import backup
-from tests.support.disk import SECRET, fill
-from tests.support.scenarios.backup_command import Disk
+from tests.support.node_files import SECRET, populate_node_root
+from tests.support.scenarios.backup_command import DirectoryNode
 
 PASSPHRASE = "correct horse"
 
@@ -34,11 +34,11 @@ def contents(archive: bytes) -> bytes:
 @pytest.fixture
 def fleet(tmp_path: Path) -> Iterator[Fleet]:
     """Yield a fleet of two nodes, of which pve02 has no config.db."""
-    store = fill(tmp_path / "pve01")
+    store = populate_node_root(tmp_path / "pve01")
     (tmp_path / "pve02/var/lib").mkdir(parents=True)
     names = ("pve01", "pve02")
     entries = tuple(NodeEntry(name, name, "lab", Endpoint("", 0)) for name in names)
-    nodes = tuple(Disk(name, tmp_path / name) for name in names)
+    nodes = tuple(DirectoryNode(name, tmp_path / name) for name in names)
     yield Fleet(Environment({}, False), "lab", entries, entries, nodes, Policy())
     store.close()
 
@@ -76,7 +76,7 @@ def test_backup_with_secrets_can_be_decrypted_with_openssl_and_the_passphrase(
 def test_backup_download_to_a_full_disk_leaves_no_partial_archive(fleet: Fleet, tmp_path: Path) -> None:
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
 
-    class Fetched(Disk):
+    class Fetched(DirectoryNode):
         """A node that limits the file size of this process after it has run tar, to simulate a full local disk."""
 
         def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:

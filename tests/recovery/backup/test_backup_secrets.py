@@ -12,15 +12,17 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.recovery.backup.command import backup
-from tests.support.disk import fill
-from tests.support.presented import present
-from tests.support.scenarios.backup_command import Disk
+from tests.support.node_files import populate_node_root
+from tests.support.report_output import present
+from tests.support.scenarios.backup_command import DirectoryNode
 
 
 def test_a_plain_backup_names_its_secret_settings_without_their_values(tmp_path: Path) -> None:
     entries = (NodeEntry("pve01", "pve01", "lab", Endpoint("", 0)),)
-    fleet = Fleet(Environment({}, False), "lab", entries, entries, (Disk("pve01", tmp_path / "pve01"),), Policy())
-    with closing(fill(tmp_path / "pve01")):
+    fleet = Fleet(
+        Environment({}, False), "lab", entries, entries, (DirectoryNode("pve01", tmp_path / "pve01"),), Policy()
+    )
+    with closing(populate_node_root(tmp_path / "pve01")):
         (tmp_path / "pve01/etc/network/interfaces").write_text("iface wlan0 inet dhcp\n\twpa-psk PLANTED\n")
         report = backup(fleet, to=str(tmp_path / "here"), with_secrets=False)
 

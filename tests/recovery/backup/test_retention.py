@@ -17,7 +17,7 @@ from pvefleet.engine import backup_on_node
 from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.recovery.backup.command import backup
 from pvefleet.recovery.backup.retention import Download, expired_downloads, read_index
-from tests.support.config_backups import fleet_of, install
+from tests.support.config_backups import create_node_files, fleet_of
 
 NAMES = [f"20261121-0321{number:02d}-0001" for number in range(30)]
 
@@ -25,7 +25,7 @@ NAMES = [f"20261121-0321{number:02d}-0001" for number in range(30)]
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A node without programs, which makes its backups quick."""
-    install(tmp_path / "pve01")
+    create_node_files(tmp_path / "pve01")
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     return tmp_path / "pve01"
 
@@ -129,7 +129,7 @@ def test_keep_removes_old_downloads_only_after_a_complete_backup(
 ) -> None:
     numbers = count()
     monkeypatch.setattr("pvefleet.recovery.backup.command.new_run_id", lambda _fleet: NAMES[next(numbers)])
-    install(tmp_path / "pve01")
+    create_node_files(tmp_path / "pve01")
     (tmp_path / "pve02/var/lib").mkdir(parents=True)
     target = tmp_path / "downloads"
 
@@ -153,7 +153,7 @@ def test_keep_removes_old_downloads_only_after_a_complete_backup(
     ],
 )
 def test_backup_of_a_damaged_database_does_not_expire_older_backups(tmp_path: Path, damage: str, warning: str) -> None:
-    install(tmp_path / "pve01", extra=("corosync.conf",))
+    create_node_files(tmp_path / "pve01", extra=("corosync.conf",))
     (tmp_path / "pve01/etc/corosync/corosync.conf").write_text("totem {}")
     fleet, target = fleet_of(tmp_path, "pve01"), tmp_path / "downloads"
     good = backup(fleet, to=str(target), with_secrets=False)

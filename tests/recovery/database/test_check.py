@@ -21,8 +21,16 @@ from pvefleet.facts.database_check_program import DatabaseFiles, check_files, no
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.report import database_report
 from pvefleet.status.reports import status_report
-from tests.support.database_stage import FILES, NODE, STANDALONE_FILES, Host, load, plain_files, staged
-from tests.support.fixes import objection
+from tests.support.database_stage import (
+    FILES,
+    NODE,
+    STANDALONE_FILES,
+    Host,
+    load_database,
+    make_database_stage,
+    plain_files,
+)
+from tests.support.fixes import fix_problem
 from tests.support.world import NOW, World
 
 _CAPTURE = (Path(__file__).parents[2] / "fixtures/pmxcfs-9.1/captures/damaged-databases.txt").read_text()
@@ -52,10 +60,10 @@ def test_emulated_pmxcfs_refuses_the_same_databases_as_the_real_one_with_the_sam
 ) -> None:
     database = Host.install(tmp_path, fault).database
     if fault not in REFUSED:
-        load(database)
+        load_database(database)
         return
     with pytest.raises(CannotLoad) as refusal:
-        load(database)
+        load_database(database)
 
     assert without_numbers(list(refusal.value.args)) == without_numbers(GENUINE[fault][1][:-1])
 
@@ -153,11 +161,11 @@ def test_database_check_changes_no_file_and_reports_no_file_content(tmp_path: Pa
 def test_check_db_reports_one_finding_per_damaged_node(
     fault: str, result: str, codes: list[str], exit_code: int, tmp_path: Path
 ) -> None:
-    report = database_report(staged(tmp_path, fault).world.facts(DATABASE_CHECK), [])
+    report = database_report(make_database_stage(tmp_path, fault).world.facts(DATABASE_CHECK), [])
 
     assert [row.result for row in report.nodes] == ["intact", result, "intact"]
     assert ([finding.code for finding in report.findings], report.exit_code) == (codes, exit_code)
-    assert not any(map(objection, report.findings))
+    assert not any(map(fix_problem, report.findings))
 
 
 def test_a_database_that_cannot_be_read_is_unknown() -> None:
@@ -170,7 +178,7 @@ def test_a_database_that_cannot_be_read_is_unknown() -> None:
 
 
 def test_check_db_reports_which_backups_are_usable(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     stage.host.back_up("20261101-000000-aaaa", FILES, at=1_790_000_000)
     stage.host.back_up("20261102-000000-bbbb", FILES, authkey="b" * 64, at=1_790_000_001)
     (stage.host.back_up("20261103-000000-cccc", FILES) / "config.db").write_bytes(b"truncated")

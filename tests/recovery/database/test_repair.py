@@ -17,7 +17,7 @@ from pvefleet.facts.database_check_program import read_files
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.decision import SourceRequest
 from pvefleet.recovery.database.repair import RepairDatabase
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.database_stage import (
     FILES,
     NODE,
@@ -25,15 +25,15 @@ from tests.support.database_stage import (
     STANDALONE_FILES,
     DatabaseStage,
     files_in,
-    load,
+    load_database,
+    make_database_stage,
     plain_files,
-    staged,
     write_database,
 )
-from tests.support.failover_stage import proof
-from tests.support.fixes import objection
+from tests.support.failover_stage import make_proof
+from tests.support.fixes import fix_problem
+from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.stage import Killed, Process
-from tests.support.takeover import give_up_stray_leases, take_up
 
 REPAIR = RepairDatabase(NODE, REPAIR_ID)
 BACKUP = "20261101-000000-aaaa"
@@ -41,8 +41,8 @@ BACKUP = "20261101-000000-aaaa"
 
 def alone(folder: Path, fault: str = "duplicate-file") -> DatabaseStage:
     """Return a cluster in which both other nodes are confirmed down."""
-    stage = staged(folder, fault)
-    stage.proofs = (proof("pve01"), proof("pve03"))
+    stage = make_database_stage(folder, fault)
+    stage.proofs = (make_proof("pve01"), make_proof("pve03"))
     stage.world.kill("pve01")
     stage.world.kill("pve03")
     return stage
@@ -53,7 +53,7 @@ def plan(stage: DatabaseStage, source: SourceRequest | None = None, *accepted: s
     procedure = replace(REPAIR, source=source or SourceRequest())
     facts = stage.process("planner").run_context().observe(procedure.reads)
     planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
-    assert not any(map(objection, planned.report.findings))
+    assert not any(map(fix_problem, planned.report.findings))
     return planned
 
 
@@ -73,13 +73,13 @@ def start(process: Process) -> RunReport:
 
 
 def test_an_intact_database_is_left_alone(tmp_path: Path) -> None:
-    report = plan(staged(tmp_path, "")).report
+    report = plan(make_database_stage(tmp_path, "")).report
 
     assert (report.steps, report.refusals, report.idle) == ((), (), "the database of pve02 is intact")
 
 
 def test_a_member_gets_its_database_from_healthy_peers(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "bad-page")
+    stage = make_database_stage(tmp_path, "bad-page")
     planned = plan(stage)
 
     assert (planned.premise.method, planned.report.confirmation) == ("peers", "")
@@ -89,14 +89,14 @@ def test_a_member_gets_its_database_from_healthy_peers(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("source", [SourceRequest(salvage=True), SourceRequest(backup="newest")])
 def test_an_older_copy_never_replaces_the_database_of_a_live_cluster(source: SourceRequest, tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     stage.host.back_up(BACKUP, FILES)
 
     assert codes(plan(stage, source)) == ["CDB-E-0006"]
 
 
 def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     stage.world["pve01"].unreachable = stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
     assert plan(stage).report.refusals == ("CDB-W-0009:pve02",)
@@ -105,7 +105,7 @@ def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(t
 
 
 def test_guests_that_only_the_damaged_database_has_are_a_risk(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     del stage.world[NODE].containers[200]
 
     (finding,) = plan(stage).report.findings
@@ -119,12 +119,12 @@ def test_repair_db_uses_a_repaired_copy_only_if_all_peers_are_confirmed_down(tmp
     assert (planned.premise.method, planned.report.confirmation) == ("copy", "repair pve02")
     assert planned.report.diff[0].startswith("! storage.cfg: 2 entries have this name; the latest write")
 
-    stage.proofs = (proof("pve01"),)
+    stage.proofs = (make_proof("pve01"),)
     assert "CDB-E-0006:pve03" in plan(stage).report.refusals
 
 
 def test_a_peer_with_a_stopped_pmxcfs_must_be_started_unless_it_is_damaged_too(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "root-name")
+    stage = make_database_stage(tmp_path, "root-name")
     stage.world["pve01"].pmxcfs = stage.world["pve03"].pmxcfs = "stopped"
     assert plan(stage).report.refusals == ("CDB-E-0006:pve01", "CDB-E-0006:pve03")
 
@@ -146,7 +146,7 @@ def test_a_peer_that_returns_after_the_plan_stops_the_repair(tmp_path: Path) -> 
 
 
 def test_an_armed_watchdog_is_released_or_refuses_the_repair(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "low-version")
+    stage = make_database_stage(tmp_path, "low-version")
     stage.host.watchdog.mkdir()
     assert codes(plan(stage)) == ["CDB-E-0004"]
 
@@ -155,7 +155,7 @@ def test_an_armed_watchdog_is_released_or_refuses_the_repair(tmp_path: Path) -> 
 
 
 def test_repair_db_is_refused_on_a_cluster_member_without_running_corosync(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     stage.world[NODE].corosync = "stopped"
     assert codes(plan(stage)) == ["CDB-E-0005"]
 
@@ -204,7 +204,7 @@ def test_repair_db_refuses_a_backup_of_another_cluster(tmp_path: Path) -> None:
 
 
 def test_repair_db_on_a_standalone_node_can_use_the_database_dump_from_a_cluster_join(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "empty", clustered=False)
+    stage = make_database_stage(tmp_path, "empty", clustered=False)
     assert codes(plan(stage)) == ["CDB-E-0007"]
 
     stage.host.dump(STANDALONE_FILES)
@@ -218,7 +218,7 @@ BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
 
 
 def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "empty", clustered=False)
+    stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
     stage.world[NODE].authority = "e" * 64
     stage.host.start_pmxcfs()
@@ -234,7 +234,7 @@ def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp
 
 
 def test_a_standalone_node_without_defects_takes_the_backup_that_the_operator_names(tmp_path: Path) -> None:
-    stage = staged(tmp_path, "empty", clustered=False)
+    stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
     stage.world[NODE].authority = "e" * 64
     dump = stage.host.dump(STANDALONE_FILES)
@@ -256,11 +256,11 @@ def test_a_database_from_local_mode_is_a_risk_and_cannot_outrank_the_cluster(tmp
     assert finding.code == "CDB-W-0009"
     assert finding.evidence[-1].startswith("a returning node with a lower version loses the same data")
     assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
-    assert load(stage.host.database).version == 6
+    assert load_database(stage.host.database).version == 6
 
 
 def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_database_stage(tmp_path)
     stage.host.peers_supply = False
     before = read_files(stage.host.database)
 
@@ -274,24 +274,24 @@ def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
 def test_undo_of_an_interrupted_run_puts_the_old_database_back(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
     before = read_files(stage.host.database)
-    process = stage.process("one", at_moment=lambda _: process.die() if stage.commands_run else None)
+    process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process)
-    stage.pass_time(10)
+    stage.advance_time(10)
     assert read_files(stage.host.database) != before
 
-    report = take_up(stage.process("two"), RepairDatabase, runs.undo, sweep="undone")
+    report = resume_open_run(stage.process("two"), RepairDatabase, runs.undo, sweep="undone")
 
     assert report is not None
     assert (report.state, read_files(stage.host.database)) == (RunState.UNDONE, before)
 
 
 def test_the_database_of_the_peers_is_never_replaced_by_an_undo(tmp_path: Path) -> None:
-    assert plan(staged(tmp_path)).lanes[0].steps[0].undo is None
+    assert plan(make_database_stage(tmp_path)).lanes[0].steps[0].undo is None
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize("stage_for", [staged, alone])
+@pytest.mark.parametrize("stage_for", [make_database_stage, alone])
 def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path) -> None:
     def fresh(folder: Path) -> DatabaseStage:
         stage: DatabaseStage = stage_for(folder, "")
@@ -300,12 +300,12 @@ def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path
         return stage
 
     def check(stage: DatabaseStage, _moment: int) -> None:
-        report = take_up(stage.process("two"), RepairDatabase)
+        report = resume_open_run(stage.process("two"), RepairDatabase)
         if report is None and "pve-cluster" not in stage.host.active:
-            give_up_stray_leases(stage.process("two"))
+            release_stray_leases(stage.process("two"))
             report = start(stage.process("three"))
         assert report is None or report.state is RunState.DONE
         assert files_in(stage.host.database) == plain_files(FILES)
         assert [line for _, line in stage.commands_run].count("systemd-run repair") == 1
 
-    branches.sweep(tmp_path, fresh, start, check)
+    kill_sweep.sweep(tmp_path, fresh, start, check)

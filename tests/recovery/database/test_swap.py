@@ -33,13 +33,13 @@ from tests.support.database_stage import (
     WRITTEN_AT,
     Host,
     files_in,
-    load,
+    load_database,
     plain_files,
     write_database,
 )
 from tests.support.durability import record_syncs
 from tests.support.stage import Killed
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LOSSY = ("bad-page", "truncated", "directory-loop", "duplicate-vmid", "empty")
 HA_UNITS = {"pve-ha-lrm", "pve-ha-crm"}
@@ -60,15 +60,15 @@ def execute(host: Host, statements: str) -> None:
 def test_repaired_database_loads_and_never_has_a_higher_version(fault: str, tmp_path: Path) -> None:
     host = Host.install(tmp_path)
     # Some faults are a write of their own, and one lowers the version.
-    highest = load(host.database).version + 1
+    highest = load_database(host.database).version + 1
     damage(fault, host.database)
     damaged = host.database.read_bytes()
     with suppress(sqlite3.Error, TypeError), closing(sqlite3.connect(host.database)) as connection:
         (highest,) = connection.execute("SELECT version FROM tree WHERE inode = 0").fetchone()
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
-    memdb, files = load(host.database), files_in(host.database)
+    memdb, files = load_database(host.database), files_in(host.database)
     assert max(entry.inode for entry in memdb.entries()) <= memdb.version <= highest
     assert memdb.root.mtime < WRITTEN_AT
     assert files == plain_files(FILES) or fault in LOSSY
@@ -81,7 +81,7 @@ def test_database_repair_keeps_the_later_duplicate_and_moves_the_other_to_lost_a
     host = Host.install(tmp_path, "duplicate-file")
     execute(host, "UPDATE tree SET data = x'4e' WHERE inode = (SELECT max(inode) FROM tree)")
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
     (loser,) = (host.work / "lost+found").iterdir()
     assert files_in(host.database)["storage.cfg"] == b"N"
@@ -92,7 +92,7 @@ def test_database_repair_moves_guests_without_an_owner_node_to_lost_and_found(tm
     host = Host.install(tmp_path, "missing-directory")
     execute(host, "DELETE FROM tree WHERE inode = (SELECT parent FROM tree WHERE name = '101.conf')")
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
     kept = {path.read_bytes() for path in (host.work / "lost+found").iterdir()}
     assert len(kept) == 20
@@ -106,7 +106,7 @@ def test_database_repair_recovers_lost_files_from_the_memory_of_a_running_pmxcfs
     host.watchdog.mkdir()
     damage(fault, host.database)
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
     assert files_in(host.database) == plain_files(FILES)
     assert host.active == HA_UNITS | {"pve-cluster"}
@@ -126,8 +126,8 @@ def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
     with monkeypatch.context() as patch:
         patch.setattr(swap_program, "extract_files", die)
         with pytest.raises(Killed):
-            host.carry_out(order)
-    host.carry_out(order)
+            host.execute_order(order)
+    host.execute_order(order)
 
     assert files_in(host.database) == plain_files(FILES)
 
@@ -146,12 +146,12 @@ def test_resumed_repair_prefers_the_saved_pmxcfs_memory_to_a_blank_database(
     with monkeypatch.context() as patch:
         patch.setattr(swap_program, "extract_files", die)
         with pytest.raises(Killed):
-            host.carry_out(order)
+            host.execute_order(order)
     host.database.unlink()
     write_database(host.database, {f"nodes/{NODE}/config": b""})
     host.start_pmxcfs()
 
-    host.carry_out(order)
+    host.execute_order(order)
 
     assert files_in(host.database) == plain_files(FILES)
 
@@ -160,7 +160,7 @@ def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(t
     host = Host.install(tmp_path, "bad-page")
 
     with pytest.raises(Unchanged, match="pmxcfs has stopped"):
-        host.carry_out(order_for(host)._replace(needs_memory=True))
+        host.execute_order(order_for(host)._replace(needs_memory=True))
 
 
 def test_database_repair_stops_no_service_if_reading_etc_pve_times_out(tmp_path: Path) -> None:
@@ -177,7 +177,7 @@ def test_database_repair_stops_no_service_on_a_nearly_full_disk(
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=100_000))
 
     with pytest.raises(Unchanged, match="MiB of free space"):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
 
     assert not [command for command in host.commands if " stop " in command]
 
@@ -189,7 +189,7 @@ def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> Non
     host.lrm_releases_watchdog = False
 
     with pytest.raises(Unchanged, match="watchdog is still armed"):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
 
     assert "systemctl stop pve-cluster" not in host.commands
     assert host.active == HA_UNITS | {"pve-cluster"}
@@ -202,9 +202,9 @@ def test_a_backup_gets_the_running_corosync_conf_and_no_higher_version(tmp_path:
     backup = host.back_up("20261101-000000-aaaa", {**FILES, **more, "corosync.conf": CONF + b"# old\n"})
     order = order_for(host, "backup", backup)
 
-    host.carry_out(order)
+    host.execute_order(order)
 
-    assert order.backup_version > before == load(host.database).version
+    assert order.backup_version > before == load_database(host.database).version
     assert files_in(host.database) == plain_files(FILES) | more
     assert (host.work / "files/storage.cfg").read_bytes() == FILES["storage.cfg"]
 
@@ -217,7 +217,7 @@ def test_the_old_database_and_its_wal_come_back_if_the_new_one_does_not_work(met
     before = read_files(host.database)
 
     with pytest.raises(Unchanged, match="the old database is back in place"):
-        host.carry_out(order_for(host, method))
+        host.execute_order(order_for(host, method))
 
     assert (read_files(host.database), host.active) == (before, HA_UNITS)
 
@@ -228,14 +228,14 @@ def test_a_database_with_other_defects_than_planned_is_left_alone(tmp_path: Path
     damage("bad-page", host.database)
 
     with pytest.raises(Unchanged, match="changed since the plan"):
-        host.carry_out(order)
+        host.execute_order(order)
 
 
 def test_services_that_failed_without_pmxcfs_are_started(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     host.active, host.failed = set(), {"pvestatd", "pve-ha-lrm"}
 
-    host.carry_out(order_for(host, "peers"))
+    host.execute_order(order_for(host, "peers"))
 
     assert host.active == {"pve-cluster", "pvestatd", "pve-ha-lrm"}
 
@@ -245,12 +245,12 @@ def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_pat
     first, second = (Host.install(tmp_path / name, "no-name") for name in ("first", "second"))
     before = read_files(first.database)
     for host, path in ((first, "nodes/pve02/lrm_status"), (second, "nodes/pve02/qemu-server/300.conf")):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
         write_database(host.database, {path: b"new"})
 
-    first.carry_out(undo)
+    first.execute_order(undo)
     with pytest.raises(Unchanged, match=r"300\.conf was changed"):
-        second.carry_out(undo)
+        second.execute_order(undo)
 
     assert read_files(first.database) == before
     assert "nodes/pve02/qemu-server/300.conf" in files_in(second.database)
@@ -280,13 +280,13 @@ def test_database_swap_killed_at_any_write_leaves_no_mixed_files_and_can_be_resu
         with monkeypatch.context() as patch, suppress(Killed):
             for module in (files_program, swap_program):
                 patch.setattr(module, "write_durably", write_or_die)
-            host.carry_out(order)
+            host.execute_order(order)
             break
         if host.database.exists():
             with suppress(CannotLoad):
                 assert files_in(host.database) == expected
 
-        host.carry_out(order)
+        host.execute_order(order)
 
         assert (files_in(host.database), (host.work / "state").read_text()) == (expected, "done")
         assert read_files(host.work / "original/config.db") == original
@@ -315,13 +315,13 @@ def kill_before(method: str, host: Host, order: SwapOrder) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(swap_program.Swap, method, Mock(side_effect=Killed))
         with pytest.raises(Killed):
-            host.carry_out(order)
+            host.execute_order(order)
 
 
 def assert_refused_with_pmxcfs_running(host: Host, order: SwapOrder, reason: str) -> None:
     before = read_files(host.database)
     with pytest.raises(Unchanged, match=reason):
-        host.carry_out(order)
+        host.execute_order(order)
     assert "systemctl stop pve-cluster" not in host.commands
     assert (read_files(host.database), host.active) == (before, HA_UNITS | {"pve-cluster"})
 
@@ -377,14 +377,14 @@ def test_a_pmxcfs_that_stays_down_is_not_reported_as_unchanged(tmp_path: Path) -
     host.refuses_to_start = True
 
     with pytest.raises(RuntimeError, match=r"does not start on the new database: no reason.*pmxcfs is not running"):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
 
 
 def test_a_database_that_the_peer_has_not_filled_is_rolled_back(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
 
     with pytest.raises(Unchanged, match=r"pve04 did not appear.*back in place"):
-        host.carry_out(order_for(host, "peers")._replace(peer="pve04"))
+        host.execute_order(order_for(host, "peers")._replace(peer="pve04"))
 
 
 def test_memory_and_disk_are_saved_before_pmxcfs_stops_and_again_by_a_second_attempt(tmp_path: Path) -> None:
@@ -395,7 +395,7 @@ def test_memory_and_disk_are_saved_before_pmxcfs_stops_and_again_by_a_second_att
     assert f"sync -f {host.work}/mounted.incomplete" in host.commands
     (tmp_path / "etc/pve" / path).write_bytes(b"new")
 
-    host.carry_out(order)
+    host.execute_order(order)
 
     assert files_in(host.database) == plain_files(FILES) | {path: b"new"}
 
@@ -407,7 +407,7 @@ def test_changes_to_the_old_database_between_two_attempts_are_kept(tmp_path: Pat
     files_program.save_files(first, host.database.parent)
     execute(host, "UPDATE tree SET data = x'4e' WHERE name = '200.conf'")
 
-    host.carry_out(order)
+    host.execute_order(order)
 
     assert files_in(host.database)["nodes/pve02/lxc/200.conf"] == b"N"
     assert read_files(host.work / "original.2/config.db") == first
@@ -419,7 +419,7 @@ def test_changes_to_the_new_database_between_two_attempts_are_kept(tmp_path: Pat
     kill_before("_start_and_verify", host, order)
     execute(host, "UPDATE tree SET data = x'4e' WHERE name = '200.conf'")
 
-    host.carry_out(order)
+    host.execute_order(order)
 
     assert files_in(host.database)["nodes/pve02/lxc/200.conf"] == b"N"
 
@@ -441,7 +441,7 @@ def test_undo_of_a_repair_that_never_swapped_keeps_the_database(tmp_path: Path) 
     host = Host.install(tmp_path, "no-name")
     before = read_files(host.database)
 
-    host.carry_out(SwapOrder(REPAIR_ID, "undo", NODE))
+    host.execute_order(SwapOrder(REPAIR_ID, "undo", NODE))
 
     assert (read_files(host.database), host.commands) == (before, [])
 
@@ -456,12 +456,12 @@ def test_a_full_disk_stops_an_undo_but_not_a_rollback(tmp_path: Path, monkeypatc
     host = Host.install(tmp_path, "no-name")
     host.refuses_to_start = True
     with pytest.raises(Unchanged, match="back in place"):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
     host.refuses_to_start = False
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
     with pytest.raises(OSError, match="disk full"):
-        host.carry_out(SwapOrder(REPAIR_ID, "undo", NODE))
+        host.execute_order(SwapOrder(REPAIR_ID, "undo", NODE))
 
     assert files_in(host.database) == plain_files(FILES)
 
@@ -471,16 +471,16 @@ def test_versions_from_local_mode_do_not_outrank_the_cluster(tmp_path: Path) -> 
     (tmp_path / HOST_COROSYNC_CONF).write_bytes(CONF)
     execute(host, "UPDATE tree SET version = 90000 WHERE inode = 0")
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
-    assert load(host.database).version < 100
+    assert load_database(host.database).version < 100
 
 
 def test_a_copy_keeps_its_own_corosync_conf_and_services_can_start_again(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     (tmp_path / HOST_COROSYNC_CONF).write_bytes(b"outdated")
 
-    host.carry_out(order_for(host))
+    host.execute_order(order_for(host))
 
     assert files_in(host.database)["corosync.conf"] == CONF
     assert {"systemctl reset-failed pve-cluster", "systemctl reset-failed pve-ha-lrm pve-ha-crm"} <= set(host.commands)
@@ -492,7 +492,7 @@ def test_the_database_stays_if_its_files_cannot_be_extracted(tmp_path: Path) -> 
     files_program.write_durably(host.work / "lost+found", b"not a directory")
 
     with pytest.raises(Unchanged, match="the database was not changed"):
-        host.carry_out(order_for(host))
+        host.execute_order(order_for(host))
 
 
 def test_a_saved_file_and_its_new_directories_survive_a_power_loss(
@@ -508,8 +508,8 @@ def test_a_saved_file_and_its_new_directories_survive_a_power_loss(
 def test_database_swap_program_reports_success_failure_or_timeout_of_a_native_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    assert swap_program.run_native("echo", "active", seconds=HANGS) == (True, "active")
-    assert swap_program.run_native("false", seconds=HANGS) == (False, "")
+    assert swap_program.run_native("echo", "active", seconds=HANG_TIMEOUT_SECONDS) == (True, "active")
+    assert swap_program.run_native("false", seconds=HANG_TIMEOUT_SECONDS) == (False, "")
     monkeypatch.setattr("subprocess.run", Mock(side_effect=subprocess.TimeoutExpired("true", 1)))
     assert swap_program.run_native("true") == (False, swap_program.TIMED_OUT)
 
@@ -552,7 +552,7 @@ def test_disk_space_required_for_a_repair_grows_with_the_database(
 def test_database_repair_prefers_the_chosen_backup_to_the_memory_of_a_running_pmxcfs(tmp_path: Path) -> None:
     host, files = running_host(tmp_path, "empty"), {**FILES, "storage.cfg": b"from the backup"}
 
-    host.carry_out(order_for(host, "backup", host.back_up("20261101-000000-aaaa", files)))
+    host.execute_order(order_for(host, "backup", host.back_up("20261101-000000-aaaa", files)))
 
     assert files_in(host.database) == plain_files(files)
 
@@ -560,6 +560,6 @@ def test_database_repair_prefers_the_chosen_backup_to_the_memory_of_a_running_pm
 def test_a_newer_backup_does_not_outrank_the_last_write_of_the_cluster(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
 
-    host.carry_out(order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES, at=WRITTEN_AT + 500)))
+    host.execute_order(order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES, at=WRITTEN_AT + 500)))
 
-    assert load(host.database).root.mtime < WRITTEN_AT
+    assert load_database(host.database).root.mtime < WRITTEN_AT

@@ -13,10 +13,10 @@ from pvefleet.engine import planning
 from pvefleet.facts.vmid_rules import VMID_RULES, parse_vmid_rules
 from pvefleet.recovery.guest_restore.trial_config import is_placeholder
 from pvefleet.recovery.guest_restore.volume_listing import LIST_VOLUMES
+from tests.support.local_sources import run_sources
 from tests.support.restore_plans import plan
 from tests.support.restore_stage import RestoreWorld
-from tests.support.sources import run
-from tests.support.trial_stage import backed_up_world, trial_of
+from tests.support.trial_stage import backed_up_world, make_restore_test
 
 CONFIG = "memory: 512\nscsi0: local-zfs:vm-101-disk-0,size=4G\n"
 UID, OTHER_UID = (f"meta: rtime=1,uid={letter * 20}\n" for letter in "ab")
@@ -72,7 +72,7 @@ def test_unreadable_vmid_rules_are_reported_as_unknown_and_block_no_restore() ->
     world.backup(150)
     for node in world.nodes.values():
         node.overrides["vmid-rules"] = (3, "", "")
-    trial = trial_of(world, "100")
+    trial = make_restore_test(world, "100")
 
     for report in (plan(world, "150").report, planning.plan(trial, world.facts(*trial.reads), ()).report):
         assert not report.refusals
@@ -81,7 +81,7 @@ def test_unreadable_vmid_rules_are_reported_as_unknown_and_block_no_restore() ->
 
 def test_a_restore_test_skips_the_vmids_of_earlier_tests() -> None:
     world = with_rules(backed_up_world(), "enforce=1,unique=1,upper=2000000", "1000100-1000400\n1000401\n")
-    procedure = trial_of(world, "100")
+    procedure = make_restore_test(world, "100")
 
     planned = planning.plan(procedure, world.facts(*procedure.reads), ())
 
@@ -91,7 +91,7 @@ def test_a_restore_test_skips_the_vmids_of_earlier_tests() -> None:
 @pytest.mark.parametrize(("as_id", "codes"), [(None, ["GRS-E-0022"]), (900, [])])
 def test_a_restore_test_needs_a_vmid_in_the_enforced_range(as_id: int | None, codes: list[str]) -> None:
     world = with_rules(backed_up_world(), "enforce=1")
-    procedure = trial_of(world, "100", as_id=as_id)
+    procedure = make_restore_test(world, "100", as_id=as_id)
 
     report = planning.plan(procedure, world.facts(*procedure.reads), ()).report
 
@@ -118,7 +118,7 @@ def test_vmid_rules_read_from_etc_pve_determine_the_next_unused_vmid(
         (tmp_path / name).write_text(text)
     (source,) = VMID_RULES.sources
 
-    rules = parse_vmid_rules(run(replace(source, shell=source.shell.replace("/etc/pve", str(tmp_path))))).value
+    rules = parse_vmid_rules(run_sources(replace(source, shell=source.shell.replace("/etc/pve", str(tmp_path))))).value
 
     assert rules.next_unused(100) == next_unused
 

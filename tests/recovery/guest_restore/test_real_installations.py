@@ -10,7 +10,7 @@ import pytest
 from pvefleet.core.advice import command_of
 from pvefleet.engine.acceptance import Accept
 from pvefleet.recovery.guest_restore.options import Start
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
 from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
 from tests.support.world import NOW
@@ -160,7 +160,7 @@ def test_a_failed_verification_is_overridden_only_for_a_named_archive() -> None:
     finding = findings(plan(world, "101", verify=False))["GRS-E-0003"]
 
     assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs')} --no-verify")
-    assert objection(finding) == ""
+    assert fix_problem(finding) == ""
     assert plan(world, "101", archive=world.volid("pbs")).report.refusals
     assert not plan(world, "101", archive=world.volid("pbs"), verify=False).report.refusals
 

@@ -17,7 +17,7 @@ from pvefleet.findings.catalogue import kinds_in
 from pvefleet.recovery.guest_restore.native import native_commands
 from pvefleet.recovery.guest_restore.options import Start, format_time
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.restore_plans import GIB, commands, free_space, held_by_node_restore, plan, rows
 from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
 from tests.support.world import NOW
@@ -112,7 +112,7 @@ def test_guest_restore_refuses_each_bad_input_with_one_finding(case: str) -> Non
 
     assert report.refusals
     assert [finding.code for finding in report.findings if "-I-" not in finding.code] == [code]
-    assert {objection(finding) for finding in report.findings} == {""}
+    assert {fix_problem(finding) for finding in report.findings} == {""}
 
 
 def test_every_blocking_restore_finding_is_covered_by_a_bad_input_case() -> None:
@@ -186,7 +186,7 @@ def test_deleted_guests_are_restored_only_if_named() -> None:
     everything = plan(world, "@all")
 
     assert list(rows(everything)) == [100, 101]
-    assert [(finding.code, objection(finding)) for finding in everything.report.findings] == [("GRS-I-0020", "")]
+    assert [(finding.code, fix_problem(finding)) for finding in everything.report.findings] == [("GRS-I-0020", "")]
     assert list(rows(plan(world, "@all,102"))) == list(rows(plan(world, "100-199"))) == [102, 100, 101]
     assert plan(world, "102").report.confirmation == ""
     assert everything.report.confirmation == "reset to backup"
@@ -207,7 +207,7 @@ def test_the_plan_shows_a_newer_replica_and_the_disks_that_the_backup_lacks() ->
     planned = plan(world, "100")
 
     (finding,) = planned.report.findings
-    assert (finding.message, objection(finding)) == (
+    assert (finding.message, fix_problem(finding)) == (
         "the replica of guest 100 on pve02 is 9m newer than the backup",
         "",
     )

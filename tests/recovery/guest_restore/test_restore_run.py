@@ -14,14 +14,14 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.guests import hold_program
 from pvefleet.recovery.guest_restore.options import Start
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
-from tests.support.cut_short import cut_short
-from tests.support.failover_stage import proof
+from tests.support.failover_stage import make_proof
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pools import DATA
-from tests.support.restore_stage import KEY, RestoreStage, damaged_world, staged
+from tests.support.restore_stage import KEY, RestoreStage, damaged_world, make_restore_stage
+from tests.support.script_kills import kill_script
 from tests.support.stage import Killed, Process
-from tests.support.swept import moments
-from tests.support.takeover import take_up
+from tests.support.sweep_sampling import moments
 
 OLD = f"old-{KEY}-vm-100-disk-0"
 
@@ -78,7 +78,7 @@ def assert_vm_100_is_restored(stage: RestoreStage) -> None:
 
 @pytest.mark.slow
 def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
 
     report = restore(stage)
 
@@ -100,7 +100,7 @@ def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
 def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: bool) -> None:
     world = damaged_world()
     newest = world.backup(vmid, age=60)
-    stage = staged(tmp_path, world)
+    stage = make_restore_stage(tmp_path, world)
     stage.truncate(newest)
     hold_as_node_restore(stage, 101)
     (firewall := stage.pve / "firewall" / f"{vmid}.fw").write_text("current\n")
@@ -120,7 +120,7 @@ def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: 
 
 
 def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     stage.truncate(stage.restore_world.restore("101").choice.backups[0].volid)
 
     assert restore(stage, "101").next_command.endswith(" guest.backups 101")
@@ -128,7 +128,7 @@ def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(
 
 @pytest.mark.slow
 def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     procedure = stage.restore_world.restore("100-102", start=Start.NONE)
     stage.truncate(procedure.choice.backups[1].volid)
 
@@ -146,7 +146,7 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
 
 @pytest.mark.slow
 def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     hold_as_node_restore(stage, 101)
 
     report = restore(stage, "@all", held=True)
@@ -161,8 +161,8 @@ def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_pat
     world = damaged_world()
     world.kill("pve01")
     world.ha.manager["master_node"] = "pve02"
-    stage = staged(tmp_path, world)
-    stage.proofs = (proof("pve01"),)
+    stage = make_restore_stage(tmp_path, world)
+    stage.proofs = (make_proof("pve01"),)
 
     report = restore(stage, "100", to="pve02")
 
@@ -173,20 +173,20 @@ def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_pat
 
 
 def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
 
     def start_once_held(_moment: int) -> None:
         if (stage.pve / hold_program.RECORD).exists():
             stage.world["pve02"].vms[101] = "running"
 
-    report = run(stage.process("one", at_moment=start_once_held), stage.restore_world.restore("101"))
+    report = run(stage.process("one", on_kill_point=start_once_held), stage.restore_world.restore("101"))
 
     assert (report.state, asked(stage, "qmrestore"), stage.owners[101]) == (RunState.PARTLY, [], "pve02")
 
 
 @pytest.mark.slow
 def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     stage.fails(100)
 
     report = restore(stage)
@@ -198,7 +198,7 @@ def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("vmid", [100, 101], ids=["with volumes", "without volumes"])
 def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_path: Path, vmid: int) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     configs, _, resources, *_ = state(stage)
     interrupt_next_restore(stage)
     assert restore(stage, str(vmid)).state is RunState.PARTLY
@@ -222,7 +222,7 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
 def test_later_run_distinguishes_the_volume_of_an_interrupted_restore_from_the_original(
     tmp_path: Path, key: str
 ) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     procedure = stage.restore_world.restore("100")
     interrupt_next_restore(stage)
     assert run(stage.process("one"), procedure).state is RunState.PARTLY
@@ -247,7 +247,7 @@ def test_later_run_distinguishes_the_volume_of_an_interrupted_restore_from_the_o
 def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
     tmp_path: Path, failure: str, command: str
 ) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     (stage.root / "nodes" / "pve03" / "other-volumes").write_text("vm-102-disk-7\n")
     interrupt_next_restore(stage, failure)
 
@@ -274,14 +274,14 @@ def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out()
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
 def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
-    calm = staged(tmp_path / "calm")
+    calm = make_restore_stage(tmp_path / "calm")
     procedure, points, before = calm.restore_world.restore("100"), KillPoints(calm), state(calm)
     run(points.process, procedure)
     for moment in points.each():
-        stage = staged(tmp_path / str(moment))
+        stage = make_restore_stage(tmp_path / str(moment))
         with suppress(Killed):
             run(stage.process("one", kill_at=moment), procedure)
-        report = take_up(stage.process("two"), RestoreGuests, runs.undo if undo else runs.resume)
+        report = resume_open_run(stage.process("two"), RestoreGuests, runs.undo if undo else runs.resume)
         if report is None:
             continue
         assert report.state is (RunState.UNDONE if undo else RunState.DONE), (moment, report.steps)
@@ -295,13 +295,13 @@ def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo
 @pytest.mark.sweep
 @pytest.mark.timeout(1800)
 def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
-    calm = staged(tmp_path / "calm")
-    count = cut_short(calm, "pve01")
+    calm = make_restore_stage(tmp_path / "calm")
+    count = kill_script(calm, "pve01")
     procedure = calm.restore_world.restore("100")
     run(calm.process("one"), procedure)
     for at in moments(len(count.read_text()), 3):
-        stage = staged(tmp_path / str(at))
-        cut_short(stage, "pve01", at=at + 1)
+        stage = make_restore_stage(tmp_path / str(at))
+        kill_script(stage, "pve01", at=at + 1)
         if run(stage.process("one"), procedure).state is not RunState.DONE:
             assert run(stage.process("two"), procedure).state is RunState.DONE, at
         assert_vm_100_is_restored(stage)
@@ -311,7 +311,7 @@ def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path
 def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it_again(tmp_path: Path) -> None:
     world = damaged_world()
     world.pools.volume("pve02", "vm-100-disk-0", reservation=4096)
-    stage = staged(tmp_path, world)
+    stage = make_restore_stage(tmp_path, world)
     interrupt_next_restore(stage)
     restore(stage, "100")
     site = stage.process("two").run_context()
@@ -325,7 +325,7 @@ def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it
 
 @pytest.mark.slow
 def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_restore_stage(tmp_path)
     interrupt_next_restore(stage)
     restore(stage, "100")
     zfs = stage.root / "shims" / "zfs"

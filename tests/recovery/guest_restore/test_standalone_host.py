@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
-from tests.support.restore_stage import RestoreWorld, staged, vm_config
+from tests.support.restore_stage import RestoreWorld, make_restore_stage, vm_config
 
 
 def test_a_restore_on_a_standalone_host_does_not_mention_quorum(tmp_path: Path) -> None:
@@ -17,7 +17,10 @@ def test_a_restore_on_a_standalone_host_does_not_mention_quorum(tmp_path: Path) 
     world.nodes, world.listed = {"pve01": world["pve01"]}, ["pve01"]
     world.ha.lrm_statuses.clear()
     world["pve01"].corosync = "absent"
-    site, procedure = staged(tmp_path, world).process("one").run_context(), replace(world.restore("100"), down=())
+    site, procedure = (
+        make_restore_stage(tmp_path, world).process("one").run_context(),
+        replace(world.restore("100"), down=()),
+    )
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 

@@ -27,24 +27,32 @@ from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from pvefleet.runbooks.drill_view import drill_page
 from pvefleet.status.reports import STATUS_SECTIONS, status_findings
-from tests.support.fixes import objection
+from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
+from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.presented import present
+from tests.support.report_output import present
 from tests.support.restore_point_world import with_restore_point
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.stage import Killed, Process
-from tests.support.takeover import take_up
-from tests.support.trial_stage import TEST_SECONDS, TOKEN, backed_up_world, record, result, staged, trial_of
+from tests.support.trial_stage import (
+    TEST_SECONDS,
+    TOKEN,
+    backed_up_world,
+    make_restore_test,
+    make_trial_stage,
+    restore_test_result,
+    set_restore_test_records,
+)
 from tests.support.world import NOW
 
 GIB = 2**30
 
 
 def plan(world: RestoreWorld, guests: str = "100", *accepts: Accept, **options: Any) -> planning.Planned:
-    procedure = trial_of(world, guests, **options)
+    procedure = make_restore_test(world, guests, **options)
     planned = planning.plan(procedure, world.facts(*procedure.reads), accepts)
-    assert not any(map(objection, planned.report.findings))
+    assert not any(map(fix_problem, planned.report.findings))
     return planned
 
 
@@ -53,7 +61,7 @@ def codes(planned: planning.Planned) -> list[str]:
 
 
 def run(process: Process, guests: str) -> RunReport:
-    site, procedure = process.run_context(), trial_of(backed_up_world(), guests)
+    site, procedure = process.run_context(), make_restore_test(backed_up_world(), guests)
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
 
@@ -93,7 +101,7 @@ def test_restore_test_avoids_vmids_with_backups_jobs_or_leftover_volumes() -> No
     world["pve02"].overrides["backup-jobs"] = (0, "job nightly\nvmid 100,1000102\n", "")
 
     request = restore_test(fleet_of(world), RestoreOptions("100"), 300).request
-    procedure = trial_of(backed_up_world(), "100")
+    procedure = make_restore_test(backed_up_world(), "100")
     procedure = replace(procedure, request=replace(procedure.request, used_ids=request.used_ids))
 
     assert procedure.premise(backed_up_world().facts(*procedure.reads)).tests[0].test_id == 1000103
@@ -133,7 +141,7 @@ def test_the_plan_names_a_backup_job_that_would_include_the_test_guest() -> None
     world = with_restore_point()
     world["pve01"].overrides["backup-jobs"] = (0, "job nightly\nall 1\njob off\nall 1\nenabled 0\n", "")
     jobs = restore_test(fleet_of(world), RestoreOptions("100"), 300).request.jobs_for_all_guests
-    procedure = trial_of(backed_up_world(), "100")
+    procedure = make_restore_test(backed_up_world(), "100")
     procedure = replace(procedure, request=replace(procedure.request, jobs_for_all_guests=jobs))
 
     impact = planning.plan(procedure, backed_up_world().facts(*procedure.reads), ()).report.impact
@@ -159,14 +167,14 @@ def test_restore_test_skips_a_template() -> None:
 
 def test_restore_test_does_not_overwrite_a_record_of_a_newer_format() -> None:
     world = backed_up_world()
-    record(world, {100: []}, version=2)
+    set_restore_test_records(world, {100: []}, version=2)
 
     with pytest.raises(Refused, match="a newer pvefleet"):
         plan(world)
 
 
 def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_trial_stage(tmp_path)
     stage.failing.add(100)
 
     report = run(stage.process("one"), "100,101")
@@ -177,7 +185,7 @@ def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_
 
 
 def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_trial_stage(tmp_path)
     stage.call_later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
 
     report = run(stage.process("one"), "100")
@@ -187,7 +195,7 @@ def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tm
 
 
 def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_path: Path) -> None:
-    stage = staged(tmp_path)
+    stage = make_trial_stage(tmp_path)
 
     report = run(stage.process("one"), "100,555")
 
@@ -197,13 +205,13 @@ def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_pa
 @pytest.mark.sweep
 @pytest.mark.parametrize("abort", [False, True], ids=["resume", "abort"])
 def test_a_run_that_is_killed_anywhere_is_resumed_or_aborted(tmp_path: Path, abort: bool) -> None:
-    points = KillPoints(staged(tmp_path / "calm"))
+    points = KillPoints(make_trial_stage(tmp_path / "calm"))
     run(points.process, "100,101")
     for moment in points.each():
-        stage = staged(tmp_path / str(moment))
+        stage = make_trial_stage(tmp_path / str(moment))
         with suppress(Killed):
             run(stage.process("one", kill_at=moment), "100,101")
-        report = take_up(stage.process("two"), RunRestoreTests, runs.clean if abort else runs.resume)
+        report = resume_open_run(stage.process("two"), RunRestoreTests, runs.clean if abort else runs.resume)
         if report is not None:
             assert report.state is (RunState.CLEANED if abort else RunState.DONE), (moment, report.steps)
             assert abort or stage.tested == [100, 101], moment
@@ -215,12 +223,12 @@ def drill(*tests: dict[str, Any], version: int = 1) -> DrillReport:
     world = backed_up_world()
     listing = "zone +0000\nnas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma vma backup 1000000000 100\n"
     world["pve02"].overrides["backups"] = (0, listing, "")
-    record(world, {100: list(tests)}, version)
+    set_restore_test_records(world, {100: list(tests)}, version)
     return predict_recovery(world.facts(*DRILL_SECTIONS), "pve01", Objectives(), {})
 
 
 def test_drill_shows_the_time_and_date_of_a_measured_restore_test(capsys: pytest.CaptureFixture[str]) -> None:
-    report = drill(result(), result("aborted"))
+    report = drill(restore_test_result(), restore_test_result("aborted"))
     present(report)
 
     (guest,) = report.guests
@@ -230,17 +238,22 @@ def test_drill_shows_the_time_and_date_of_a_measured_restore_test(capsys: pytest
 
 
 def test_drill_discards_an_earlier_measured_time_after_a_failed_restore_test() -> None:
-    report = drill(result(), result("failed"))
+    report = drill(restore_test_result(), restore_test_result("failed"))
 
     (guest,), (finding,) = report.guests, report.findings
     assert (guest.recovery_seconds, guest.measured, guest.proven_at) == (70, False, "")
-    assert (finding.code, objection(finding)) == ("GRT-W-0001", "")
+    assert (finding.code, fix_problem(finding)) == ("GRT-W-0001", "")
     assert "FAILED, 2026-11-21" in drill_page(report)
 
 
 @pytest.mark.parametrize(
     ("test", "version"),
-    [(result(identity=["uuid=other"]), 1), (result(), 2), (result(ended="x"), 1), (result(ended=1e99), 1)],
+    [
+        (restore_test_result(identity=["uuid=other"]), 1),
+        (restore_test_result(), 2),
+        (restore_test_result(ended="x"), 1),
+        (restore_test_result(ended=1e99), 1),
+    ],
     ids=["reused VMID", "newer format", "damaged", "out of range"],
 )
 def test_drill_ignores_a_restore_test_record_that_it_cannot_attribute_to_the_guest(
@@ -282,4 +295,4 @@ def test_status_warns_about_a_restore_test_guest_only_if_its_cleanup_is_stuck(
 
     findings = [finding for finding in status_findings(facts, membership(facts)) if finding.code == "GRT-W-0002"]
 
-    assert [objection(finding) for finding in findings] == [""] * warns
+    assert [fix_problem(finding) for finding in findings] == [""] * warns

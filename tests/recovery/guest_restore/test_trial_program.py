@@ -23,7 +23,7 @@ from pvefleet.recovery.guest_restore.trial_program import LOCK, main
 from pvefleet.recovery.guest_restore.trial_steps import program_archive
 from tests.support.durability import record_syncs
 from tests.support.stage import Killed
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 MARKER = marker(1000101, "abc123")
 PLAN = TrialPlan(
@@ -378,7 +378,10 @@ def test_restore_test_program_reports_the_error_or_timeout_of_a_native_command(t
     host = Host(tmp_path, tmp_path, "unit", tmp_path)
 
     with pytest.raises(StepFailed, match="failed: no space left"):
-        host.run(("sh", "-c", "echo progress; echo no space left >&2; echo command \\'tar\\' failed; exit 1"), HANGS)
+        host.run(
+            ("sh", "-c", "echo progress; echo no space left >&2; echo command \\'tar\\' failed; exit 1"),
+            HANG_TIMEOUT_SECONDS,
+        )
     with pytest.raises(StepFailed, match="timed out"):
         host.run(("sleep", "60"), -1)
 
@@ -387,7 +390,7 @@ def test_restore_test_program_needs_only_the_standard_library(tmp_path: Path) ->
     (tmp_path / "program.zip").write_bytes(program_archive())
     load = "import sys; sys.path.insert(0, 'program.zip'); import pvefleet.recovery.guest_restore.trial_program"
 
-    subprocess.run([sys.executable, "-ISB", "-c", load], cwd=tmp_path, check=True, timeout=HANGS)
+    subprocess.run([sys.executable, "-ISB", "-c", load], cwd=tmp_path, check=True, timeout=HANG_TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])

@@ -12,7 +12,7 @@ from pvefleet.access.trust.command import additional_keys
 from pvefleet.core.errors import Refused, TimedOut
 from pvefleet.recovery.node_restore import command
 from tests.support.fleets import fleet_of
-from tests.support.node_restore_stage import NODE, RebuildWorld, backup_of, host_files, restoring
+from tests.support.node_restore_stage import NODE, RebuildWorld, host_files, make_backup, make_node_restore
 
 
 def public_key(byte: bytes) -> str:
@@ -56,7 +56,7 @@ class SlowNode:
 def test_restore_is_refused_if_no_node_can_ping_the_old_addresses() -> None:
     world = RebuildWorld()
     old = host_files({"etc/hosts": f"10.99.0.2 {NODE}\n"})
-    procedure = restoring(backup_of(world, hosts={NODE: old}))
+    procedure = make_node_restore(make_backup(world, hosts={NODE: old}))
     world.reinstall(NODE)
     situation = procedure.situation(world.facts(*procedure.reads))
     fleet = replace(fleet_of(world), nodes=tuple(SlowNode(name) for name in world.nodes))

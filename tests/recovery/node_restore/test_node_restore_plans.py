@@ -17,8 +17,16 @@ from pvefleet.recovery.node_restore.cluster_files import rebuilt_files
 from pvefleet.recovery.node_restore.network import plan_network
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.recovery.node_restore.situation import Mode
-from tests.support.fixes import objection
-from tests.support.node_restore_stage import NETWORK, NODE, RebuildWorld, backup_of, host_files, mac, restoring
+from tests.support.fixes import fix_problem
+from tests.support.node_restore_stage import (
+    NETWORK,
+    NODE,
+    RebuildWorld,
+    host_files,
+    mac,
+    make_backup,
+    make_node_restore,
+)
 from tests.support.pending_imports import add_import
 
 OTHERS = ("pve01", "pve03")
@@ -29,7 +37,7 @@ def planned(world: RebuildWorld, procedure: RestoreNode, *accepted: str) -> Plan
     if reinstalled := procedure.special_hosts.reinstalled:
         facts = reinstalled.with_future_identity(facts)
     result = plan(procedure, facts, [Accept(*key.partition(":")[::2], "checked") for key in accepted])
-    assert [text for finding in result.report.findings if (text := objection(finding))] == []
+    assert [text for finding in result.report.findings if (text := fix_problem(finding))] == []
     return result
 
 
@@ -50,7 +58,7 @@ def world() -> RebuildWorld:
 
 
 def test_guests_are_held_before_the_node_joins_a_quorate_cluster(world: RebuildWorld) -> None:
-    result = planned(world, restoring(backup_of(world)))
+    result = planned(world, make_node_restore(make_backup(world)))
 
     assert step_ids(result)[:9] == "stage files network keep-network storage hold join discard finish".split()  # noqa: SIM905
     assert (result.premise.mode, result.premise.network.nics) == (Mode.JOIN, {"eno0": "eth0", "eno1": "eth1"})
@@ -58,29 +66,29 @@ def test_guests_are_held_before_the_node_joins_a_quorate_cluster(world: RebuildW
 
 def test_guests_are_held_before_the_services_start_if_the_node_brings_quorum(world: RebuildWorld) -> None:
     world.kill("pve03")
-    assert refusals(world, restoring(backup_of(world))) == ["NRS-E-0003:pve03"]
+    assert refusals(world, make_node_restore(make_backup(world))) == ["NRS-E-0003:pve03"]
 
-    result = planned(world, restoring(backup_of(world), off={"pve03": "burnt"}))
+    result = planned(world, make_node_restore(make_backup(world), off={"pve03": "burnt"}))
     assert step_ids(result)[5:9] == ["join", "discard", "hold-joined", "finish"]
 
 
 def test_replication_of_a_recovered_guest_is_disabled_before_it_can_overwrite_the_old_disk(world: RebuildWorld) -> None:
-    backup = backup_of(world)
+    backup = make_backup(world)
     world.shared.confs["pve01", "qemu", 101] = world.shared.confs.pop((NODE, "qemu", 101))
     world.job("101-0", NODE, on="pve01", exists=False)
-    assert "disable-jobs" not in step_ids(planned(world, restoring(backup)))
+    assert "disable-jobs" not in step_ids(planned(world, make_node_restore(backup)))
 
     world.pools.volume(NODE, "vm-101-disk-0")
-    assert step_ids(planned(world, restoring(backup)))[6:8] == ["disable-jobs", "join"]
+    assert step_ids(planned(world, make_node_restore(backup)))[6:8] == ["disable-jobs", "join"]
 
 
 def test_replication_is_also_disabled_for_a_guest_that_came_to_the_node_after_the_backup(world: RebuildWorld) -> None:
-    backup = backup_of(world)
+    backup = make_backup(world)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     world.job("102-0", NODE, on="pve01", exists=False)
     world.pools.volume(NODE, "vm-102-disk-0")
 
-    assert planned(world, restoring(backup)).premise.jobs == ("102-0",)
+    assert planned(world, make_node_restore(backup)).premise.jobs == ("102-0",)
 
 
 def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quorum_returns() -> None:
@@ -100,7 +108,7 @@ def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quoru
 def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
     world.hold(100, by="guest.restore", complete=False, released=True)
 
-    assert planned(world, restoring(backup_of(world))).premise.hold == (100, 101)
+    assert planned(world, make_node_restore(make_backup(world))).premise.hold == (100, 101)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +122,7 @@ def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
 def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
     world: RebuildWorld, changes: dict[str, object]
 ) -> None:
-    procedure = restoring(backup_of(world, **changes))
+    procedure = make_node_restore(make_backup(world, **changes))
     assert refusals(world, procedure) == []
 
     world.reinstall(*OTHERS)
@@ -123,7 +131,7 @@ def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
 
 
 def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
-    files = rebuilt_files(backup_of(world, {"nodes/pve03/qemu-server/100.conf": "memory: 1\n"}), by="", now=1)
+    files = rebuilt_files(make_backup(world, {"nodes/pve03/qemu-server/100.conf": "memory: 1\n"}), by="", now=1)
 
     assert sorted(path.rpartition("/")[2] for path in files if "/100.conf" in path) == [
         "100.conf",
@@ -132,28 +140,28 @@ def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
 
 
 def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld) -> None:
-    backup = backup_of(world)
+    backup = make_backup(world)
     world.reinstall(*OTHERS)
     world.add_standalone_node("pve04")
     world.kill("pve04")
 
-    assert refusals(world, restoring(backup)) == ["NRS-E-0003:pve04"]
+    assert refusals(world, make_node_restore(backup)) == ["NRS-E-0003:pve04"]
 
 
 def test_a_running_node_is_not_restored() -> None:
     world = RebuildWorld()
 
-    assert f"NRS-E-0001:{NODE}" in refusals(world, restoring(backup_of(world)))
+    assert f"NRS-E-0001:{NODE}" in refusals(world, make_node_restore(make_backup(world)))
 
 
 def test_a_member_that_still_sees_the_old_node_blocks_the_restore(world: RebuildWorld) -> None:
     world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
 
-    assert refusals(world, restoring(backup_of(world))) == [f"EVD-E-0001:{NODE}"]
+    assert refusals(world, make_node_restore(make_backup(world))) == [f"EVD-E-0001:{NODE}"]
 
 
 def test_a_response_at_an_old_address_outweighs_the_operator_statement(world: RebuildWorld) -> None:
-    procedure = restoring(backup_of(world), {"signs_of_life": {NODE: ("ping",)}}, off={NODE: "unplugged"})
+    procedure = make_node_restore(make_backup(world), {"signs_of_life": {NODE: ("ping",)}}, off={NODE: "unplugged"})
 
     assert refusals(world, procedure) == [f"EVD-E-0001:{NODE}"]
 
@@ -161,44 +169,46 @@ def test_a_response_at_an_old_address_outweighs_the_operator_statement(world: Re
 def test_restore_to_other_hardware_needs_the_nics_and_a_statement_that_the_old_server_is_off(
     world: RebuildWorld,
 ) -> None:
-    backup, nics = backup_of(world, hosts={NODE: host_files({}, nodeid=9)}), {"eno0": "eth0", "eno1": "eth1"}
+    backup, nics = make_backup(world, hosts={NODE: host_files({}, nodeid=9)}), {"eno0": "eth0", "eno1": "eth1"}
 
-    assert refusals(world, restoring(backup)) == [f"NRS-E-0004:{NODE}", f"NRS-E-0007:{NODE}"]
-    assert refusals(world, restoring(backup, nics=nics, off={NODE: "burnt"})) == []
-    assert refusals(world, restoring(backup, nics=nics | {"eno1": "eth0"}, off={NODE: "x"})) == [f"NRS-E-0007:{NODE}"]
+    assert refusals(world, make_node_restore(backup)) == [f"NRS-E-0004:{NODE}", f"NRS-E-0007:{NODE}"]
+    assert refusals(world, make_node_restore(backup, nics=nics, off={NODE: "burnt"})) == []
+    assert refusals(world, make_node_restore(backup, nics=nics | {"eno1": "eth0"}, off={NODE: "x"})) == [
+        f"NRS-E-0007:{NODE}"
+    ]
 
 
 def test_a_corosync_address_that_changed_since_the_backup_blocks_the_old_network(world: RebuildWorld) -> None:
     old = host_files({"etc/network/interfaces": "auto eno0\niface eno0 inet static\n\taddress 10.77.0.2/24\n"})
-    backup = backup_of(world, hosts={NODE: old})
+    backup = make_backup(world, hosts={NODE: old})
 
-    assert refusals(world, restoring(backup)) == [f"NRS-E-0007:{NODE}"]
-    assert "network" not in step_ids(planned(world, restoring(backup, keep_network=True)))
+    assert refusals(world, make_node_restore(backup)) == [f"NRS-E-0007:{NODE}"]
+    assert "network" not in step_ids(planned(world, make_node_restore(backup, keep_network=True)))
 
 
 def test_a_backup_of_another_cluster_is_refused_but_a_replaced_authkey_is_not(world: RebuildWorld) -> None:
     foreign, rekeyed = ClusterFingerprint("b" * 64, ("d" * 64,)), ClusterFingerprint("b" * 64, ("c" * 64,))
 
-    assert refusals(world, restoring(backup_of(world, fingerprint=foreign))) == [f"NRS-E-0002:{NODE}"]
-    assert refusals(world, restoring(backup_of(world, fingerprint=rekeyed))) == []
+    assert refusals(world, make_node_restore(make_backup(world, fingerprint=foreign))) == [f"NRS-E-0002:{NODE}"]
+    assert refusals(world, make_node_restore(make_backup(world, fingerprint=rekeyed))) == []
 
 
 def test_a_backup_with_redacted_values_is_refused(world: RebuildWorld) -> None:
-    backup = backup_of(world, {"user.cfg": "user:a@pve:1:0:::<redacted-1>"})
+    backup = make_backup(world, {"user.cfg": "user:a@pve:1:0:::<redacted-1>"})
 
-    assert refusals(world, restoring(backup)) == [f"NRS-E-0006:{NODE}"]
+    assert refusals(world, make_node_restore(backup)) == [f"NRS-E-0006:{NODE}"]
 
 
 def test_a_host_with_another_name_is_renamed_only_if_the_operator_accepts_it(world: RebuildWorld) -> None:
     world[NODE].hostname = "installer"
     world[NODE].overrides["restore-state"] = (0, "installer\n\n\n", "")
 
-    assert refusals(world, restoring(backup_of(world))) == [f"NRS-W-0008:{NODE}"]
-    assert refusals(world, restoring(backup_of(world)), "NRS-W-0008") == []
+    assert refusals(world, make_node_restore(make_backup(world))) == [f"NRS-W-0008:{NODE}"]
+    assert refusals(world, make_node_restore(make_backup(world)), "NRS-W-0008") == []
 
 
 def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildWorld) -> None:
-    procedure = restoring(backup_of(world))
+    procedure = make_node_restore(make_backup(world))
     world.standalone_nodes.add(NODE)
 
     assert refusals(world, procedure) == [f"NRS-W-0009:{NODE}"]
@@ -206,15 +216,15 @@ def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildW
 
 
 def test_a_guest_of_another_node_is_never_restored_and_a_deleted_one_only_on_request(world: RebuildWorld) -> None:
-    backup = backup_of(world)
+    backup = make_backup(world)
     world.shared.confs.clear()
     world.vm(100, "pve01")
 
-    assert planned(world, restoring(backup)).premise.hold == ()
-    premise = planned(world, restoring(backup, guests=(100, 101))).premise
+    assert planned(world, make_node_restore(backup)).premise.hold == ()
+    premise = planned(world, make_node_restore(backup, guests=(100, 101))).premise
     assert (premise.added, premise.hold, [guest.vmid for guest in premise.guests]) == ((101,), (101,), [101])
     with pytest.raises(UsageError, match="does not have guest 999"):
-        planned(world, restoring(backup, guests=(999,)))
+        planned(world, make_node_restore(backup, guests=(999,)))
 
 
 @pytest.mark.parametrize(
@@ -241,11 +251,11 @@ def test_the_old_database_is_installed_only_if_no_other_member_is_left(
     if world["pve03"].corosync == "stopped" and not world["pve03"].unreachable:
         del world["pve03"].overrides["authkey"]
 
-    assert refusals(world, restoring(backup_of(world), **options)) == expected
+    assert refusals(world, make_node_restore(make_backup(world), **options)) == expected
 
 
 def test_missing_secrets_are_listed_and_block_only_a_rebuild(world: RebuildWorld) -> None:
-    procedure = restoring(backup_of(world, missing_secrets=("config.db", "etc/pve/priv/storage/pbs.enc")))
+    procedure = make_node_restore(make_backup(world, missing_secrets=("config.db", "etc/pve/priv/storage/pbs.enc")))
     assert refusals(world, procedure) == []
 
     world.reinstall(*OTHERS)
@@ -255,10 +265,10 @@ def test_missing_secrets_are_listed_and_block_only_a_rebuild(world: RebuildWorld
 
 def test_an_empty_standalone_node_that_made_the_backup_is_not_mistaken_for_a_fresh_one(world: RebuildWorld) -> None:
     world.reinstall(*OTHERS)
-    backup = backup_of(world, fingerprint=ClusterFingerprint("", (world[NODE].authority,)))
+    backup = make_backup(world, fingerprint=ClusterFingerprint("", (world[NODE].authority,)))
     backup = replace(backup, pve_files={"storage.cfg": b""})
 
-    assert f"NRS-E-0001:{NODE}" in refusals(world, restoring(backup))
+    assert f"NRS-E-0001:{NODE}" in refusals(world, make_node_restore(backup))
 
 
 def test_node_restore_is_refused_without_a_backup_or_with_a_changed_host_key(world: RebuildWorld) -> None:
@@ -266,7 +276,7 @@ def test_node_restore_is_refused_without_a_backup_or_with_a_changed_host_key(wor
         planned(world, RestoreNode(NODE))
     world[NODE].unreachable = UnreachableReason.HOST_KEY_CHANGED
     with pytest.raises(Refused, match="cannot restore pve02"):
-        planned(world, restoring(backup_of(world)))
+        planned(world, make_node_restore(make_backup(world)))
 
 
 def replicated(world: RebuildWorld, *nodes: str, written: str = "") -> None:
@@ -362,7 +372,7 @@ def test_the_ports_of_a_bond_are_matched_by_their_permanent_addresses() -> None:
 
 def test_an_interface_that_was_no_ethernet_nic_is_not_required(world: RebuildWorld) -> None:
     text = f"{NETWORK}\nauto ib0\niface ib0 inet static\n\taddress 10.9.0.2/24\n"
-    procedure = restoring(backup_of(world, hosts={NODE: host_files({"etc/network/interfaces": text})}))
+    procedure = make_node_restore(make_backup(world, hosts={NODE: host_files({"etc/network/interfaces": text})}))
 
     assert refusals(world, procedure) == []
     assert "10.9.0.2/24" not in planned(world, procedure).premise.network.addresses
@@ -380,7 +390,7 @@ def test_an_interface_that_was_no_ethernet_nic_is_not_required(world: RebuildWor
 def test_the_plan_names_the_routing_that_is_not_restored(
     world: RebuildWorld, cluster_files: dict[str, str], own_files: dict[str, str], packages: str
 ) -> None:
-    plan = planned(world, restoring(backup_of(world, cluster_files, hosts={NODE: host_files(own_files)})))
+    plan = planned(world, make_node_restore(make_backup(world, cluster_files, hosts={NODE: host_files(own_files)})))
 
     assert any(f"install {packages} and reload" in line for line in plan.report.impact) is bool(packages)
     notes = plan.procedure.follow_up_notes(plan.premise)

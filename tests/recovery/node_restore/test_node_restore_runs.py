@@ -11,19 +11,19 @@ from pvefleet.engine import planning, runs
 from pvefleet.facts.held_guests import read_record
 from pvefleet.recovery.node_restore.node_program import DIRECTORY
 from pvefleet.recovery.node_restore.procedure import RestoreNode
-from tests.support import branches
+from tests.support import kill_sweep
 from tests.support.database_stage import files_in
+from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.node_restore_stage import (
     NETWORK,
     NODE,
     RebuildStage,
     RebuildWorld,
-    backup_of,
-    reinstalled,
-    restoring,
+    make_backup,
+    make_node_restore,
+    stage_with_reinstalled_node,
 )
 from tests.support.stage import Process
-from tests.support.takeover import give_up_stray_leases, take_up
 
 OLD_STATE = {
     "ha/resources.cfg": "vm: 100\n\tstate started\n",
@@ -41,7 +41,7 @@ def _hostname(monkeypatch: pytest.MonkeyPatch) -> None:
 def restore(process: Process, run: str = "20261121-032104-0001") -> RunReport:
     world, site = process.stage.world, process.run_context()
     assert isinstance(world, RebuildWorld)
-    procedure = restoring(backup_of(world, OLD_STATE))
+    procedure = make_node_restore(make_backup(world, OLD_STATE))
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, run)
 
 
@@ -60,26 +60,26 @@ def assert_rejoined(stage: RebuildStage) -> None:
 def test_a_killed_restore_is_completed_without_the_backup_once_it_is_staged(tmp_path: Path) -> None:
     def check(stage: RebuildStage, _moment: int) -> None:
         process, was_staged = stage.process("two"), "stage" in stage.ended
-        report = take_up(process, RestoreNode)
+        report = resume_open_run(process, RestoreNode)
         if was_staged:
             assert report is None or report.state is RunState.DONE
         else:
             if report is not None and report.state is RunState.STOPPED:
                 # The other nodes have the intent, so the copy may exist. The report advises an abort.
                 assert any("run.clean, then node.restore again" in step.why for step in report.steps)
-                assert take_up(stage.process("abort"), RestoreNode, runs.clean).state is RunState.CLEANED
+                assert resume_open_run(stage.process("abort"), RestoreNode, runs.clean).state is RunState.CLEANED
             else:
                 assert report is None or report.state is RunState.REFUSED
-            give_up_stray_leases(process)
+            release_stray_leases(process)
             assert restore(stage.process("three"), "20261121-032104-0002").state is RunState.DONE
         assert_rejoined(stage)
         assert stage.ended.count("join") == 1
 
-    branches.sweep(tmp_path, reinstalled, restore, check)
+    kill_sweep.sweep(tmp_path, stage_with_reinstalled_node, restore, check)
 
 
 def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(tmp_path: Path) -> None:
-    stage = reinstalled(tmp_path, "pve01", "pve03")
+    stage = stage_with_reinstalled_node(tmp_path, "pve01", "pve03")
 
     assert restore(stage.process("one")).state is RunState.DONE
 
@@ -97,21 +97,21 @@ def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(
 
 
 def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
-    stage = reinstalled(tmp_path)
+    stage = stage_with_reinstalled_node(tmp_path)
     stage.failing = "join"
     stage.world.rejoin, start_corosync = lambda _name: None, stage.world.rejoin
     assert restore(stage.process("one")).state is RunState.STUCK
 
     start_corosync(NODE)
 
-    assert take_up(stage.process("two"), RestoreNode).state is RunState.DONE
+    assert resume_open_run(stage.process("two"), RestoreNode).state is RunState.DONE
     assert_rejoined(stage)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("returning", ["old node", "old peer"])
 def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Path, returning: str) -> None:
-    stage = reinstalled(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))
+    stage = stage_with_reinstalled_node(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))
 
     def come_back(_moment: int) -> None:
         if "storage" in stage.ended and returning == "old peer":
@@ -119,8 +119,8 @@ def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Pa
         elif "storage" in stage.ended:
             stage.world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
 
-    assert restore(stage.process("one", at_moment=come_back)).state is RunState.STOPPED
+    assert restore(stage.process("one", on_kill_point=come_back)).state is RunState.STOPPED
 
     assert (stage.host / "var/lib/pve-cluster/config.db").read_text() == "fresh"
-    assert take_up(stage.process("two"), RestoreNode, runs.clean).state is RunState.CLEANED
+    assert resume_open_run(stage.process("two"), RestoreNode, runs.clean).state is RunState.CLEANED
     assert not (stage.host / DIRECTORY / "payload.json").exists()

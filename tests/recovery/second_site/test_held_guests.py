@@ -12,19 +12,27 @@ from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.maintenance.undrain_node import Undrain
 from pvefleet.recovery.node_restore.disks import disk_problem
-from tests.support.pasting import refusals
+from tests.support.pasting import refusals_for_command
 from tests.support.restore_stage import HOUR
-from tests.support.standby import OFF, OTHER_UUID, codes, restored_without_start, two_clusters, typed, vm_of
+from tests.support.standby import (
+    OTHER_UUID,
+    PROD_IS_OFF,
+    command_report,
+    problem_codes,
+    restored_without_start,
+    two_clusters,
+    vm_config_with_identity,
+)
 from tests.support.world import NOW
 
 
 def test_starting_a_held_guest_later_needs_evidence_that_the_source_cluster_is_off() -> None:
     standby = restored_without_start()
-    assert typed(standby, "guest.start 100").refusals == ("SBY-E-0005:prod",)
+    assert command_report(standby, "guest.start 100").refusals == ("SBY-E-0005:prod",)
     standby.other.lose()
-    assert codes(typed(standby, "guest.start 100")) == {"EVD-E-0003"}
+    assert problem_codes(command_report(standby, "guest.start 100")) == {"EVD-E-0003"}
 
-    report = typed(standby, f"guest.start 100 {OFF}")
+    report = command_report(standby, f"guest.start 100 {PROD_IS_OFF}")
 
     assert (report.refusals, [step.id for step in report.steps]) == ((), ["start/100", "release/100"])
     assert report.confirmation.startswith("prod-pve01 is off")
@@ -34,22 +42,22 @@ def test_a_start_is_refused_if_hosts_toml_lacks_the_other_cluster() -> None:
     standby = restored_without_start()
     standby.other, standby.standby = None, ()
 
-    assert typed(standby, "guest.start 100").refusals == ("SBY-E-0001:prod",)
+    assert command_report(standby, "guest.start 100").refusals == ("SBY-E-0001:prod",)
 
 
 def test_guest_start_is_refused_if_it_is_unknown_which_guests_are_held() -> None:
     standby = restored_without_start()
     standby.answer_all("held-guests", "", 124)
 
-    assert typed(standby, "guest.start 100").refusals
+    assert command_report(standby, "guest.start 100").refusals
 
 
 def test_standby_clusters_own_guest_starts_while_the_source_is_unresponsive() -> None:
     standby = restored_without_start()
-    standby.add_guest(300, vm_of(300), status="stopped")
+    standby.add_guest(300, vm_config_with_identity(300), status="stopped")
     standby.other.lose()
 
-    assert typed(standby, "guest.start 300").refusals == ()
+    assert command_report(standby, "guest.start 300").refusals == ()
 
 
 def test_a_container_with_a_new_mac_address_is_still_checked() -> None:
@@ -58,26 +66,26 @@ def test_a_container_with_a_new_mac_address_is_still_checked() -> None:
     standby.hold(902, site="prod", from_backup=True)
     standby.edit(902, "BC:24:11", "02:00:00")
 
-    assert typed(standby, "guest.start 902").refusals == ("SBY-E-0005:prod",)
+    assert command_report(standby, "guest.start 902").refusals == ("SBY-E-0005:prod",)
 
 
 def test_an_original_is_outdated_once_the_standby_has_run_the_guest() -> None:
     standby = restored_without_start()
     standby.other.hold(100, site="dr", age=60)
-    assert typed(standby.other, "guest.start 100").refusals == ()
+    assert command_report(standby.other, "guest.start 100").refusals == ()
 
     standby.hold(100, site="prod", age=HOUR)
 
-    assert typed(standby.other, "guest.start 100").refusals == ("SBY-W-0010:dr",)
+    assert command_report(standby.other, "guest.start 100").refusals == ("SBY-W-0010:dr",)
 
 
 def test_unrelated_guest_with_the_same_vmid_on_the_other_cluster_does_not_block_a_start() -> None:
     standby = two_clusters()
-    standby.add_guest(300, vm_of(300, uuid=OTHER_UUID))
-    standby.other.add_guest(300, vm_of(300))
+    standby.add_guest(300, vm_config_with_identity(300, uuid=OTHER_UUID))
+    standby.other.add_guest(300, vm_config_with_identity(300))
     standby.other.hold(300, site="dr")
 
-    assert typed(standby.other, "guest.start 300").refusals == ()
+    assert command_report(standby.other, "guest.start 300").refusals == ()
 
 
 @pytest.mark.parametrize("holds", ["known", "unknown"])
@@ -92,7 +100,7 @@ def test_no_other_command_starts_a_held_guest(command: str, holds: str) -> None:
         standby.answer_all("held-guests", "", 124)
 
     reason = "held for cluster prod" if holds == "known" else "held guests could not be read"
-    assert reason in " ".join(refusals(standby, f"{PROGRAM} {command}"))
+    assert reason in " ".join(refusals_for_command(standby, f"{PROGRAM} {command}"))
 
 
 def test_a_failover_moves_a_held_guest_but_does_not_start_it() -> None:
@@ -102,7 +110,7 @@ def test_a_failover_moves_a_held_guest_but_does_not_start_it() -> None:
     standby.hold(300, site="prod")
     standby.kill("pve02")
 
-    report = typed(standby, "guest.failover pve02 --start all")
+    report = command_report(standby, "guest.failover pve02 --start all")
 
     assert {row.guest: row.starts for row in report.guests} == {300: False, 301: True}
 
@@ -135,10 +143,10 @@ def test_node_restore_does_not_release_a_held_guest() -> None:
 def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
     prod = two_clusters().other
     prod.set_status("stopped", 102)
-    prod.add_guest(103, vm_of(103), node="pve03")
+    prod.add_guest(103, vm_config_with_identity(103), node="pve03")
     prod.lose("pve03", bmc=Power.OFF)
 
-    report = typed(prod, "guest.shutdown @all --hold-for dr")
+    report = command_report(prod, "guest.shutdown @all --hold-for dr")
 
     titles = [step.title.partition(":")[0] for step in report.steps]
     assert titles[:2] == ["hold guests 100, 101, 103 for dr", "hold guest 102 for dr"]
@@ -149,7 +157,7 @@ def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
 
 
 def test_hold_for_has_nothing_to_do_for_a_held_guest() -> None:
-    report = typed(restored_without_start(), "guest.shutdown 100 --hold-for prod")
+    report = command_report(restored_without_start(), "guest.shutdown 100 --hold-for prod")
 
     assert (report.refusals, report.steps) == ((), ())
 
@@ -158,7 +166,7 @@ def test_hold_for_needs_quorum_and_the_refused_start_names_the_alternative() -> 
     standby = restored_without_start()
     standby.other.lose("pve02", "pve03", bmc=Power.OFF)
 
-    (finding,) = typed(standby, "guest.start 100").blocking_findings
+    (finding,) = command_report(standby, "guest.start 100").blocking_findings
 
-    assert "no node is quorate" in " ".join(refusals(standby, finding.commands[-1]))
+    assert "no node is quorate" in " ".join(refusals_for_command(standby, finding.commands[-1]))
     assert "--off @prod=" in finding.fix

@@ -14,15 +14,15 @@ from tests.support.pasting import task_result
 from tests.support.standby import (
     OTHER_UUID,
     SiteWorld,
+    command_report,
     restored_without_start,
     two_clusters,
-    typed,
-    vm_of,
+    vm_config_with_identity,
 )
 
 
 def findings(world: SiteWorld) -> dict[str, Finding]:
-    reported = typed(world, "cluster.status").findings
+    reported = command_report(world, "cluster.status").findings
     return {finding.code: finding for finding in reported if finding.code.startswith(("SBY", "HLD"))}
 
 
@@ -71,7 +71,7 @@ def test_the_standby_names_the_guests_that_it_has_taken_over_and_checks_the_old_
 
 def test_the_advice_stops_the_original_under_its_own_vmid() -> None:
     standby = taken_over(100, 900)
-    standby.add_guest(100, vm_of(100, uuid=OTHER_UUID))
+    standby.add_guest(100, vm_config_with_identity(100, uuid=OTHER_UUID))
 
     finding = findings(standby)["SBY-E-0006"]
 
@@ -88,7 +88,7 @@ def test_a_container_stays_taken_over_when_its_mac_address_changes() -> None:
 
 def test_a_new_guest_does_not_inherit_the_record_of_its_vmid() -> None:
     standby = taken_over()
-    standby.add_guest(100, f"name: web\n{vm_of(100, uuid=OTHER_UUID)}")
+    standby.add_guest(100, f"name: web\n{vm_config_with_identity(100, uuid=OTHER_UUID)}")
 
     assert findings(standby) == {}
 
@@ -101,7 +101,7 @@ def test_unread_sources_of_the_standby_do_not_hide_a_guest_at_both_sites(sources
     for source in sources:
         standby.answer_all(source, "", 124)
 
-    assert [finding for finding in typed(standby, "cluster.status").findings if "-I-" not in finding.code]
+    assert [finding for finding in command_report(standby, "cluster.status").findings if "-I-" not in finding.code]
 
 
 def test_a_held_guest_is_a_warning_only_if_no_site_is_known_to_run_it() -> None:

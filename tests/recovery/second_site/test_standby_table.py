@@ -11,7 +11,7 @@ from pvefleet.core.errors import InventoryError
 from pvefleet.core.inventory import Standby
 from pvefleet.facts.takeovers import TAKEOVERS, Takeover, read_records
 from pvefleet.fleet.inventory import load_inventory
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 HOSTS = """\
 [clusters.prod.nodes.pve01]
@@ -66,7 +66,9 @@ def test_mistake_in_the_standby_table_is_named_in_the_error(
 def test_takeover_source_distinguishes_no_records_from_an_unmounted_etc_pve(tmp_path: Path) -> None:
     def read() -> tuple[int, str]:
         script = f"read_them() {{\n{TAKEOVERS.sources[0].shell}\n}}; read_them".replace("/etc/pve", str(tmp_path))
-        result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, text=True, timeout=HANGS, check=False)
+        result = subprocess.run(
+            ["/bin/sh", "-c", script], capture_output=True, text=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+        )
         return result.returncode, result.stdout
 
     record = Takeover(900, "prod", 100, ("uuid=1",), "offsite:backup/a", 1795000000, "20261121032104", "web")

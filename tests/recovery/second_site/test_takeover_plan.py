@@ -21,16 +21,16 @@ from tests.support.restore_plans import GIB, free_space
 from tests.support.restore_stage import HOUR, vm_config
 from tests.support.standby import (
     CONFIGS,
-    OFF,
     OTHER_UUID,
-    TABLE,
+    PROD_IS_OFF,
+    STANDBY_OF_PROD,
     SiteWorld,
-    codes,
+    command_report,
+    problem_codes,
     procedure_of,
     site_lost,
     two_clusters,
-    typed,
-    vm_of,
+    vm_config_with_identity,
 )
 from tests.support.world import NOW
 
@@ -55,16 +55,16 @@ def advice(report: PlanReport, code: str) -> str:
 
 
 def add_own_guest(standby: SiteWorld, name: str = "name: monitor\n", status: str = "stopped") -> None:
-    standby.add_guest(100, name + vm_of(100, bridge="vmbr0", uuid=OTHER_UUID), status=status)
+    standby.add_guest(100, name + vm_config_with_identity(100, bridge="vmbr0", uuid=OTHER_UUID), status=status)
 
 
 def test_the_guests_start_in_their_order_with_the_mapped_bridge_and_without_onboot() -> None:
     standby = two_clusters()
     standby.other.hold(100, 101, 102, site="dr")
 
-    report = typed(standby, TAKEOVER)
+    report = command_report(standby, TAKEOVER)
 
-    assert (report.refusals, codes(report), report.confirmation) == ((), set(), "")
+    assert (report.refusals, problem_codes(report), report.confirmation) == ((), set(), "")
     assert list(starts(report).items()) == [(101, True), (100, True), (102, True)]
     assert "--onboot 0 --net0 virtio=BC:24:11:00:00:00,bridge=vmbr0" in commands(report, "restore/100")
     assert "--onboot 0 --net0 name=eth0,bridge=vmbr0," in commands(report, "restore/102")
@@ -77,15 +77,17 @@ def test_an_operator_without_a_standby_table_gives_the_mappings_as_options() -> 
     standby = site_lost()
     standby.standby = ()
 
-    report = typed(standby, f"{TAKEOVER} --backups nas --map-storage local-zfs=local-lvm --map-bridge vmbr1=vmbr0")
+    report = command_report(
+        standby, f"{TAKEOVER} --backups nas --map-storage local-zfs=local-lvm --map-bridge vmbr1=vmbr0"
+    )
 
-    assert (report.refusals, codes(report)) == ((), set())
+    assert (report.refusals, problem_codes(report)) == ((), set())
     assert "--storage local-lvm" in commands(report, "restore/100")
     assert "local-lvm" in commands(report, "restore/102")
 
 
 def test_takeover_procedure_is_unchanged_after_encoding_and_decoding_for_the_journal() -> None:
-    procedure = procedure_of(site_lost(), f"{TAKEOVER} {OFF} --map-storage local-zfs=local-lvm")
+    procedure = procedure_of(site_lost(), f"{TAKEOVER} {PROD_IS_OFF} --map-storage local-zfs=local-lvm")
 
     assert decode(RestoreGuests, json.loads(json.dumps(encode(procedure)))) == procedure
 
@@ -96,7 +98,7 @@ def test_takeover_counts_data_loss_only_until_the_original_was_shut_down(held_si
     if held_since:
         standby.other.hold(100, site="dr", age=held_since)
 
-    report = typed(standby, ONE)
+    report = command_report(standby, ONE)
 
     assert report.guests[0].lost == lost
     assert report.refusals == (("SBY-W-0010:prod",) if held_since and lost else ())
@@ -104,10 +106,10 @@ def test_takeover_counts_data_loss_only_until_the_original_was_shut_down(held_si
 
 def test_a_guest_without_a_backup_is_reported_and_a_deleted_guest_is_skipped() -> None:
     standby = two_clusters()
-    standby.other.add_guest(103, vm_of(103))
-    standby.backup(104, vm_of(104))
+    standby.other.add_guest(103, vm_config_with_identity(103))
+    standby.backup(104, vm_config_with_identity(104))
 
-    report = typed(standby, f"{TAKEOVER} --start none")
+    report = command_report(standby, f"{TAKEOVER} --start none")
 
     assert message(report, "GRS-E-0002").startswith("cannot restore guest 103: no backup was found on storage nas")
     assert advice(report, "GRS-I-0020").startswith("guest.restore 104 --from prod")
@@ -116,15 +118,18 @@ def test_a_guest_without_a_backup_is_reported_and_a_deleted_guest_is_skipped() -
 
 def test_standbys_own_backups_are_never_mistaken_for_those_of_the_source_cluster() -> None:
     standby = site_lost()
-    standby.backup(100, vm_of(100, uuid=OTHER_UUID), age=60, node="pve01")
+    standby.backup(100, vm_config_with_identity(100, uuid=OTHER_UUID), age=60, node="pve01")
 
-    assert typed(standby, ONE).guests[0].backup.startswith("nas:")
+    assert command_report(standby, ONE).guests[0].backup.startswith("nas:")
 
 
 def write_config_backup(path: Path) -> Path:
     """Write the parts of a file from ``cluster.backup`` that list the guests. VM 103 has no backup."""
     manifest = {"format": 1, "node": "pve01", "name": "20261120-030000-0001", "pve": ""}
-    files = {f"nodes/pve01/qemu-server/{vmid}.conf": CONFIGS.get(vmid, vm_of(vmid)) for vmid in (100, 101, 103)}
+    files = {
+        f"nodes/pve01/qemu-server/{vmid}.conf": CONFIGS.get(vmid, vm_config_with_identity(vmid))
+        for vmid in (100, 101, 103)
+    }
     files = {f"etc/pve/{name}": text for name, text in (files | {"ha/resources.cfg": "vm: 101\n"}).items()}
     with tarfile.open(path, "w:gz") as archive:
         for name, text in ({"manifest.json": json.dumps(manifest)} | files).items():
@@ -138,7 +143,7 @@ def write_config_backup(path: Path) -> Path:
 def test_a_configuration_backup_lists_the_guests_of_a_lost_site(tmp_path: Path, is_directory: bool) -> None:
     file = write_config_backup(tmp_path / "pve01.tar.gz")
 
-    report = typed(site_lost(), f"{TAKEOVER} --config-backup {tmp_path if is_directory else file}")
+    report = command_report(site_lost(), f"{TAKEOVER} --config-backup {tmp_path if is_directory else file}")
 
     assert starts(report) == {101: True, 100: True}
     assert "guest 103" in message(report, "GRS-E-0002")
@@ -147,9 +152,9 @@ def test_a_configuration_backup_lists_the_guests_of_a_lost_site(tmp_path: Path, 
 
 def test_a_lost_configuration_backup_does_not_block_the_takeover(tmp_path: Path) -> None:
     standby = site_lost()
-    standby.standby = (replace(TABLE, config_backup=str(tmp_path / "gone")),)
+    standby.standby = (replace(STANDBY_OF_PROD, config_backup=str(tmp_path / "gone")),)
 
-    report = typed(standby, TAKEOVER)
+    report = command_report(standby, TAKEOVER)
 
     assert (report.refusals, starts(report)) == ((), {101: False, 100: True, 102: True})
     assert "SBY-I-0022" in {finding.code for finding in report.findings}
@@ -199,7 +204,7 @@ def unreadable_config(prod: SiteWorld) -> None:
 
 SOURCES: dict[str, tuple[Callable[[SiteWorld], object], str, str]] = {
     "running": (lambda prod: None, "", "SBY-E-0005"),
-    "running, but stated to be off": (lambda prod: None, OFF, "SBY-E-0005"),
+    "running, but stated to be off": (lambda prod: None, PROD_IS_OFF, "SBY-E-0005"),
     "stopped, but not held": (lambda prod: prod.set_status("stopped", 100), "", "SBY-E-0005"),
     "held, but started by hand": (held_and(lambda prod: prod.set_status("running", 100)), "", "SBY-E-0005"),
     "held, but onboot again": (held_and(lambda prod: prod.edit(100, "onboot: 0", "onboot: 1")), "", "SBY-E-0005"),
@@ -210,21 +215,21 @@ SOURCES: dict[str, tuple[Callable[[SiteWorld], object], str, str]] = {
     "held": (held, "", ""),
     "silent": (silent, "", "EVD-E-0003"),
     "silent, with one statement": (silent, "--off prod-pve01=fire", "EVD-E-0003"),
-    "silent, with statements": (silent, OFF, ""),
+    "silent, with statements": (silent, PROD_IS_OFF, ""),
     "BMC off": (lambda prod: prod.lose(bmc=Power.OFF), "", ""),
     "BMC unknown": (lambda prod: prod.lose(bmc=Power.UNKNOWN), "", "EVD-E-0003"),
-    "BMC on": (lambda prod: prod.lose(bmc=Power.ON), OFF, "EVD-E-0001"),
-    "answers a ping": (answers_ping, OFF, "EVD-E-0001"),
-    "rejects the login": (rejects_login, OFF, "EVD-E-0001"),
+    "BMC on": (lambda prod: prod.lose(bmc=Power.ON), PROD_IS_OFF, "EVD-E-0001"),
+    "answers a ping": (answers_ping, PROD_IS_OFF, "EVD-E-0001"),
+    "rejects the login": (rejects_login, PROD_IS_OFF, "EVD-E-0001"),
     "held, one node silent": (held_and(lambda prod: prod.lose("pve03")), "", "EVD-E-0003"),
     "held, one node off": (held_and(lambda prod: prod.lose("pve03")), "--off prod-pve03=fire", ""),
     "held, one member unreachable": (
         held_and(lambda prod: setattr(prod["pve03"], "unreachable", UnreachableReason.TIMEOUT)),
-        OFF,
+        PROD_IS_OFF,
         "EVD-E-0001",
     ),
     "held, one node not in hosts.toml": (held_and(lambda prod: prod.listed.remove("pve03")), "", "SBY-E-0005"),
-    "one survivor, not held": (one_survivor, OFF, "SBY-E-0005"),
+    "one survivor, not held": (one_survivor, PROD_IS_OFF, "SBY-E-0005"),
     "processes unread": (times_out("guest-processes"), "", "SBY-E-0005"),
     "HA unread": (times_out("guest-ha"), "", "SBY-E-0005"),
     "holds unread": (times_out("held-guests"), "", "SBY-E-0005"),
@@ -238,7 +243,7 @@ def test_a_guest_starts_only_if_the_source_cannot_run_it(state: str) -> None:
     standby = two_clusters()
     prepare(standby.other)
 
-    report = typed(standby, f"{ONE} {options}")
+    report = command_report(standby, f"{ONE} {options}")
 
     refused = {refusal.partition(":")[0] for refusal in report.refusals}
     assert code in refused if code else (refused, starts(report)) == (set(), {100: True})
@@ -246,11 +251,14 @@ def test_a_guest_starts_only_if_the_source_cannot_run_it(state: str) -> None:
 
 
 def test_takeover_confirmation_repeats_the_statements_that_the_source_nodes_are_off() -> None:
-    assert typed(site_lost(), f"{ONE} {OFF}").confirmation == "prod-pve01 is off, prod-pve02 is off, prod-pve03 is off"
+    assert (
+        command_report(site_lost(), f"{ONE} {PROD_IS_OFF}").confirmation
+        == "prod-pve01 is off, prod-pve02 is off, prod-pve03 is off"
+    )
 
 
 def test_a_restore_without_a_start_needs_no_evidence_and_keeps_the_hold() -> None:
-    report = typed(two_clusters(), f"{ONE} --start none")
+    report = command_report(two_clusters(), f"{ONE} --start none")
 
     assert (report.refusals, [step.id for step in report.steps]) == ((), ["hold/100", "restore/100"])
 
@@ -272,8 +280,8 @@ def test_a_vmid_collision_excludes_the_guest_and_leads_to_another_vmid(case: str
     standby = site_lost()
     COLLISIONS[case](standby)
 
-    report = typed(standby, TAKEOVER)
-    renamed = typed(standby, advice(report, "SBY-E-0004"))
+    report = command_report(standby, TAKEOVER)
+    renamed = command_report(standby, advice(report, "SBY-E-0004"))
 
     assert [step.id for step in report.steps if step.id.endswith("/100")] == ["blocked/100"]
     assert not next(finding for finding in report.findings if finding.code == "SBY-E-0004").acceptable
@@ -289,7 +297,7 @@ def test_a_guest_with_an_unreadable_configuration_is_never_replaced() -> None:
     for source in ("guest-configs", "guest-configs-all"):
         standby.answer_all(source, "", 1)
 
-    report = typed(standby, ONE)
+    report = command_report(standby, ONE)
 
     assert report.refusals
     assert not report.guests
@@ -299,11 +307,11 @@ def test_a_repeated_takeover_leaves_the_guests_alone() -> None:
     standby = site_lost()
     standby.take_over(100)
 
-    assert list(starts(typed(standby, TAKEOVER))) == [101, 102]
-    assert codes(typed(standby, ONE)) == {"GRS-E-0001"}
+    assert list(starts(command_report(standby, TAKEOVER))) == [101, 102]
+    assert problem_codes(command_report(standby, ONE)) == {"GRS-E-0001"}
     standby.take_over(101)
     standby.take_over(102)
-    report = typed(standby, TAKEOVER)
+    report = command_report(standby, TAKEOVER)
     assert (report.refusals, report.steps, report.idle) == ((), (), "already taken over: guests 100, 101, 102")
 
 
@@ -312,9 +320,9 @@ def test_a_guest_that_was_taken_over_under_another_vmid_is_not_restored_twice() 
     add_own_guest(standby)
     standby.take_over(100, 900)
 
-    again, second = typed(standby, TAKEOVER), typed(standby, f"{ONE} --as 901")
+    again, second = command_report(standby, TAKEOVER), command_report(standby, f"{ONE} --as 901")
 
-    assert (codes(again), list(starts(again))) == (set(), [101, 102])
+    assert (problem_codes(again), list(starts(again))) == (set(), [101, 102])
     assert not second.guests
     assert advice(second, "SBY-E-0004") == "guest.restore 100 --from prod --as 900"
 
@@ -324,7 +332,7 @@ def test_a_clone_with_the_same_uuid_is_a_guest_of_its_own() -> None:
     standby.take_over(100)
     standby.backup(105, CONFIGS[100].replace("-100-", "-105-"))
 
-    assert starts(typed(standby, TAKEOVER))[105]
+    assert starts(command_report(standby, TAKEOVER))[105]
 
 
 def test_unread_takeover_records_refuse_the_takeover() -> None:
@@ -333,22 +341,22 @@ def test_unread_takeover_records_refuse_the_takeover() -> None:
     standby.answer_all("takeovers", "", 124)
 
     with pytest.raises(Refused, match="pvefleet-takeovers"):
-        typed(standby, TAKEOVER)
+        command_report(standby, TAKEOVER)
 
 
 def test_takeover_reports_all_bad_input_together() -> None:
     standby = two_clusters()
     standby.backup(100, CONFIGS[100].replace("local-zfs", "tank"), age=60)
     standby.backup(101, CONFIGS[101], age=60, encrypted="ab:cd")
-    standby.backup(103, vm_of(103))
-    standby.backup(104, vm_of(104))
+    standby.backup(103, vm_config_with_identity(103))
+    standby.backup(104, vm_config_with_identity(104))
     for node in ("pve02", "pve03"):
         free_space(standby, 0, node)
     free_space(standby, 6 * GIB, "pve01")
 
-    report = typed(standby, "guest.restore @all --from prdo --backups nas --off @prdo=fire")
+    report = command_report(standby, "guest.restore @all --from prdo --backups nas --off @prdo=fire")
 
-    assert codes(report) == {"SBY-E-0001", "SBY-E-0003", "GRS-E-0004", "GRS-W-0011"}
+    assert problem_codes(report) == {"SBY-E-0001", "SBY-E-0003", "GRS-E-0004", "GRS-W-0011"}
     assert report.refusals
     assert message(report, "SBY-E-0003").endswith("dr has no storage tank, bridge vmbr1")
 
@@ -359,9 +367,9 @@ def test_takeover_reports_all_bad_input_together() -> None:
     [("--from prod --backups usb", {"SBY-E-0002"}), ("--from prdo", {"SBY-E-0001", "SBY-E-0002"})],
 )
 def test_an_unknown_backup_storage_is_refused(options: str, expected: set[str], test: str) -> None:
-    report = typed(site_lost(), f"guest.restore @all {options} {test}")
+    report = command_report(site_lost(), f"guest.restore @all {options} {test}")
 
-    assert {refusal.partition(":")[0] for refusal in report.refusals} >= expected == codes(report)
+    assert {refusal.partition(":")[0] for refusal in report.refusals} >= expected == problem_codes(report)
 
 
 @pytest.mark.parametrize(
@@ -374,14 +382,14 @@ def test_an_unknown_backup_storage_is_refused(options: str, expected: set[str], 
         (f"{ONE} --config-backup /nonexistent/pve01.tar.gz", "cannot read"),
         (f"{ONE} --off @prod=", "must state how"),
         (f"-H pve01 {ONE}", "-H cannot select nodes"),
-        (f"guest.restore 100 {OFF}", "no such node"),
+        (f"guest.restore 100 {PROD_IS_OFF}", "no such node"),
         ("guest.start 100 --off pve02=fire", "only for nodes of another cluster"),
         ("guest.shutdown 100 --hold-for dr", "not another cluster"),
     ],
 )
 def test_invalid_takeover_option_is_a_usage_error(arguments: str, error: str) -> None:
     with pytest.raises(UsageError, match=error):
-        typed(site_lost(), arguments)
+        command_report(site_lost(), arguments)
 
 
 def test_a_restore_test_needs_no_evidence_and_ignores_a_collision() -> None:
@@ -389,15 +397,15 @@ def test_a_restore_test_needs_no_evidence_and_ignores_a_collision() -> None:
     add_own_guest(standby, status="running")
     standby.standby = (Standby("prod", "nas", (("local-zfs", "local-lvm"),)),)
 
-    report = typed(standby, f"{TAKEOVER} --test")
+    report = command_report(standby, f"{TAKEOVER} --test")
 
-    assert (report.refusals, codes(report), report.confirmation) == ((), set(), "")
+    assert (report.refusals, problem_codes(report), report.confirmation) == ((), set(), "")
     assert [step.id for step in report.steps if step.id.startswith("test/")] == ["test/100", "test/101", "test/102"]
     assert "--storage local-lvm" in commands(report, "test/100")
 
 
 def test_restore_without_from_option_holds_a_guest_from_the_declared_backup_storage() -> None:
-    report = typed(site_lost(), "guest.restore 100 --start all")
+    report = command_report(site_lost(), "guest.restore 100 --start all")
 
     assert (report.refusals, starts(report), report.steps[-1].id) == ((), {100: False}, "restore/100")
     assert "belongs to cluster prod" in report.guests[0].why
@@ -407,19 +415,19 @@ def test_restore_without_from_option_does_not_start_a_copy_of_another_clusters_g
     standby = two_clusters()
     standby.bridge = "vmbr1"
 
-    assert starts(typed(standby, "guest.restore 100 --as 900 --start all")) == {900: False}
+    assert starts(command_report(standby, "guest.restore 100 --as 900 --start all")) == {900: False}
 
 
 def test_restore_without_from_option_holds_a_guest_that_another_cluster_has() -> None:
     standby = two_clusters()
     standby.standby, standby.bridge = (), "vmbr1"
 
-    assert starts(typed(standby, "guest.restore 100")) == {100: False}
+    assert starts(command_report(standby, "guest.restore 100")) == {100: False}
 
 
 @pytest.mark.parametrize("other_site", ["responds", "is silent", "has a copy that is held"])
 def test_the_clusters_own_deleted_guest_is_restored_and_started(other_site: str) -> None:
-    standby, config = two_clusters(), vm_of(100, "onboot: 1\n", bridge="vmbr0", uuid=OTHER_UUID)
+    standby, config = two_clusters(), vm_config_with_identity(100, "onboot: 1\n", bridge="vmbr0", uuid=OTHER_UUID)
     standby.backup(100, config, age=2 * HOUR, node="pve01")
     if other_site == "is silent":
         standby.other.lose()
@@ -427,7 +435,7 @@ def test_the_clusters_own_deleted_guest_is_restored_and_started(other_site: str)
         standby.other.add_guest(300, config)
         standby.other.hold(300, site="dr", from_backup=True)
 
-    report = typed(standby, "guest.restore 100")
+    report = command_report(standby, "guest.restore 100")
 
     assert (report.refusals, starts(report)) == ((), {100: True})
     assert "qmrestore local:" in commands(report, "restore/100")
@@ -448,9 +456,14 @@ RETURN = "guest.restore @all --held --from dr --backups nas"
 
 
 def test_failback_replaces_the_held_original_and_takes_its_bridge() -> None:
-    report = typed(after_takeover(), RETURN)
+    report = command_report(after_takeover(), RETURN)
 
-    assert (report.refusals, codes(report), starts(report), report.guests[0].lost) == ((), set(), {100: True}, 0)
+    assert (report.refusals, problem_codes(report), starts(report), report.guests[0].lost) == (
+        (),
+        set(),
+        {100: True},
+        0,
+    )
     assert "bridge=vmbr1" in commands(report, "restore/100")
     assert "zfs rename rpool/data/vm-100-disk-0 " in commands(report, "aside/100")
     assert report.confirmation
@@ -460,14 +473,14 @@ def test_failback_refuses_a_backup_from_before_the_standbys_shutdown() -> None:
     prod = after_takeover()
     prod.other.hold(100, site="prod", age=60)
 
-    assert typed(prod, RETURN).refusals == ("SBY-W-0010:dr",)
+    assert command_report(prod, RETURN).refusals == ("SBY-W-0010:dr",)
 
 
 def test_failback_advises_holding_an_original_guest_that_is_not_held() -> None:
     prod = after_takeover()
     prod.answer_all("held-guests", "")
 
-    report = typed(prod, "guest.restore 100 --from dr --backups nas")
+    report = command_report(prod, "guest.restore 100 --from dr --backups nas")
 
     assert advice(report, "SBY-E-0004") == "-H @prod guest.shutdown 100 --hold-for dr"
 
@@ -476,47 +489,47 @@ def test_failback_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
     prod = after_takeover(vmid=900)
     add_own_guest(prod.other, status="running")
 
-    report = typed(prod, RETURN)
+    report = command_report(prod, RETURN)
     command = advice(report, "SBY-E-0004")
-    renamed = typed(prod, command)
+    renamed = command_report(prod, command)
 
-    assert (codes(report), command) == ({"SBY-E-0004"}, "guest.restore 900 --from dr --backups nas --as 100")
+    assert (problem_codes(report), command) == ({"SBY-E-0004"}, "guest.restore 900 --from dr --backups nas --as 100")
     assert (renamed.refusals, starts(renamed)) == ((), {100: True})
 
 
 def test_template_is_released_at_once_by_a_takeover_and_left_alone_by_a_failback() -> None:
-    standby, config = two_clusters(), vm_of(103, "template: 1\n")
+    standby, config = two_clusters(), vm_config_with_identity(103, "template: 1\n")
     standby.other.add_guest(103, config, status="stopped")
     standby.backup(103, config)
     standby.other.backup(103, config)
 
-    takeover = typed(standby, "guest.restore 103 --from prod")
+    takeover = command_report(standby, "guest.restore 103 --from prod")
     standby.add_guest(103, config, status="stopped")
-    back = typed(standby.other, "guest.restore @all --from dr --backups nas")
+    back = command_report(standby.other, "guest.restore @all --from dr --backups nas")
 
     assert (takeover.refusals, takeover.steps[-1].id) == ((), "release/103")
-    assert (back.refusals, codes(back), back.steps) == ((), set(), ())
+    assert (back.refusals, problem_codes(back), back.steps) == ((), set(), ())
 
 
 def test_a_backup_from_during_the_shutdown_of_the_original_is_not_current() -> None:
     standby = two_clusters()
     standby.other.hold(100, site="dr", age=int(NOW))
 
-    assert typed(standby, ONE).refusals == ("SBY-W-0010:prod",)
+    assert command_report(standby, ONE).refusals == ("SBY-W-0010:prod",)
 
 
 def test_the_backup_of_a_vmid_that_the_source_has_reused_is_refused() -> None:
     standby = two_clusters()
     standby.other.edit(100, r"uuid=\S+", f"uuid={OTHER_UUID}")
 
-    assert "but that of the guest in prod is" in message(typed(standby, f"{ONE} --start none"), "GRS-W-0010")
+    assert "but that of the guest in prod is" in message(command_report(standby, f"{ONE} --start none"), "GRS-W-0010")
 
 
 def test_an_offline_backup_storage_is_not_mistaken_for_an_empty_one() -> None:
     standby = site_lost()
     standby.answer_all("restore-points", "storage nas nfs 1\nerror storage 'nas' is not online\n")
 
-    assert typed(standby, TAKEOVER).refusals == ("GRS-W-0012:nas",)
+    assert command_report(standby, TAKEOVER).refusals == ("GRS-W-0012:nas",)
 
 
 @pytest.mark.parametrize(("pinging", "refusals"), [((), ()), (("pve02",), ("EVD-E-0001:prod-pve02",))])
@@ -526,4 +539,4 @@ def test_an_unpinned_host_key_is_no_sign_of_life(pinging: tuple[str, ...], refus
     for node in standby.other.nodes.values():
         node.unreachable = UnreachableReason.HOST_KEY_UNKNOWN
 
-    assert typed(standby, TAKEOVER).refusals[:1] == refusals
+    assert command_report(standby, TAKEOVER).refusals[:1] == refusals

@@ -11,22 +11,22 @@ from pvefleet.core.bmc import Power
 from pvefleet.engine import journal_copies, runs
 from pvefleet.guest_power.procedures import ShutDownGuests, StartGuests
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
-from tests.support import branches
+from tests.support import kill_sweep
+from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.restore_stage import RestoreStage
 from tests.support.standby import (
-    OFF,
     OTHER_UUID,
+    PROD_IS_OFF,
     SiteWorld,
-    codes,
+    command_report,
+    make_standby_stage,
+    problem_codes,
     restored_without_start,
-    run,
+    run_standby_command,
     site_lost,
-    staged,
     two_clusters,
-    typed,
-    vm_of,
+    vm_config_with_identity,
 )
-from tests.support.takeover import give_up_stray_leases, take_up
 from tests.support.world import NOW
 
 pytestmark = pytest.mark.slow
@@ -41,7 +41,7 @@ def world_of(stage: RestoreStage) -> SiteWorld:
 
 
 def complete(stage: RestoreStage, arguments: str) -> None:
-    report = run(stage.process("operator"), arguments)
+    report = run_standby_command(stage.process("operator"), arguments)
     assert report.state is RunState.DONE, report.steps
 
 
@@ -51,20 +51,20 @@ def asked(stage: RestoreStage, *words: str) -> list[int]:
 
 def back_up(stage: RestoreStage, to: RestoreStage) -> str:
     """Copy a new backup of VM 100 to the other site."""
-    stage.pass_time(60)
+    stage.advance_time(60)
     volid = world_of(to).backup(100, world_of(stage).config(100), age=int(NOW - stage.now))
     to.write_archives()
-    to.pass_time(max(0.0, stage.now - to.now))
+    to.advance_time(max(0.0, stage.now - to.now))
     return volid
 
 
 def test_a_takeover_starts_the_guests_in_order_and_leaves_a_colliding_guest_alone(tmp_path: Path) -> None:
-    standby, own = two_clusters(), vm_of(102, "onboot: 1\n", uuid=OTHER_UUID)
+    standby, own = two_clusters(), vm_config_with_identity(102, "onboot: 1\n", uuid=OTHER_UUID)
     standby.add_guest(102, own)
     standby.other.hold(100, 101, 102, site="dr")
-    stage = staged(tmp_path, standby)
+    stage = make_standby_stage(tmp_path, standby)
 
-    report = run(stage.process("operator"), "guest.restore @all --from prod")
+    report = run_standby_command(stage.process("operator"), "guest.restore @all --from prod")
     complete(stage, "guest.restore 102 --from prod --as 902")
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["blocked/102"]
@@ -74,29 +74,29 @@ def test_a_takeover_starts_the_guests_in_order_and_leaves_a_colliding_guest_alon
         assert "onboot: 1" in standby.config(vmid)
         assert "bridge=vmbr0" in standby.config(vmid)
     assert standby.holds == {}
-    assert typed(standby, "guest.restore @all --from prod").steps == ()
+    assert command_report(standby, "guest.restore @all --from prod").steps == ()
 
 
 @pytest.mark.parametrize("command", ["guest.start 100", ONE])
 def test_a_guest_that_was_restored_without_a_start_is_started_later(tmp_path: Path, command: str) -> None:
-    stage = staged(tmp_path, standby := two_clusters())
+    stage = make_standby_stage(tmp_path, standby := two_clusters())
     complete(stage, f"{ONE} --start none")
     assert (standby.running, "onboot: 0" in standby.config(100), list(standby.holds)) == (set(), True, [100])
     standby.other.lose()
 
-    complete(stage, f"{command} {OFF}")
+    complete(stage, f"{command} {PROD_IS_OFF}")
 
     assert (standby.running, "onboot: 1" in standby.config(100), standby.holds) == ({100}, True, {})
     assert asked(stage, "qmrestore") == [100]
 
 
 def test_a_site_that_returns_during_the_restore_prevents_the_start(tmp_path: Path) -> None:
-    stage = staged(tmp_path, standby := site_lost())
+    stage = make_standby_stage(tmp_path, standby := site_lost())
     process = stage.process(
-        "operator", at_moment=lambda _: standby.other.power_on_node() if stage.commands_run else None
+        "operator", on_kill_point=lambda _: standby.other.power_on_node() if stage.commands_run else None
     )
 
-    report = run(process, f"{ONE} {OFF}")
+    report = run_standby_command(process, f"{ONE} {PROD_IS_OFF}")
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["start/100"]
     assert " guest.start 100 --off prod-pve01=fire " in report.next_command
@@ -106,11 +106,11 @@ def test_a_site_that_returns_during_the_restore_prevents_the_start(tmp_path: Pat
 def ready_to_return(directory: Path) -> tuple[RestoreStage, str]:
     """Take VM 100 over, hold it at both sites, and back it up. Return the stage of prod and that backup."""
     standby = site_lost()
-    there, home = staged(directory / "dr", standby), staged(directory / "prod", standby.other)
+    there, home = make_standby_stage(directory / "dr", standby), make_standby_stage(directory / "prod", standby.other)
     complete(there, ONE)
     standby.other.power_on_node()
     complete(home, "guest.stop 100 --hold-for dr")
-    assert not [code for code in codes(typed(standby, "cluster.status")) if code.startswith("SBY")]
+    assert not [code for code in problem_codes(command_report(standby, "cluster.status")) if code.startswith("SBY")]
     complete(there, "guest.shutdown 100 --hold-for prod")
     return home, back_up(there, home)
 
@@ -127,7 +127,7 @@ def test_failback_keeps_the_standbys_writes_and_the_old_disks(tmp_path: Path) ->
     assert (100 in prod.running, prod.holds, prod.other.running) == (True, {}, set())
     assert "onboot: 1" in prod.config(100)
     assert "bridge=vmbr1" in prod.config(100)
-    assert typed(prod.other, "guest.start 100").refusals == ("SBY-E-0005:prod",)
+    assert command_report(prod.other, "guest.start 100").refusals == ("SBY-E-0005:prod",)
 
 
 def test_failback_without_a_start_is_completed_by_guest_start(tmp_path: Path) -> None:
@@ -135,24 +135,24 @@ def test_failback_without_a_start_is_completed_by_guest_start(tmp_path: Path) ->
 
     complete(home, f"{RETURN} --start none")
 
-    assert typed(world_of(home), "guest.start 100").refusals == ()
+    assert command_report(world_of(home), "guest.start 100").refusals == ()
 
 
 def test_original_guest_stays_outdated_after_a_failed_failback(tmp_path: Path) -> None:
     home, backup = ready_to_return(tmp_path)
     home.truncate(backup)
 
-    run(home.process("operator"), f"{RETURN} --no-verify")
+    run_standby_command(home.process("operator"), f"{RETURN} --no-verify")
     context = home.process("undo").run_context()
     failed = max(journal_copies.read_runs(context).runs, key=lambda known: known.header.id)
     runs.undo(failed, runs.procedure_of(failed.header, RestoreGuests), context, 9, list(context.nodes.values()))
 
     assert home.data("pve01")["vm-100-disk-0"] == "vm-100-disk-0 of pve01"
-    assert typed(world_of(home), "guest.start 100").refusals == ("SBY-W-0010:dr",)
+    assert command_report(world_of(home), "guest.start 100").refusals == ("SBY-W-0010:dr",)
 
 
 def test_an_ha_guest_is_held_and_gets_its_ha_state_back(tmp_path: Path) -> None:
-    stage = staged(tmp_path, prod := two_clusters().other)
+    stage = make_standby_stage(tmp_path, prod := two_clusters().other)
     resources = prod.ha.resources
 
     complete(stage, "guest.shutdown 101 --hold-for dr")
@@ -168,14 +168,19 @@ def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecke
         standby = world_of(stage)
         if stage.owners and not standby.running:
             assert ("onboot: 0" in standby.config(100), standby.holds[100]["site"]["name"]) == (True, "prod")
-        if take_up(stage.process("two"), RestoreGuests) is None and not standby.running:
-            give_up_stray_leases(stage.process("three"))
+        if resume_open_run(stage.process("two"), RestoreGuests) is None and not standby.running:
+            release_stray_leases(stage.process("three"))
             complete(stage, ONE)
         assert (asked(stage, "qmrestore"), asked(stage, "start"), standby.holds) == ([100], [100], {})
         assert "onboot: 1" in standby.config(100)
-        assert "SBY-I-0020" in {finding.code for finding in typed(standby, "cluster.status").findings}
+        assert "SBY-I-0020" in {finding.code for finding in command_report(standby, "cluster.status").findings}
 
-    branches.sweep(tmp_path, lambda path: staged(path, site_lost()), lambda process: run(process, ONE), check)
+    kill_sweep.sweep(
+        tmp_path,
+        lambda path: make_standby_stage(path, site_lost()),
+        lambda process: run_standby_command(process, ONE),
+        check,
+    )
 
 
 @pytest.mark.sweep
@@ -184,13 +189,16 @@ def test_a_killed_shutdown_resumes_and_holds_the_guest(tmp_path: Path) -> None:
 
     def check(stage: RestoreStage, _moment: int) -> None:
         prod = world_of(stage)
-        if take_up(stage.process("two"), ShutDownGuests) is None and 100 in prod.running:
-            give_up_stray_leases(stage.process("three"))
+        if resume_open_run(stage.process("two"), ShutDownGuests) is None and 100 in prod.running:
+            release_stray_leases(stage.process("three"))
             complete(stage, command)
         assert (100 in prod.running, "onboot: 1" in prod.config(100), prod.holds[100]["onboot"]) == (False, False, True)
 
-    branches.sweep(
-        tmp_path, lambda path: staged(path, two_clusters().other), lambda process: run(process, command), check
+    kill_sweep.sweep(
+        tmp_path,
+        lambda path: make_standby_stage(path, two_clusters().other),
+        lambda process: run_standby_command(process, command),
+        check,
     )
 
 
@@ -199,13 +207,13 @@ def test_a_killed_start_resumes_and_releases_the_guest(tmp_path: Path) -> None:
     def fresh(path: Path) -> RestoreStage:
         standby = restored_without_start()
         standby.other.lose(bmc=Power.OFF)
-        return staged(path, standby)
+        return make_standby_stage(path, standby)
 
     def check(stage: RestoreStage, _moment: int) -> None:
         standby = world_of(stage)
-        if take_up(stage.process("two"), StartGuests) is None and not standby.running:
-            give_up_stray_leases(stage.process("three"))
+        if resume_open_run(stage.process("two"), StartGuests) is None and not standby.running:
+            release_stray_leases(stage.process("three"))
             complete(stage, "guest.start 100")
         assert (asked(stage, "start"), standby.holds, "onboot: 1" in standby.config(100)) == ([100], {}, True)
 
-    branches.sweep(tmp_path, fresh, lambda process: run(process, "guest.start 100"), check)
+    kill_sweep.sweep(tmp_path, fresh, lambda process: run_standby_command(process, "guest.start 100"), check)

@@ -10,15 +10,15 @@ from pvefleet.snapshots.retention import Keep
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld
 from tests.support.world import NOW
 
-NEXT = "auto-daily-20261121-032104"
-OLD = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]
+NEW_SNAPSHOT = "auto-daily-20261121-032104"
+OLD_SNAPSHOTS = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]
 APPLY = ApplySnapshots(
-    CreateSnapshots("@all", NEXT),
-    PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=3), now=int(NOW), coming=NEXT),
+    CreateSnapshots("@all", NEW_SNAPSHOT),
+    PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=3), now=int(NOW), coming=NEW_SNAPSHOT),
 )
 
 
-def world() -> SnapshotWorld:
+def world_with_daily_snapshots() -> SnapshotWorld:
     """Return a cluster in which VMs 100 and 101 have three daily snapshots each, and VM 102 has none."""
     model = SnapshotWorld()
     for vmid in (100, 101, 102):
@@ -26,14 +26,18 @@ def world() -> SnapshotWorld:
         conf = model.conf(vmid)
         if vmid != 102:
             conf.snapshots |= {
-                name: {"snaptime": str(int(NOW) - 86400 * (4 - index))} for index, name in enumerate(OLD)
+                name: {"snaptime": str(int(NOW) - 86400 * (4 - index))} for index, name in enumerate(OLD_SNAPSHOTS)
             }
         model.write(vmid, conf)
     return model
 
 
-def left(stage: SnapshotStage) -> dict[int, list[str]]:
+def snapshots_by_guest(stage: SnapshotStage) -> dict[int, list[str]]:
     return {vmid: sorted(stage.guests.snapshots(vmid)) for vmid in (100, 101, 102)}
 
 
-DONE = {100: [*OLD[1:], NEXT], 101: [*OLD[1:], NEXT], 102: [NEXT]}
+EXPECTED_SNAPSHOTS = {
+    100: [*OLD_SNAPSHOTS[1:], NEW_SNAPSHOT],
+    101: [*OLD_SNAPSHOTS[1:], NEW_SNAPSHOT],
+    102: [NEW_SNAPSHOT],
+}

@@ -8,7 +8,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.local import LocalNode
 
 
-class Disk(LocalNode):
+class DirectoryNode(LocalNode):
     """A node that runs commands on the test host, with *root* in place of the root directory."""
 
     def __init__(self, name: str, root: Path) -> None:

@@ -13,14 +13,14 @@ from tests.support.world import World
 
 NAMES = ("pve01", "pve02", "pve03")
 EXTRA_LINK_ADDRESSES = {name: f"10.78.0.{number}" for number, name in enumerate(NAMES, 1)}
-NEW = {name: f"10.79.0.{number}" for number, name in enumerate(NAMES, 1)}
+NEW_ADDRESSES = {name: f"10.79.0.{number}" for number, name in enumerate(NAMES, 1)}
 
 
 def ignore_command(_stage: object, _name: str, _argv: list[str]) -> None:
     """Ignore a native command. The shims have already applied its effect to the files."""
 
 
-def asked() -> AddressProbe:
+def successful_address_probe() -> AddressProbe:
     """Return the probe result of nodes that have addresses in all three test networks, and reach each other on all."""
     configured = {name: tuple(f"10.{net}.0.{number}" for net in (77, 78, 79)) for number, name in enumerate(NAMES, 1)}
     answered = tuple(
@@ -30,7 +30,7 @@ def asked() -> AddressProbe:
 
 
 @dataclass(frozen=True)
-class Change:
+class LinkChangeCase:
     """A link change, its initial state and its expected result.
 
     Attributes:
@@ -51,11 +51,24 @@ class Change:
 
 
 CHANGES = {
-    "add": Change(AddLink(link=1, asked=asked(), addresses=NEW), 1, {0: "10.77.0", 1: "10.79.0"}, 4),
-    "remove": Change(RemoveLink(link=1, asked=asked()), 2, {0: "10.77.0"}, 4),
-    "change": Change(ChangeLink(link=1, asked=asked(), addresses=NEW), 2, {0: "10.77.0", 1: "10.79.0"}, 6),
-    "change the only one": Change(
-        ChangeLink(link=0, asked=asked(), addresses=NEW, over=1, over_addresses=EXTRA_LINK_ADDRESSES),
+    "add": LinkChangeCase(
+        AddLink(link=1, asked=successful_address_probe(), addresses=NEW_ADDRESSES), 1, {0: "10.77.0", 1: "10.79.0"}, 4
+    ),
+    "remove": LinkChangeCase(RemoveLink(link=1, asked=successful_address_probe()), 2, {0: "10.77.0"}, 4),
+    "change": LinkChangeCase(
+        ChangeLink(link=1, asked=successful_address_probe(), addresses=NEW_ADDRESSES),
+        2,
+        {0: "10.77.0", 1: "10.79.0"},
+        6,
+    ),
+    "change the only one": LinkChangeCase(
+        ChangeLink(
+            link=0,
+            asked=successful_address_probe(),
+            addresses=NEW_ADDRESSES,
+            over=1,
+            over_addresses=EXTRA_LINK_ADDRESSES,
+        ),
         1,
         {0: "10.79.0", 1: "10.78.0"},
         8,
@@ -63,5 +76,5 @@ CHANGES = {
 }
 
 
-def staged(directory: Path, change: Change) -> ConfStage:
+def make_link_change_stage(directory: Path, change: LinkChangeCase) -> ConfStage:
     return ConfStage(directory, World(3, links=change.links), ignore_command)

@@ -13,7 +13,7 @@ from tests.support.stage import Process, Stage
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
-SLEEPER = "pve03"
+OUTDATED_NODE = "pve03"
 RESTART = ["systemctl", "restart", "corosync"]
 
 
@@ -36,7 +36,7 @@ def apply_restart(stage: Stage, name: str, argv: list[str]) -> None:
     stage.call_later(4.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
-def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
+def stage_with_outdated_node(directory: Path, **options: tuple[str, ...]) -> ConfStage:
     """Return a cluster that runs config_version 4. pve03 has version 3 in its file, and its corosync has exited."""
     stage = ConfStage(directory, World(3), apply_restart, **options)
     systemctl = stage.root / "shims" / "systemctl"
@@ -47,22 +47,22 @@ def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
         path.write_text(text)
     for name in ("pve01", "pve02"):
         stage.world[name].config_version = 4
-    stage.world[SLEEPER].corosync, stage.world[SLEEPER].pmxcfs = "stopped", "read-only"
+    stage.world[OUTDATED_NODE].corosync, stage.world[OUTDATED_NODE].pmxcfs = "stopped", "read-only"
     stage.update_world()
     return stage
 
 
-def planned(process: Process) -> planning.Planned:
-    procedure = RefreshNode(SLEEPER)
+def plan_refresh(process: Process) -> planning.Planned:
+    procedure = RefreshNode(OUTDATED_NODE)
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def start(process: Process) -> RunReport:
-    plan = planned(process)
+def run_refresh(process: Process) -> RunReport:
+    plan = plan_refresh(process)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 
 
-def files(stage: ConfStage) -> list[str]:
+def corosync_files(stage: ConfStage) -> list[str]:
     """Return the names of the files in the corosync directories of all nodes."""
     return sorted(path.name for path in stage.root.glob("nodes/*/corosync/*"))

@@ -14,42 +14,42 @@ from tests.support.stage import Process
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
-SET = SetTotem(("token=5000",))
+SET_TOKEN = SetTotem(("token=5000",))
 
 
-def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
+def ignore_command(_stage: object, _name: str, _argv: list[str]) -> None:
     """Ignore a native command. The shims have already applied its effect to the files."""
 
 
-def staged(directory: Path, **options: object) -> ConfStage:
-    return ConfStage(directory, World(3), nothing, **options)  # type: ignore[arg-type]
+def make_totem_stage(directory: Path, **options: object) -> ConfStage:
+    return ConfStage(directory, World(3), ignore_command, **options)  # type: ignore[arg-type]
 
 
-def planned(process: Process, procedure: SetTotem = SET) -> planning.Planned:
+def plan_set_totem(process: Process, procedure: SetTotem = SET_TOKEN) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def start(process: Process, run: str = RUN, procedure: SetTotem = SET) -> RunReport:
-    return runs.start(planned(process, procedure), process.run_context(), run)
+def run_set_totem(process: Process, run: str = RUN, procedure: SetTotem = SET_TOKEN) -> RunReport:
+    return runs.start(plan_set_totem(process, procedure), process.run_context(), run)
 
 
-def token(stage: ConfStage) -> str | None:
+def configured_token(stage: ConfStage) -> str | None:
     return corosync_conf.read(stage.record.read_text()).section("totem").get("token")
 
 
-def versions(stage: ConfStage) -> set[int]:
+def config_versions(stage: ConfStage) -> set[int]:
     files = [stage.record, *(stage.own(name) for name in stage.world.nodes)]
     file_versions = {corosync_conf.read(path.read_text()).config_version for path in files}
     return file_versions | {node.config_version for node in stage.world.nodes.values()}
 
 
-def another_ring(world: World) -> None:
+def report_different_ring_id(world: World) -> None:
     node = world["pve03"]
     exit_, text, stderr = world._quorum(node)
     node.overrides["quorum"] = (exit_, text.replace("Ring ID:          1.", "Ring ID:          3."), stderr)
 
 
-def recovering() -> tuple[int, str, str]:
+def ha_files_during_recovery() -> tuple[int, str, str]:
     """Return the ``ha-files`` answer of a cluster whose CRM is recovering a guest on another node."""
     world = HaWorld(3)
     world.add("vm:100", "pve02", state="recovery")

@@ -87,22 +87,22 @@ class LinkStage(ConfStage):
         self.world.cut.add(node_link) if drops else self.world.cut.discard(node_link)
 
 
-def staged(directory: Path) -> LinkStage:
+def make_link_test_stage(directory: Path) -> LinkStage:
     return LinkStage(directory, World(3), ignore_command)
 
 
-def planned(process: Process) -> planning.Planned:
+def plan_link_test(process: Process) -> planning.Planned:
     procedure = LinkTest(LINK, NODE)
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def start(process: Process) -> RunReport:
-    plan = planned(process)
+def run_link_test(process: Process) -> RunReport:
+    plan = plan_link_test(process)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)
 
 
-BREAKS: dict[str, Callable[[LinkStage], object]] = {
+FAULTS_BY_GATE: dict[str, Callable[[LinkStage], object]] = {
     "all_nodes_are_members": lambda stage: stage.world["pve03"].overrides.update({"quorum": (124, "", "")}),
     "all_links_connected": lambda stage: stage.world.cut.add(("pve03", 0)),
     "is_ha_settled": lambda stage: [

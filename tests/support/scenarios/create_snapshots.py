@@ -14,7 +14,7 @@ RUN = "20261121-032104-0001"
 NAME = "before"
 
 
-def world(guests: int = 3) -> SnapshotWorld:
+def world_without_snapshots(guests: int = 3) -> SnapshotWorld:
     """Return three nodes with *guests* guests, numbered from 100. Every third guest is a container."""
     model = SnapshotWorld()
     for number in range(guests):
@@ -23,7 +23,7 @@ def world(guests: int = 3) -> SnapshotWorld:
     return model
 
 
-def planned(
+def plan_snapshot_creation(
     process: Process, guests: str = "@all", name: str = NAME, accepts: tuple[Accept, ...] = (), **options: Any
 ) -> planning.Planned:
     procedure = CreateSnapshots(guests, name, **options)

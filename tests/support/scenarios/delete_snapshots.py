@@ -11,7 +11,7 @@ from tests.support.world import NOW
 DAY = 86400
 
 
-def world(guests: int = 3, days: int = 4) -> SnapshotWorld:
+def world_with_snapshot_history(guests: int = 3, days: int = 4) -> SnapshotWorld:
     """Return a cluster whose VMs have a manual snapshot, and then an automatic one per day for the last *days* days."""
     model = SnapshotWorld()
     for number in range(guests):

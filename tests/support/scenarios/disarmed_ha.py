@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.ha_world import HaWorld
-from tests.support.stage import Stage, restarts
+from tests.support.stage import Stage, apply_corosync_restart
 
 RUN = "20261121-032104-0001"
 DISARM, ARM = "ha-manager crm-command disarm-ha freeze", "ha-manager crm-command arm-ha"
@@ -13,7 +13,7 @@ DISARM, ARM = "ha-manager crm-command disarm-ha freeze", "ha-manager crm-command
 
 def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a corosync restart, or a CRM command that disarms or arms HA some rounds later."""
-    restarts(stage, name, argv)
+    apply_corosync_restart(stage, name, argv)
     world = stage.world
     assert isinstance(world, HaWorld)
     services = world.ha.manager["service_status"]
@@ -37,20 +37,20 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
         stage.call_later(26.0, finish_arming)
 
 
-def staged(directory: Path) -> Stage:
+def stage_with_armed_ha(directory: Path) -> Stage:
     """Return three nodes. An HA guest runs on pve02, and the master CRM runs on pve01."""
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     return Stage(directory, world, apply_command)
 
 
-def disarmed(directory: Path) -> Stage:
+def stage_with_disarmed_ha(directory: Path) -> Stage:
     """Return the cluster of :func:`stage_with_armed_ha` after an operator has disarmed HA."""
-    stage = staged(directory)
+    stage = stage_with_armed_ha(directory)
     apply_command(stage, "pve01", DISARM.split())
-    stage.pass_time(20)
+    stage.advance_time(20)
     return stage
 
 
-def asked(stage: Stage) -> list[str]:
+def native_commands(stage: Stage) -> list[str]:
     return [line for _, line in stage.commands_run]

@@ -21,7 +21,7 @@ def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
     return runs.start(planned, process.run_context(), f"20261121-032104-000{number}")
 
 
-def running(stage: DrainStage) -> dict[int, str]:
+def running_guests(stage: DrainStage) -> dict[int, str]:
     """Return the node of each running guest, by VMID."""
     nodes_by_vmid = {}
     for node in stage.world.nodes.values():
@@ -31,5 +31,5 @@ def running(stage: DrainStage) -> dict[int, str]:
     return dict(sorted(nodes_by_vmid.items()))
 
 
-def big(gib: int) -> str:
+def memory_config(gib: int) -> str:
     return f"memory: {gib * 1024}\n"

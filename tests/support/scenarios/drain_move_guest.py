@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.drain_stage import CONF, DrainWorld, with_storages
+from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, with_storages
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Stage
 
@@ -53,14 +53,14 @@ class HaMigrationStage(Stage):
         return []
 
 
-def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaMigrationStage:
+def make_ha_migration_stage(directory: Path, *, loses: int = 0, refuses: str = "") -> HaMigrationStage:
     """Return a cluster with the HA guests 100 and 101 and the non-HA guest 102, all running on pve02.
 
     The CRM loses the first *loses* commands. If *refuses* is set, it refuses every command with that log message.
     """
     world = with_storages(DrainWorld())
     for vmid in (100, 101, 102):
-        world.vm(vmid, "pve02", f"name: vm{vmid}\n{CONF.format(vmid)}", status="running")
+        world.vm(vmid, "pve02", f"name: vm{vmid}\n{SHARED_DISK_CONF.format(vmid)}", status="running")
     for vmid in (100, 101):
         world.add(f"vm:{vmid}", "pve02")
     stage = HaMigrationStage(directory, world, apply_ha_migration)
@@ -73,6 +73,6 @@ def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaMigration
     return stage
 
 
-def place(stage: Stage, sid: str = "vm:100") -> str:
+def node_of_ha_resource(stage: Stage, sid: str = "vm:100") -> str:
     assert isinstance(stage.world, HaWorld)
     return str(stage.world.ha.manager["service_status"][sid]["node"])

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.support.drain_stage import DrainStage, DrainWorld
 
-HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
+ORIGINAL_PLACEMENT = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
-def boots(stage: DrainStage) -> dict[str, int]:
+def boot_counts(stage: DrainStage) -> dict[str, int]:
     assert isinstance(stage.world, DrainWorld)
     return stage.world.boots

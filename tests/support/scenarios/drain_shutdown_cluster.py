@@ -10,9 +10,9 @@ from tests.support.site_stage import SiteStage
 
 NODES = ("pve01", "pve02", "pve03")
 SHUTDOWN = ShutdownCluster(nodes=NODES)
-HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
+SITE_PLACEMENT = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 
-def back(stage: SiteStage, key: str = "a") -> StartCluster:
+def make_cluster_start(stage: SiteStage, key: str = "a") -> StartCluster:
     """Return the start procedure that another workstation builds from the run journal of the last shutdown."""
     return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").run_context()).runs), key)

@@ -10,7 +10,7 @@ from typing import Any
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Step
 from tests.support.conf_stage import ConfStage
-from tests.support.gates import name_of
+from tests.support.gates import check_name
 from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
@@ -18,7 +18,7 @@ GateFault = Callable[[Any], object]
 
 
 @dataclass(frozen=True)
-class Place:
+class StepPosition:
     """The position of a step in a procedure.
 
     Attributes:
@@ -34,14 +34,14 @@ class Place:
     step: str
 
 
-def without(procedure: Any, step: str, gate: str) -> Any:
+def without_gate(procedure: Any, step: str, gate: str) -> Any:
     """Return a copy of *procedure* without the check *gate* in the steps and undo steps whose ID starts with *step*."""
     kind = type(procedure)
 
     def remove_gate(original: Step) -> Step:
         if original.undo is not None:
             original = replace(original, undo=remove_gate(original.undo))
-        remaining = tuple(check for check in original.gate if name_of(check) != gate)
+        remaining = tuple(check for check in original.gate if check_name(check) != gate)
         return replace(original, gate=remaining) if original.id.startswith(step) else original
 
     def lanes(self: Any, premise: Any) -> Iterator[Lane]:
@@ -52,14 +52,14 @@ def without(procedure: Any, step: str, gate: str) -> Any:
     return type("Careless", (kind,), {"lanes": lanes})(**values)
 
 
-def planned(process: Process, procedure: Any) -> planning.Planned:
+def plan_procedure(process: Process, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def begun(stage: Stage, position: Place, gate: str, fault: GateFault) -> bool:
+def step_starts_without_gate(stage: Stage, position: StepPosition, gate: str, fault: GateFault) -> bool:
     """Run the procedure without *gate*, inject a fault just before the step, and return whether the step started."""
     process = stage.process("one")
-    plan = planned(process, without(position.procedure, position.step, gate))
+    plan = plan_procedure(process, without_gate(position.procedure, position.step, gate))
     injected_at: list[int] = []
 
     def inject_fault(kill_point: int) -> None:
@@ -71,7 +71,7 @@ def begun(stage: Stage, position: Place, gate: str, fault: GateFault) -> bool:
             if isinstance(stage, ConfStage):
                 stage.update_world()
 
-    process.at_moment = inject_fault
+    process.on_kill_point = inject_fault
     runs.start(plan, process.run_context(), RUN)
     assert injected_at
     return any(event.step.startswith(position.step) and event.phase == "intent" for event in process.events)

@@ -14,7 +14,7 @@ from pvefleet.core.evidence import (
     Vantage,
 )
 
-PATHS = {
+PROBE_PATHS = {
     WORKSTATION: ((ProbeMethod.TCP, "192.0.2.2:22"),),
     "pve01": (
         (ProbeMethod.TCP, "10.77.0.2:22"),
@@ -29,10 +29,12 @@ PATHS = {
         (ProbeMethod.MEMBER, ""),
     ),
 }
-WORD = OperatorStatement("pve02 is off", "I pulled both plugs")
+OPERATOR_STATEMENT = OperatorStatement("pve02 is off", "I pulled both plugs")
 
 
-def look(vantage: str, method: ProbeMethod, address: str, sign: ProbeSign = ProbeSign.SILENT) -> ProbeResult:
+def make_probe_result(
+    vantage: str, method: ProbeMethod, address: str, sign: ProbeSign = ProbeSign.SILENT
+) -> ProbeResult:
     return ProbeResult(
         vantage,
         method,
@@ -42,8 +44,8 @@ def look(vantage: str, method: ProbeMethod, address: str, sign: ProbeSign = Prob
     )
 
 
-def silent(*names: str, **changes: object) -> Evidence:
+def evidence_of_no_response(*names: str, **changes: object) -> Evidence:
     """Return evidence that pve02 answered no probe from the vantage points *names*, by default from all of them."""
-    names = names or tuple(PATHS)
-    results = tuple(look(name, method, address) for name in names for method, address in PATHS[name])
-    return replace(Evidence("pve02", tuple(Vantage(name, PATHS[name]) for name in names), results), **changes)  # type: ignore[arg-type]
+    names = names or tuple(PROBE_PATHS)
+    results = tuple(make_probe_result(name, method, address) for name in names for method, address in PROBE_PATHS[name])
+    return replace(Evidence("pve02", tuple(Vantage(name, PROBE_PATHS[name]) for name in names), results), **changes)  # type: ignore[arg-type]

@@ -15,13 +15,13 @@ from tests.support.world import World
 RUN = "20261121-032104-0001"
 
 
-def proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
+def make_proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
     code = "EVD-E-0001" if alive else "EVD-E-0003"
     findings = () if suffices else (kind_by_code(code).finding(node, f"{node} is not proven down"),)
     return Proof(node, alive, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
 
 
-def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_votequorum_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply ``corosync-quorumtool -e N``, or a reload, which resets the expected votes to the sum of the nodelist."""
     if argv[:2] == ["corosync-quorumtool", "-e"]:
         stage.world.expected = int(argv[2])
@@ -30,19 +30,19 @@ def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
     stage.world.ring += 4
 
 
-def alone(directory: Path) -> Stage:
+def stage_with_one_survivor(directory: Path) -> Stage:
     """Return a cluster in which two of three nodes are proven to be down."""
-    stage = Stage(directory, World(3), votequorum)
+    stage = Stage(directory, World(3), apply_votequorum_command)
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
-    stage.proofs = (proof("pve02"), proof("pve03"))
+    stage.proofs = (make_proof("pve02"), make_proof("pve03"))
     return stage
 
 
-def planned(process: Process, votes: int = 1) -> planning.Planned:
+def plan_expected_votes(process: Process, votes: int = 1) -> planning.Planned:
     procedure = SetExpectedVotes(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def start(process: Process) -> RunReport:
-    return runs.start(planned(process), process.run_context(), RUN)
+def run_expected_votes(process: Process) -> RunReport:
+    return runs.start(plan_expected_votes(process), process.run_context(), RUN)

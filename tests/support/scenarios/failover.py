@@ -10,8 +10,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
-from tests.support import takeover
-from tests.support.failover_stage import FailoverStage, does
+from tests.support import interrupted_runs
+from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
 from tests.support.stage import Process
 
@@ -19,7 +19,7 @@ RUN = "20261121-032104-0001"
 FAILOVER = Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),))
 
 
-def staged(directory: Path) -> FailoverStage:
+def make_failover_stage(directory: Path) -> FailoverStage:
     """Return a cluster in which pve02 is down and has three guests.
 
     The last replication of VM 100 was interrupted between its two disks. VM 101 has two replicas, and VM 102 has none.
@@ -29,39 +29,39 @@ def staged(directory: Path) -> FailoverStage:
     world.replicated(100, 0, 10, "pve03")
     world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
     world.guest(102, {})
-    return FailoverStage(directory, world, does)
+    return FailoverStage(directory, world, apply_failover_command)
 
 
-def planned(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
+def plan_failover(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
-def start(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:
-    return runs.start(planned(process, procedure, *accepts), process.run_context(), RUN)
+def run_failover(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> RunReport:
+    return runs.start(plan_failover(process, procedure, *accepts), process.run_context(), RUN)
 
 
-def take_up(
+def resume_failover(
     process: Process, how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    return takeover.take_up(process, Failover, how, sweep=sweep)
+    return interrupted_runs.resume_open_run(process, Failover, how, sweep=sweep)
 
 
-def jobs_off(stage: FailoverStage) -> set[str]:
+def disabled_jobs(stage: FailoverStage) -> set[str]:
     return {job.split("\n")[0] for job in (stage.cluster.cfg or "").split("local: ") if "\tdisable" in job}
 
 
-def said(report: RunReport) -> str:
+def step_reasons(report: RunReport) -> str:
     return "; ".join(step.why for step in report.steps if step.why)
 
 
-HOME = dict.fromkeys((100, 101, 102), "pve02")
+ORIGINAL_PLACEMENT = dict.fromkeys((100, 101, 102), "pve02")
 
 
-def resumed(stage: FailoverStage, kill_point: int) -> None:
-    report = take_up(stage.process("two"))
-    if report is None and stage.owners == HOME:
-        assert jobs_off(stage) == set(), "the run was killed before it started, so no job may be disabled"
+def assert_resume_completes_failover(stage: FailoverStage, kill_point: int) -> None:
+    report = resume_failover(stage.process("two"))
+    if report is None and stage.owners == ORIGINAL_PLACEMENT:
+        assert disabled_jobs(stage) == set(), "the run was killed before it started, so no job may be disabled"
         return
     assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
     assert stage.running_on == {100: "pve03", 101: "pve03"}, kill_point
-    assert jobs_off(stage) == {"100-0", "101-0"}, kill_point
+    assert disabled_jobs(stage) == {"100-0", "101-0"}, kill_point

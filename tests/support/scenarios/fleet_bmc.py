@@ -23,7 +23,7 @@ def fingerprint(certificate: Path) -> str:
     return hashlib.sha256(der).hexdigest()
 
 
-class Machine:
+class NodeWithBmc:
     """The node pve02, whose power state is controlled by the lab's BMC service."""
 
     def __init__(self, certificate: Path) -> None:

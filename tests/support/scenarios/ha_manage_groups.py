@@ -7,17 +7,17 @@ from typing import Any
 
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_groups import SetGroup
-from tests.support.scenarios.ha_manage_rules import cluster, ha
+from tests.support.scenarios.ha_manage_rules import ha_world_of, make_ha_rules_stage
 from tests.support.stage import Stage
 
 
-def change(group: str, **options: Any) -> SetGroup:
+def make_group_change(group: str, **options: Any) -> SetGroup:
     return rules_command.set_group(group, rules_command.parse_rule_options(**options))
 
 
-def old_cluster(directory: Path) -> Stage:
+def pve8_stage_with_group(directory: Path) -> Stage:
     """Return a Proxmox VE 8 cluster with VM 100 in the HA group ``old``, and VMs 101 and 102 in no group."""
-    stage = cluster(directory, version="8.4.14")
-    ha(stage).group("old", "pve01")
-    ha(stage).ha.resources = ha(stage).ha.resources.replace("vm: 100\n", "vm: 100\n\tgroup old\n")
+    stage = make_ha_rules_stage(directory, version="8.4.14")
+    ha_world_of(stage).group("old", "pve01")
+    ha_world_of(stage).ha.resources = ha_world_of(stage).ha.resources.replace("vm: 100\n", "vm: 100\n\tgroup old\n")
     return stage

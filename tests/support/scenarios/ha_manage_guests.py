@@ -16,20 +16,20 @@ RUN = "20261121-032104-0001"
 CONF = "name: web\nmemory: 512\n"
 
 
-def staged(directory: Path) -> Stage:
+def make_ha_guests_stage(directory: Path) -> Stage:
     """Return a cluster with the running VM 100, the stopped VM 101 and the HA guest 102. The master CRM is on pve01."""
     world = HaCluster(3)
     world.vm(100, "pve01", CONF, status="running")
     world.vm(101, "pve02", CONF, status="stopped")
     world.vm(102, "pve03", CONF, status="running")
     world.add("vm:102", "pve03", failback="0")
-    return ha_stage.staged(directory, world)
+    return ha_stage.make_ha_stage(directory, world)
 
 
-def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
+def plan_ha_change(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
 def run(stage: Stage, procedure: Any) -> RunReport:
     process = stage.process("one")
-    return runs.start(planned(process, procedure), process.run_context(), RUN)
+    return runs.start(plan_ha_change(process, procedure), process.run_context(), RUN)

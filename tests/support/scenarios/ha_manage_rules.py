@@ -9,18 +9,18 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_rules import AddRule
-from tests.support.ha_stage import HaCluster, staged
+from tests.support.ha_stage import HaCluster, make_ha_stage
 from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
 CONF = "memory: 512\n"
 
 
-def add(rule: str, **options: Any) -> AddRule:
+def make_add_rule(rule: str, **options: Any) -> AddRule:
     return rules_command.add_rule(rule, rules_command.parse_rule_options(**options))
 
 
-def cluster(directory: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
+def make_ha_rules_stage(directory: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
     """Return a cluster with the HA guests 100 and 101 on pve01, and the HA guest 102 and non-HA guest 103 on pve02."""
     world = HaCluster(nodes)
     for node in world.nodes.values():
@@ -29,18 +29,18 @@ def cluster(directory: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stag
         world.vm(vmid, node_name, CONF, status="running")
         if vmid != 103:
             world.add(f"vm:{vmid}", node_name)
-    return staged(directory, world)
+    return make_ha_stage(directory, world)
 
 
-def ha(stage: Stage) -> HaCluster:
+def ha_world_of(stage: Stage) -> HaCluster:
     assert isinstance(stage.world, HaCluster)
     return stage.world
 
 
-def planned(process: Process, procedure: Any) -> planning.Planned:
+def plan_rule_change(process: Process, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
 def run(stage: Stage, procedure: Any, name: str = RUN) -> RunReport:
     process = stage.process(name)
-    return runs.start(planned(process, procedure), process.run_context(), name)
+    return runs.start(plan_rule_change(process, procedure), process.run_context(), name)

@@ -8,18 +8,18 @@ from tests.support import ha_stage
 from tests.support.ha_stage import HaCluster
 from tests.support.stage import Stage
 
-SHARED = "name: web\nmemory: 512\nscsi0: ceph:vm-100-disk-0,size=4G\n"
+SHARED_DISK_CONFIG = "name: web\nmemory: 512\nscsi0: ceph:vm-100-disk-0,size=4G\n"
 
 
-def given_up(directory: Path, *, status: str = "running", lock: str = "", on: str = "pve02") -> Stage:
+def stage_with_ha_error(directory: Path, *, status: str = "running", lock: str = "", on: str = "pve02") -> Stage:
     """Return a cluster in which HA lists vm:100 on pve02 in the error state, and vm:101 as started there.
 
     The configuration of VM 100 is on the node *on*.
     """
     world = HaCluster(3)
-    world.vm(100, on, SHARED + (f"lock: {lock}\n" if lock else ""), status=status)
-    world.vm(101, "pve02", SHARED, status="running")
+    world.vm(100, on, SHARED_DISK_CONFIG + (f"lock: {lock}\n" if lock else ""), status=status)
+    world.vm(101, "pve02", SHARED_DISK_CONFIG, status="running")
     failed = {"failed_nodes": ["pve02"]}
     world.add("vm:100", "pve02", state="error", running=False, exists=False, service=failed, failback="0")
     world.add("vm:101", "pve02")
-    return ha_stage.staged(directory, world)
+    return ha_stage.make_ha_stage(directory, world)

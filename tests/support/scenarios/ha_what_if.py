@@ -13,27 +13,27 @@ from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 
-SHARED = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
+SHARED_DISK = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
 
 
-class Cluster(ReplicationWorld, HaWorld):
+class ReplicationHaWorld(ReplicationWorld, HaWorld):
     """A cluster model with guests, replication jobs and HA."""
 
 
-def cluster(nodes: int = 3) -> Cluster:
+def make_what_if_world(nodes: int = 3) -> ReplicationHaWorld:
     """Return a cluster with HA guests 100 and 101 and non-HA guest 102 on pve01, and HA guest 103 on pve02."""
-    world = Cluster(nodes)
+    world = ReplicationHaWorld(nodes)
     for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
-        world.vm(vmid, node, "memory: 2048\n" + SHARED.format(vmid), status="running")
+        world.vm(vmid, node, "memory: 2048\n" + SHARED_DISK.format(vmid), status="running")
         if vmid != 102:
             world.add(f"vm:{vmid}", node)
     return world
 
 
-def facts(world: Cluster) -> ClusterFacts:
+def what_if_facts(world: ReplicationHaWorld) -> ClusterFacts:
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return world.facts(*sections)
 
 
-def fates(report: WhatIfReport) -> dict[int, tuple[OutcomeKind, str | None]]:
+def predicted_outcomes(report: WhatIfReport) -> dict[int, tuple[OutcomeKind, str | None]]:
     return {guest.vmid: (guest.fate, guest.target) for guest in report.guests}

@@ -67,7 +67,7 @@ def apply_pvecm_create(stage: Stage, name: str, argv: list[str]) -> None:
         stage.call_later(5.0, finish_task)
 
 
-def staged(directory: Path, *, members: int = 0) -> CreateStage:
+def stage_with_standalone_nodes(directory: Path, *, members: int = 0) -> CreateStage:
     """Return two standalone nodes, next to a cluster of *members* nodes. Without a cluster, pve01 has a guest."""
     world = World(members)
     for number in (1, 2):
@@ -77,9 +77,9 @@ def staged(directory: Path, *, members: int = 0) -> CreateStage:
     return CreateStage(directory, world, apply_pvecm_create)
 
 
-def planned(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:
+def plan_cluster_creation(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
-def start(process: Process) -> RunReport:
-    return runs.start(planned(process), process.run_context(), RUN)
+def run_cluster_creation(process: Process) -> RunReport:
+    return runs.start(plan_cluster_creation(process), process.run_context(), RUN)

@@ -9,8 +9,8 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.membership.reset import ResetNode
-from tests.support.device import Device
 from tests.support.member_stage import MemberStage
+from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Process, Stage
 from tests.support.world import World
 
@@ -63,18 +63,18 @@ def apply_reset_script(stage: Stage, name: str, argv: list[str]) -> None:
     stage.call_later(6.0, finish_task)
 
 
-def staged(directory: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
+def make_reset_stage(directory: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
     """Return a cluster in which pve03 was removed and has booted again.
 
     With *listed*, the join of pve03 was interrupted instead, so the nodelist still has it.
     """
     world = World(count)
-    world.device = Device() if device else None
+    world.device = QDeviceModel() if device else None
     stage = ResetStage(directory, world, apply_reset_script)
     stage.world[NODE].corosync, stage.world[NODE].pmxcfs = "stopped", "read-only"
     if not listed:
         stage.run_script("pve01", ["/bin/sh", "-s"], f"PATH=/usr/local/sbin:$PATH; pvecm delnode {NODE}")
-        stage.pass_time(5.0)
+        stage.advance_time(5.0)
         stage.commands_run.clear()
         for source, path in (("conf-local", stage.own(NODE)), ("conf-cluster", stage.own(NODE))):
             path.write_text(stage.world._conf(3))
@@ -82,11 +82,11 @@ def staged(directory: Path, count: int = 3, *, listed: bool = False, device: boo
     return stage
 
 
-def planned(process: Process, procedure: ResetNode = RESET) -> planning.Planned:
+def plan_reset(process: Process, procedure: ResetNode = RESET) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
 
-def start(process: Process) -> RunReport:
-    plan = planned(process)
+def run_reset(process: Process) -> RunReport:
+    plan = plan_reset(process)
     assert plan.report.refusals == ()
     return runs.start(plan, process.run_context(), RUN)

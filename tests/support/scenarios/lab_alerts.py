@@ -12,34 +12,34 @@ from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.agent.alerts.state import parse_state
 from tests.support.alert_receiver import Receiver, lab_receiver
 from tests.support.corosync_lab import sh
-from tests.support.labs import replace_later
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
-ARRIVES = 180.0
+ALERT_TIMEOUT_SECONDS = 180.0
 """A generous timeout for the arrival of an alert. The tests print the measured times."""
 
 
 @pytest.fixture
 def receiver(operator: Operator, lab: Lab) -> Iterator[Receiver]:
     """Install the agents, with waivers for the warnings that a new lab has, and wait until they have settled."""
-    replace_later()
+    mark_lab_for_replacement()
     waivers = operator.hosts.with_name("waivers.toml")
     known = [(code, subject) for code, subject in operator.fab("cluster.check", "--json").findings if "-I-" not in code]
     print(f"waived: {known}")
     fields = 'owner = "ops"\nreason = "lab"\nexpires = 2099-01-01\n'
     waivers.write_text("".join(f'[[waiver]]\ncode = "{code}"\nsubject = "{name}"\n{fields}' for code, name in known))
     with lab_receiver(lab) as running, running.configured(operator.hosts):
-        ran = operator.fab("node.install", "--yes", seconds=ARRIVES)
+        ran = operator.fab("node.install", "--yes", seconds=ALERT_TIMEOUT_SECONDS)
         assert ran.exit == 0, ran.out + ran.err
         assert operator.fab("node.test-alert").exit == 0
-        assert wait_until(lambda: sorted(turns(lab).values()) == ["0", "1", "2"], ARRIVES)
+        assert wait_until(lambda: sorted(check_order(lab).values()) == ["0", "1", "2"], ALERT_TIMEOUT_SECONDS)
         yield running
         print(sh(lab, "pve03", "journalctl -u pvefleet-blackbox -n 30")[1])
     waivers.unlink()
 
 
-def turns(lab: Lab) -> dict[str, str]:
+def check_order(lab: Lab) -> dict[str, str]:
     """Return each node's position in the order for the next check."""
     return {name: sh(lab, name, f"cut -d ' ' -f 2 {RUNTIME_DIRECTORY}/schedule")[1].strip() for name in lab.names}
 
@@ -56,7 +56,7 @@ def alerts(receiver: Receiver) -> list[dict[str, Any]]:
 
 def await_messages(receiver: Receiver, number: int, since: float) -> list[tuple[str, str, str]]:
     """Wait for *number* alerts in total, and print how long after the time *since* each has arrived."""
-    wait_until(lambda: len(alerts(receiver)) >= number, ARRIVES)
+    wait_until(lambda: len(alerts(receiver)) >= number, ALERT_TIMEOUT_SECONDS)
     for alert in alerts(receiver):
         if alert["received"] > since:
             print(f"after {alert['received'] - since:.0f} s from {alert['node']}: {alert['title']} {alert['related']}")

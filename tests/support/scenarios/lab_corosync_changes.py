@@ -7,30 +7,30 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from tests.support.corosync_lab import (
-    made_with,
+    original_conf,
 )
-from tests.support.labs import shared, undisturbed
-from tests.system.conftest import Operator, well
+from tests.support.labs import is_undisturbed, shared_lab
+from tests.system.conftest import Operator, wait_until_healthy
 
 FIRST_BLOCK = 165
 
 
 @pytest.fixture
-def changed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
+def corosync_change_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """Return a lab of three nodes without guests, which only the tests of corosync changes use."""
 
     def start() -> Lab:
         directory = tmp_path_factory.mktemp("changes")
         lab = Lab.up(directory, nodes=3, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
-        made_with(lab)
+        original_conf(lab)
         return lab
 
-    return shared("changes", start)
+    return shared_lab("changes", start)
 
 
 @pytest.fixture
-def operator(changed: Lab) -> Operator:
+def operator(corosync_change_lab: Lab) -> Operator:
     """Return an operator, after checking that the lab's cluster is healthy."""
-    lab_operator = Operator(changed.hosts_toml)
-    assert undisturbed(changed) or well(lab_operator, changed)
+    lab_operator = Operator(corosync_change_lab.hosts_toml)
+    assert is_undisturbed(corosync_change_lab) or wait_until_healthy(lab_operator, corosync_change_lab)
     return lab_operator

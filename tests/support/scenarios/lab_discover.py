@@ -15,7 +15,7 @@ from tests.system.conftest import Operator
 NODES = ("pve01", "pve02", "pve03")
 
 
-class Newcomer(Operator):
+class OperatorWithoutInventory(Operator):
     """An operator without a hosts.toml, whose SSH configuration lists the nodes."""
 
     def discover(self, address: str, *options: str) -> dict[str, object]:
@@ -27,7 +27,7 @@ class Newcomer(Operator):
 
 
 @pytest.fixture
-def newcomer(lab: Lab, operator: Operator, tmp_path: Path) -> Newcomer:
+def operator_without_inventory(lab: Lab, operator: Operator, tmp_path: Path) -> OperatorWithoutInventory:
     """Return the operator with an ``ssh`` wrapper that reads a test configuration instead of the real user's."""
     listed = tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"]
     settings = []
@@ -39,4 +39,4 @@ def newcomer(lab: Lab, operator: Operator, tmp_path: Path) -> Newcomer:
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
     program.chmod(0o755)
-    return Newcomer(tmp_path / "new/hosts.toml")
+    return OperatorWithoutInventory(tmp_path / "new/hosts.toml")

@@ -2,5 +2,5 @@
 
 from __future__ import annotations
 
-SPARE = "pve02"
+NODE_WITH_STOPPED_VMS = "pve02"
 """Both of its VMs, 101 and 104, are stopped."""

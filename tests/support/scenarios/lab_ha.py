@@ -9,9 +9,9 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from tests.support.labs import shared
-from tests.support.waiting import last_of
-from tests.system.conftest import FIRST_BLOCK, Operator, Ran, haste_of
+from tests.support.labs import shared_lab
+from tests.support.waiting import poll_until
+from tests.system.conftest import FIRST_BLOCK, CommandResult, Operator, speedup_for
 
 RESOURCES = "/etc/pve/ha/resources.cfg"
 MANAGER = "/etc/pve/ha/manager_status"
@@ -19,7 +19,7 @@ RULES = "/etc/pve/ha/rules.cfg"
 SETTLE_SECONDS = 90.0
 
 
-def read(lab: Lab, path: str) -> str:
+def read_lab_file(lab: Lab, path: str) -> str:
     rc, out, _ = lab.exec("pve01", ["cat", path])
     return out.decode() if rc == 0 else ""
 
@@ -33,16 +33,16 @@ def lab_with_ha(tmp_path_factory: pytest.TempPathFactory, release: str = "9.2", 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("ha"), block=free_block(FIRST_BLOCK), pve=release, haste=haste, tied=True)
 
-    return shared(f"system-ha-{release}-{haste}", start)
+    return shared_lab(f"system-ha-{release}-{haste}", start)
 
 
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
     """Return the lab with HA. An indirect parameter selects the Proxmox VE release."""
-    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"), haste_of(request))
+    return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"), speedup_for(request))
 
 
-class Ha:
+class LabHa:
     """The HA stack of a lab.
 
     Attributes:
@@ -52,24 +52,26 @@ class Ha:
 
     def __init__(self, lab: Lab, operator: Operator) -> None:
         self.lab, self._operator = lab, operator
-        self.sids = {f"{kind}:{vmid}" for kind, vmid in re.findall(r"^(vm|ct): (\d+)", read(lab, RESOURCES), re.M)}
-        self.rules = set(re.findall(r"^[a-z]+-affinity: (\S+)", read(lab, RULES), re.M))
+        self.sids = {
+            f"{kind}:{vmid}" for kind, vmid in re.findall(r"^(vm|ct): (\d+)", read_lab_file(lab, RESOURCES), re.M)
+        }
+        self.rules = set(re.findall(r"^[a-z]+-affinity: (\S+)", read_lab_file(lab, RULES), re.M))
 
-    def until(self, condition: Callable[[Ran], bool], *, seconds: float = SETTLE_SECONDS) -> Ran:
+    def until(self, condition: Callable[[CommandResult], bool], *, seconds: float = SETTLE_SECONDS) -> CommandResult:
         """Poll ``ha.status`` until its result meets *condition*, and return that result."""
-        ran = last_of(lambda: self._operator.fab("ha.status", "--json"), condition, seconds)
+        ran = poll_until(lambda: self._operator.fab("ha.status", "--json"), condition, seconds)
         assert condition(ran), ran.out
         return ran
 
-    def at_home(self) -> bool:
+    def has_no_pending_failback(self) -> bool:
         """Check that no guest is waiting to fail back after a node's maintenance. The HA status does not show this."""
-        return '"maintenance_node"' not in read(self.lab, MANAGER)
+        return '"maintenance_node"' not in read_lab_file(self.lab, MANAGER)
 
     def boots(self) -> dict[str, int]:
         return {row["name"]: row["boots"] for row in self.lab.status()["nodes"]}
 
 
-def is_well(ran: Ran) -> bool:
+def is_ha_healthy(ran: CommandResult) -> bool:
     """Check that every HA resource is started, and that every LRM is active or idle."""
     if ran.exit not in (0, 4):
         return False
@@ -79,9 +81,9 @@ def is_well(ran: Ran) -> bool:
 
 
 @pytest.fixture
-def ha(operator: Operator, lab: Lab) -> Iterator[Ha]:
-    lab_ha = Ha(lab, operator)
-    lab_ha.until(lambda ran: is_well(ran) and lab_ha.at_home())
+def ha(operator: Operator, lab: Lab) -> Iterator[LabHa]:
+    lab_ha = LabHa(lab, operator)
+    lab_ha.until(lambda ran: is_ha_healthy(ran) and lab_ha.has_no_pending_failback())
     try:
         yield lab_ha
     finally:

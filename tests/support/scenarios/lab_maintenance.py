@@ -8,11 +8,11 @@ from lab.client import Lab
 
 NODE = "pve03"
 """This node has one HA container and one non-HA container."""
-SETTLES = 90.0
+SETTLE_TIMEOUT_SECONDS = 90.0
 _RUNNING = "qm list | awk '$3 == \"running\" {print $1}'; pct list | awk '$2 == \"running\" {print $1}'"
 
 
-def running(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
+def running_lab_guests(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
     """Return the node of each running guest, by VMID. Only *nodes* are queried, by default all nodes."""
     names = nodes or lab.names
     vmids_by_node = {name: lab.exec(name, ["sh", "-c", _RUNNING])[1].decode().split() for name in names}

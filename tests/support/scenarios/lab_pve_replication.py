@@ -13,7 +13,7 @@ from tests.lab.pve.captures import Capture, Shell, mask_cluster_details, with_la
 STATE = "/var/lib/pve-manager/pve-replication-state.json"
 DISK = "/dev/zvol/rpool/data/vm-{}-disk-0"
 DURATIONS = "/etc/pvelab/durations.json"
-HURRY = 'sed -i \'s/"scale": [0-9.]*/"scale": {}/\' /etc/pvelab/node.json'
+SET_TIME_SCALE = 'sed -i \'s/"scale": [0-9.]*/"scale": {}/\' /etc/pvelab/node.json'
 _TIMES = [
     (r"\d{4}-\d\d-\d\d([ _])\d\d:\d\d:\d\d", r"TIME\1"),
     (r"duration \d\d:\d\d:\d\d", "duration"),
@@ -25,21 +25,25 @@ _TIMES = [
 ]
 
 
-def masked(text: str) -> str:
+def mask_variable_output(text: str) -> str:
     for pattern, replacement in _TIMES:
         text = re.sub(pattern, replacement, mask_cluster_details(text))
     return text
 
 
-def hold(shell: Shell, node: str, case: str) -> None:
+def assert_matches_replication_capture(shell: Shell, node: str, case: str) -> None:
     """Assert that a command gives the captured result, after masking what differs between any two replication runs."""
     capture = Capture.read(case)
     code, out, err = shell.run(node, with_lab_node_names(capture.command))
-    assert (masked(out), masked(err), code) == (masked(capture.out), masked(capture.err), capture.code)
+    assert (mask_variable_output(out), mask_variable_output(err), code) == (
+        mask_variable_output(capture.out),
+        mask_variable_output(capture.err),
+        capture.code,
+    )
 
 
 @pytest.fixture
-def nodes(shell: Shell) -> Iterator[Shell]:
+def nodes_without_scheduler(shell: Shell) -> Iterator[Shell]:
     """Yield a shell with the schedulers stopped, so that only the test runs jobs.
 
     Afterwards, remove all guests, jobs and volumes.
@@ -50,20 +54,20 @@ def nodes(shell: Shell) -> Iterator[Shell]:
     yield shell
     shell.lab.restore()
     for node in shell.lab.names:
-        shell.out(node, HURRY.format(0.25))
+        shell.out(node, SET_TIME_SCALE.format(0.25))
         shell.out(node, f"rm -rf {DURATIONS} {STATE} /var/lib/vz/images; pkill -f '^/usr/bin/kvm -id' || :")
         shell.out(node, "for d in $(zfs list -Ho name | grep /data/); do zfs destroy -r $d; done")
         shell.until(node, "systemctl start pvescheduler")
     shell.until("pve01", "rm -f /etc/pve/nodes/*/*/*.conf /etc/pve/replication.cfg")
 
 
-def machine(shell: Shell, vmid: int, node: str = "pve01") -> str:
+def create_vm_on_zfs(shell: Shell, vmid: int, node: str = "pve01") -> str:
     """Create a VM with one disk on ZFS, and return the disk's path."""
     shell.out(node, f"qm create {vmid} --memory 64 --scsi0 local-zfs:1")
     return DISK.format(vmid)
 
 
-def entry(shell: Shell, node: str, vmid: int, target: str) -> dict[str, object]:
+def read_job_state(shell: Shell, node: str, vmid: int, target: str) -> dict[str, object]:
     return dict(json.loads(shell.out(node, f"cat {STATE}"))[str(vmid)][f"local/{target}"])
 
 
@@ -72,7 +76,7 @@ def snapshots(shell: Shell, node: str, vmid: int) -> list[str]:
     return [line.partition("@")[2] for line in lines]
 
 
-def synced(shell: Shell, node: str, job: str) -> None:
+def replicate_now(shell: Shell, node: str, job: str) -> None:
     """Run a job, and wait for the next second. A run that starts in the same second as the previous run is refused."""
     shell.out(node, f"pvesr run --id {job}")
     entries = json.loads(shell.out(node, f"cat {STATE}"))[job.partition("-")[0]]

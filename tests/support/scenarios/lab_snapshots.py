@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.system.conftest import Operator, Ran
+from tests.system.conftest import CommandResult, Operator
 
 # Keep the initial snapshots of the sample guests, because other tests read them.
 DELETE_TEST_SNAPSHOTS = """\
@@ -26,25 +26,25 @@ done
 
 
 @pytest.fixture(autouse=True)
-def tidy(lab: Lab) -> Iterator[None]:
+def clean_up_snapshots(lab: Lab) -> Iterator[None]:
     """After the test, delete the snapshots that it has created, and reset the task durations."""
     yield
     for name in lab.names:
         lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{DELETE_TEST_SNAPSHOTS}"])
 
 
-def guests(ran: Ran) -> dict[int, dict[str, Any]]:
+def guest_rows(ran: CommandResult) -> dict[int, dict[str, Any]]:
     return {row["vmid"]: row for row in ran.document["guests"]}
 
 
-def names(operator: Operator, vmid: int) -> list[str]:
+def listed_snapshot_names(operator: Operator, vmid: int) -> list[str]:
     ran = operator.fab("snapshot.list", "--guests", str(vmid), "--json")
     assert ran.exit == 0, ran.out
-    return [snapshot["name"] for snapshot in guests(ran)[vmid]["snapshots"]]
+    return [snapshot["name"] for snapshot in guest_rows(ran)[vmid]["snapshots"]]
 
 
 @pytest.fixture
-def slow(lab: Lab) -> None:
+def slow_snapshot_tasks(lab: Lab) -> None:
     """Make every task that creates or deletes a snapshot take two seconds."""
     kinds = ("qmsnapshot", "vzsnapshot", "qmdelsnapshot", "vzdelsnapshot")
     for name in lab.names:
@@ -52,14 +52,14 @@ def slow(lab: Lab) -> None:
         lab.exec(name, ["sh", "-c", 'echo "$1" >/etc/pvelab/durations.json', "sh", text])
 
 
-KILL = """\
+KILL_SNAPSHOT_TASK = """\
 until grep -q 'snapstate: prepare' /etc/pve/local/qemu-server/100.conf; do sleep 0.05; done
 pid=$(sed -n '1s/^UPID:[^:]*:\\([0-9A-F]*\\):.*/\\1/p' /var/log/pve/tasks/active)
 kill -9 "$((0x$pid))"
 rm /etc/pvelab/durations.json
 """
 """A script that kills the snapshot task of guest 100 while the snapshot is incomplete."""
-SEND = """\
+START_SLOW_SEND = """\
 echo '{"zfs-send": '"$1"'}' >/etc/pvelab/durations.json
 shift
 "$@" >/dev/null 2>&1 </dev/null & echo $! >/run/sending

@@ -17,17 +17,17 @@ from pvefleet.fleet.fleet import Fleet
 NOW = 1_795_000_000.0
 
 
-def said(*rows: str, at: float = NOW, key: str = "") -> CommandResult:
+def journal_answer(*rows: str, at: float = NOW, key: str = "") -> CommandResult:
     """Return a node's compressed answer: its time and its cluster's key digest, followed by the journal rows."""
     return CommandResult(0, gzip.compress("\n".join([f"{at:.6f} {key}", *rows, ""]).encode(), 1), b"")
 
 
-def row(at: float, text: str) -> str:
+def journal_row(at: float, text: str) -> str:
     return json.dumps({"__REALTIME_TIMESTAMP": str(round(at * 1e6)), "MESSAGE": text, "_PID": "1"})
 
 
 @dataclass
-class Journal:
+class JournalNode:
     """A node with a journal, whose clock is ahead by *off* seconds.
 
     With *turns*, its ``journalctl -g`` prints the matches in reverse order.
@@ -50,11 +50,11 @@ class Journal:
             return self.result
         since = argv[argv.index("--since") + 1]
         earliest = float(since[1:]) if since.startswith("@") else 0.0
-        rows = [row(at + self.off, text) for at, text in self.messages if at + self.off >= earliest]
+        rows = [journal_row(at + self.off, text) for at, text in self.messages if at + self.off >= earliest]
         rows = rows[-int(argv[argv.index("-n") + 1]) :]
         if "-r" in argv or ("-g" in argv and self.turns):
             rows.reverse()
-        return said(*rows, at=NOW + self.off)
+        return journal_answer(*rows, at=NOW + self.off)
 
     def close(self) -> None:
         """Do nothing, because no connection is open."""
@@ -70,10 +70,10 @@ class FixedClock(Environment):
         """Do not wait."""
 
 
-def fleet(*nodes: Node) -> Fleet:
+def make_log_fleet(*nodes: Node) -> Fleet:
     entries = tuple(NodeEntry(node.name, node.name, "lab", Endpoint("192.0.2.1", 22)) for node in nodes)
     return Fleet(FixedClock({}, False), "lab", entries, entries, nodes, Policy())
 
 
-def asked(lines: int = 100, grep: str = "") -> LogQuery:
+def make_log_query(lines: int = 100, grep: str = "") -> LogQuery:
     return parse_query(unit="", since="1h", grep=grep, lines=str(lines))

@@ -14,7 +14,7 @@ from tests.support.world import NOW
 RUN = "20261121-032104-0001"
 
 
-def world(*, ha: bool = False, replicated: bool = False, foreign: str = "") -> SnapshotWorld:
+def world_with_three_snapshots(*, ha: bool = False, replicated: bool = False, foreign: str = "") -> SnapshotWorld:
     """Return a cluster with the running VM 100, whose ZFS disk has the snapshots ``one``, ``two`` and ``three``."""
     model = SnapshotWorld()
     if replicated:
@@ -36,9 +36,9 @@ def world(*, ha: bool = False, replicated: bool = False, foreign: str = "") -> S
     return model
 
 
-def back(name: str = "three", **options: Any) -> RollbackGuest:
+def make_rollback(name: str = "three", **options: Any) -> RollbackGuest:
     return RollbackGuest("100", name, int(NOW), **options)
 
 
-def planned(process: Process, procedure: RollbackGuest, *accepts: Accept) -> planning.Planned:
+def plan_rollback(process: Process, procedure: RollbackGuest, *accepts: Accept) -> planning.Planned:
     return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)

@@ -1,0 +1,70 @@
+"""Tests that the commands of a step run in sequence, or on all nodes at once if the step is parallel."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.errors import UnreachableReason
+from pvefleet.core.node import Node
+from pvefleet.engine import lease, step_execution
+from pvefleet.engine.journal import Entry
+from pvefleet.engine.lease import Lease
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.state_machine import Failed, NotRun
+from pvefleet.engine.step_execution import StepExecution
+from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.world import World
+
+COMMANDS = tuple(Command(node, ("systemctl", "restart", "corosync"), 5.0) for node in ("pve01", "pve02", "pve01"))
+LEASE = Lease("20261121-032104-0001", 1, "somebody@somewhere")
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> Stage:
+    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+
+
+def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[list[str]]]:
+    """Run the commands, and return the execution and, for each round, the nodes that worked at the same time."""
+    site, rounds = stage.process("one").run_context(), list[list[str]]()
+    on_nodes = site.on_nodes
+
+    def record_round(work: object, nodes: Sequence[Node], seconds: float) -> object:
+        rounds.append([node.name for node in nodes])
+        return on_nodes(work, nodes, seconds)  # type: ignore[arg-type]
+
+    reachable = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
+    lease.take(LEASE, reachable, on_nodes, quorate=())
+    step = Step(id="restart", title="restart", gate=(), act=COMMANDS, done=(), timeout=1.0, parallel=parallel)
+    execution = StepExecution(
+        step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.command_batches(step)
+    )
+    step_execution.execute_steps([execution], replace(site, on_nodes=record_round), LEASE)  # type: ignore[arg-type]
+    return execution, rounds
+
+
+def test_a_sequential_step_runs_its_commands_one_node_at_a_time_in_order(stage: Stage) -> None:
+    execution, rounds = execute_step(stage, parallel=False)
+
+    assert (execution.answer, rounds) == (None, [["pve01"], ["pve02"], ["pve01"]])
+
+
+def test_a_parallel_step_contacts_each_node_once_in_a_single_round(stage: Stage) -> None:
+    execution, rounds = execute_step(stage, parallel=True)
+
+    assert (execution.answer, rounds) == (None, [["pve01", "pve02"]])
+    assert sorted(node for node, _ in stage.commands_run) == ["pve01", "pve01", "pve02"]
+
+
+@pytest.mark.parametrize("offline", ["pve01", "pve02"])
+def test_a_parallel_step_that_ran_on_only_one_node_counts_as_failed_not_as_not_run(stage: Stage, offline: str) -> None:
+    stage.world[offline].unreachable = UnreachableReason.TIMEOUT
+
+    answer = execute_step(stage, parallel=True)[0].answer
+
+    assert isinstance(answer, Failed)
+    assert not isinstance(answer, NotRun)

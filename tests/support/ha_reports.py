@@ -1,0 +1,31 @@
+"""Inspect an ``ha.status`` report, and build a small cluster model with HA."""
+
+from __future__ import annotations
+
+from pvefleet.cluster.ha_report import HaNodeRow, HaReport
+from pvefleet.core.finding import Finding
+from tests.support.ha_world import HaWorld
+
+
+def codes_and_subjects(report: HaReport) -> list[tuple[str, str]]:
+    return [(candidate.code, candidate.subject) for candidate in report.findings]
+
+
+def service_states(report: HaReport) -> dict[str, str]:
+    return {row.sid: row.state for row in report.services}
+
+
+def node_row(report: HaReport, name: str) -> HaNodeRow:
+    return next(row for row in report.nodes if row.name == name)
+
+
+def finding_with_code(report: HaReport, code: str) -> Finding:
+    return next(candidate for candidate in report.findings if candidate.code == code)
+
+
+def make_ha_world() -> HaWorld:
+    """Return three nodes with one HA resource each on pve01 and pve02, and the CRM master on pve01."""
+    world = HaWorld(3)
+    world.add("vm:100", "pve01")
+    world.add("ct:101", "pve02")
+    return world

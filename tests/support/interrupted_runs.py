@@ -1,0 +1,58 @@
+"""Resume, undo or clean up an interrupted run from another process, which has only the run journal on the nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from pvefleet.cluster.run import RunReport
+from pvefleet.engine import journal_copies, runs
+from pvefleet.engine.journal import last_epoch
+from tests.support.kill_points import ends_closed
+from tests.support.stage import Process
+from tests.support.sweep_sampling import SWEPT
+
+
+def open_runs(known: journal_copies.KnownRuns) -> list[journal_copies.KnownRun]:
+    """Return the runs that the product considers open, after checking that their journals agree."""
+    for run in known.runs:
+        closed = ends_closed((entry.step, entry.phase) for entry in run.entries)
+        assert run.closed == closed, f"the journal of run {run.header.id} is {'closed' if closed else 'open'}"
+    return [run for run in known.runs if not run.closed]
+
+
+def resume_open_run(
+    process: Process, procedure: type[Any], how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
+) -> RunReport | None:
+    """Resume, undo or clean up the open run, as the ``run.*`` commands do. Return None if no run is open.
+
+    Args:
+        process: a process other than the one that started the run.
+        procedure: the class of the procedure.
+        how: ``runs.resume``, ``runs.undo`` or ``runs.clean``.
+        sweep: the label under which the test summary counts this call.
+    """
+    context = process.run_context()
+    known = journal_copies.read_runs(context)
+    if not (unfinished := open_runs(known)):
+        return None
+    (open_run,) = unfinished
+    epoch = max([last_epoch(open_run.entries), *(lease.epoch for lease in known.leases)]) + 1
+    stored_procedure = runs.procedure_of(open_run.header, procedure)
+    skipped_nodes = {name for name, _ in known.unread} & set(getattr(stored_procedure, "optional_for_undo", ()))
+    holders = [context.nodes[name] for name in open_run.header.nodes if name not in skipped_nodes]
+    SWEPT[f"{procedure.name} {sweep}"] += 1
+    return how(open_run, stored_procedure, context, epoch, holders)
+
+
+def release_stray_leases(process: Process) -> None:
+    """Release the leases of a process that was killed before it wrote its run journal, as ``run.clean`` does."""
+    from pvefleet.engine.lease import Lease, release, take
+
+    context = process.run_context()
+    leases = journal_copies.read_runs(context).leases
+    if leases:
+        new_lease = Lease(leases[0].run, max(lease.epoch for lease in leases) + 1, context.owner)
+        holders = [context.nodes[lease.node] for lease in leases]
+        take(new_lease, holders, context.on_nodes, quorate=())
+        release(new_lease, list(context.nodes.values()), context.on_nodes)

@@ -1,0 +1,34 @@
+"""A cluster model in which pve02 is reinstalled while the other members still list its guests."""
+
+from __future__ import annotations
+
+from tests.support.ha_world import HaWorld
+from tests.support.replication_stage import add_replicas
+from tests.support.replication_world import ABSENT, ReplicationWorld
+
+
+class ClusterWithHa(ReplicationWorld, HaWorld):
+    """A healthy cluster with replication and HA."""
+
+
+def with_guests_on_pve02(count: int = 3) -> ClusterWithHa:
+    """Return a cluster in which pve02 has VM 101, which is replicated to pve01, and VM 104, which has onboot."""
+    world = ClusterWithHa(count)
+    world.job("101-0", "pve01", on="pve02")
+    add_replicas(world, 101, "pve02", "pve01")
+    world.vm(104, "pve02", "scsi0: local-zfs:vm-104-disk-0,size=4G\nonboot: 1\n")
+    world.pools.volume("pve02", "vm-104-disk-0")
+    return world
+
+
+def reinstall(world: ReplicationWorld) -> None:
+    """Give pve02 an empty /etc/pve and no cluster configuration. Its ZFS volumes survive."""
+    node = world["pve02"]
+    node.corosync = "absent"
+    world.states.pop("pve02", None)
+    node.overrides |= {
+        "authkey": (1, "", "No such file or directory"),
+        "vmlist": (0, '{"version": 1, "ids": {}}\n', ""),
+        "guest-configs": (0, "everything pve02\n", ""),
+        "replication-cfg": (ABSENT, "", ""),
+    }
