@@ -165,10 +165,10 @@ def pytest_testnodedown(node: Any) -> None:
     """Add the kill counts of an xdist worker to the totals."""
     worker_counts = getattr(node, "workeroutput", {}).get("killed", {})
     if any(worker_counts.values()):
-        import tests.support.sweep_sampling as ours
+        from tests.support import sweep_sampling
 
         for counter_name, counts in worker_counts.items():
-            getattr(ours, counter_name).update(counts)
+            getattr(sweep_sampling, counter_name).update(counts)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

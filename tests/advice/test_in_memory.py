@@ -12,7 +12,7 @@ from tests.advice.clusters import Cluster, Layout
 from tests.advice.follower import follow_advice
 from tests.advice.injection import Fault, inject, repair
 from tests.advice.programs import UnknownCommand
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 # The faults of guests come first, because they are injected with commands that need a healthy cluster.
 FAULTS = [
@@ -37,7 +37,7 @@ def test_the_advice_repairs_a_fault(fault: Fault, tmp_path: Path) -> None:
 @pytest.mark.parametrize("shard", range(_SHARDS))
 def test_the_advice_repairs_two_faults_at_once(shard: int, tmp_path: Path) -> None:
     pairs = PAIRS[shard::_SHARDS]
-    for index in moments(len(pairs)):
+    for index in sample_kill_points(len(pairs)):
         first, second = pairs[index]
         print(f"{first.name} and {second.name}")
         repair(tmp_path / str(index), first, second)

@@ -17,7 +17,7 @@ from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import SCENARIOS
 from tests.support.stage import Stage
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]
 
@@ -100,7 +100,7 @@ def test_a_run_reaches_its_goal_after_any_step_has_failed(tmp_path: Path, name: 
     acted = [step.id for step in undisturbed.steps if step.phase == "done" and not step.check_only]
     assert acted
 
-    for index in moments(len(acted), 1):
+    for index in sample_kill_points(len(acted), 1):
         stage = scenario.make_stage(tmp_path / str(index))
         plan = with_failing_commands(scenario.plan(stage), acted[index])
         failed = runs.start(plan, context(stage, scenario, "first"), RUN)

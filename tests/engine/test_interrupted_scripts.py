@@ -36,7 +36,7 @@ from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.script_kills import kill_script
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Process, Stage
-from tests.support.sweep_sampling import SWEPT, moments
+from tests.support.sweep_sampling import SWEPT, sample_kill_points
 
 
 @dataclass(frozen=True)
@@ -163,7 +163,7 @@ def test_a_change_recovers_after_its_script_is_interrupted_between_any_two_comma
     assert count.read_text(), "the change runs no command that can be cut"
 
     resumed = SWEPT.total()
-    for number, position in enumerate(moments(len(count.read_text()), 3, anchored=True)):
+    for number, position in enumerate(sample_kill_points(len(count.read_text()), 3, anchored=True)):
         stage: ConfStage = change.staged(tmp_path / f"cut-{position}")
         kill_script(stage, change.node, at=position + 1, whole=whole_node)
         first = change.start(stage.process("one"))
@@ -204,7 +204,7 @@ def test_lowering_expected_votes_resumes_after_an_interruption_between_any_two_c
     assert expecting.run_expected_votes(undisturbed.process("one")).state is RunState.DONE
 
     resumed = SWEPT.total()
-    for position in moments(len(count.read_text()), 3, anchored=True):
+    for position in sample_kill_points(len(count.read_text()), 3, anchored=True):
         stage = staged(tmp_path / f"cut-{position}")
         kill_script(stage, "pve01", at=position + 1, whole=whole_node)
         if expecting.run_expected_votes(stage.process("one")).state is not RunState.DONE:

@@ -23,7 +23,7 @@ from tests.support import restore_stage
 from tests.support.failed_runs import FailedRun, State, cluster_state, leftovers_of
 from tests.support.native_faults import native_call, verb_of
 from tests.support.native_leftovers import Ending
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +98,7 @@ def failed_runs(
 ) -> Iterator[FailedRun]:
     """Yield a run for a seeded leftover of *call* with one of these *endings*. A complete sweep takes all of them."""
     leftovers = [leftover for leftover in leftovers_of(call) if leftover.ending in endings]
-    for index in moments(len(leftovers), sample=1):
+    for index in sample_kill_points(len(leftovers), sample=1):
         print(f"{leftovers[index].ending}, {leftovers[index].name}")
         yield FailedRun(directory / str(index), monkeypatch, SCENARIOS[name], call, leftovers[index])
 

@@ -27,7 +27,7 @@ from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.script_kills import kill_script
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Process, Stage
-from tests.support.sweep_sampling import SWEPT, moments
+from tests.support.sweep_sampling import SWEPT, sample_kill_points
 
 OPTIONS = {"max_restart": 3, "failback": 0, "comment": "the one db"}
 CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment the one db\n\n"
@@ -200,7 +200,7 @@ def test_a_run_can_be_resumed_after_the_script_that_releases_an_ha_resource_is_i
     assert last - first > len(RELEASE_COMMANDS[managed])
 
     resumed = SWEPT.total()
-    for offset in moments(last - first, 3, anchored=True):
+    for offset in sample_kill_points(last - first, 3, anchored=True):
         stage = make(tmp_path / f"cut-{offset}", managed=managed)
         kill_script(stage, "pve01", at=first + offset + 1)
         if begin(stage.process("one")).state is not RunState.DONE:

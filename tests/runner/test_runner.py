@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
 HEADER = """
 from pathlib import Path
 import pytest
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 def attempt(name):
     with open("attempts.log", "a") as log:
@@ -132,7 +132,7 @@ def test_pytest_runs_the_quick_tests_unless_others_are_selected(arguments: str, 
 
 
 def test_a_failure_prints_the_command_that_repeats_its_sample() -> None:
-    write_tests(sweep=("sweep", "not attempt(str(moments(10**9, 1)))"))
+    write_tests(sweep=("sweep", "not attempt(str(sample_kill_points(10**9, 1)))"))
 
     output = run_pytest("-m", "sweep", "-n", "1")
     command = next(line for line in output.splitlines() if f"--sample-seed={head_commit()}" in line)
@@ -144,7 +144,7 @@ def test_a_failure_prints_the_command_that_repeats_its_sample() -> None:
 
 
 def test_a_test_that_takes_a_sample_must_be_marked_as_a_sweep() -> None:
-    write_tests(unmarked=("", "moments(10)"), marked=("sweep", "len(moments(10)) == 10"))
+    write_tests(unmarked=("", "sample_kill_points(10)"), marked=("sweep", "len(sample_kill_points(10)) == 10"))
 
     output = run_pytest("tests/test_example.py", "--every-moment")
 

@@ -18,7 +18,7 @@ from pvefleet.guests.lock_kinds import TASK_LOCKS
 from pvefleet.guests.locks import unlock_command
 from pvefleet.snapshots.node_tasks import queue_deletion, queue_snapshot
 from tests.support.script_kills import write_kill_trap
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 NO_QUORUM_ERROR = "unable to open file '/etc/pve/nodes/pve01/qemu-server/100.conf.tmp.1' - Permission denied"
@@ -311,7 +311,7 @@ def test_a_killed_snapshot_script_leaves_a_removable_lock_and_no_unmarked_partia
 
     _, commands = cut(0)
     assert commands > 10
-    for at in moments(commands):
+    for at in sample_kill_points(commands):
         node, _ = cut(at + 1)
         node.trap_directory = None
         left = node.conf.read_text()

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from tests.support.stage import Stage
-from tests.support.sweep_sampling import SAMPLE, SAMPLING, SWEPT, moments
+from tests.support.sweep_sampling import SAMPLE, SAMPLING, SWEPT, sample_kill_points
 
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})
 """Deliberately not imported from the product, whose judgement is under test."""
@@ -77,7 +77,7 @@ class KillPoints:
         for kill_point, snapshot in self._finished.items():
             assert snapshot == end[: len(snapshot)], f"moment {kill_point}: the journal is closed too early"
         assert self._open, "no kill leaves a run to resume"
-        selected = set(moments(self.process.kill_points_passed, sample, anchored=anchored))
+        selected = set(sample_kill_points(self.process.kill_points_passed, sample, anchored=anchored))
         if self._open.isdisjoint(selected):
             selected.add(SAMPLING.random().choice(sorted(self._open)))
         return sorted(selected)

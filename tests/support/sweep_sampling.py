@@ -35,7 +35,7 @@ class Sampling:
 SAMPLING = Sampling()
 
 
-def moments(count: int, sample: int = SAMPLE, *, anchored: bool = False) -> Sequence[int]:
+def sample_kill_points(count: int, sample: int = SAMPLE, *, anchored: bool = False) -> Sequence[int]:
     """Divide *count* kill points into *sample* ranges, and return a seeded random kill point from each range.
 
     A complete sweep returns all kill points. *anchored* adds the middle of each range, for a test which asserts that

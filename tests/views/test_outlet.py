@@ -23,7 +23,7 @@ from pvefleet.views.progress import progress
 from tests.support.report_output import present
 from tests.support.run_with_progress import UNDISTURBED_OUTCOME, told_run
 from tests.support.scenarios.snapshots_rollback_guest import RUN
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = pytest.mark.clocked
 
@@ -67,7 +67,7 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
 ) -> None:
     count = told_run(tmp_path / "calm", as_json=as_json)[2]
     assert count > len(UNDISTURBED_OUTCOME)
-    for at in sorted({0, *moments(count, 3), count - 1}):
+    for at in sorted({0, *sample_kill_points(count, 3), count - 1}):
         with pipe() as (reader, writer), os.fdopen(os.dup(writer), "w") as stream:
 
             def before(event: int, at: int = at, reader: int = reader) -> None:

@@ -21,7 +21,7 @@ from tests.support.pools import DATA
 from tests.support.restore_stage import KEY, RestoreStage, damaged_world, make_restore_stage
 from tests.support.script_kills import kill_script
 from tests.support.stage import Killed, Process
-from tests.support.sweep_sampling import moments
+from tests.support.sweep_sampling import sample_kill_points
 
 OLD = f"old-{KEY}-vm-100-disk-0"
 
@@ -299,7 +299,7 @@ def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path
     count = kill_script(calm, "pve01")
     procedure = calm.restore_world.restore("100")
     run(calm.process("one"), procedure)
-    for at in moments(len(count.read_text()), 3):
+    for at in sample_kill_points(len(count.read_text()), 3):
         stage = make_restore_stage(tmp_path / str(at))
         kill_script(stage, "pve01", at=at + 1)
         if run(stage.process("one"), procedure).state is not RunState.DONE:
