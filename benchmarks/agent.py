@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from pvefleet.agent.installation import UNIT
@@ -41,7 +41,7 @@ _HERTZ = 100
 _TURNS = 5
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Install the agent, simulate its timer for the turns of the first nodes, and uninstall it."""
     size, watched = len(lab.names), lab.names[0]
     plan.report(f"the agent on {size} nodes")
@@ -61,8 +61,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     rows = (Row("the node records", Sample((own,)), command), Row("another node records", others, command))
     remark = "One node's CPU time in five minutes, including logins and excluding systemd, corosync and pmxcfs."
     figure = f"agent on {size} nodes: average share of one CPU"
-    goal = at_most(f"{size} nodes: the agent uses at most 1 % of a CPU", share, 1, " %", figure=figure)
-    return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
+    return Results((Table(f"The agent on {size} nodes", rows, remark=remark),), resource_use={figure: f"{share:.3g} %"})
 
 
 def _simulate_period(lab: Lab, watched: str) -> tuple[str, float]:

@@ -26,21 +26,21 @@ class Command:
     """A command to measure.
 
     Attributes:
-        shown: the command line as it appears in the results.
+        command_line: the command line as it appears in the results.
         argv: the arguments to execute.
         stdin: the standard input.
         variables: additional environment variables.
         cwd: the working directory.
-        good: the exit statuses that indicate success.
+        ok_exit_codes: the exit statuses that indicate success.
         expected: a byte string, and the minimum number of times that it must occur in the standard output.
     """
 
-    shown: str
+    command_line: str
     argv: Sequence[str | Path]
     stdin: bytes = b""
     variables: Mapping[str, str] = field(default_factory=dict)
     cwd: Path = ROOT
-    good: frozenset[int] = frozenset({0})
+    ok_exit_codes: frozenset[int] = frozenset({0})
     expected: tuple[bytes, int] = (b"", 0)
 
 
@@ -110,11 +110,15 @@ def run(command: Command, *, seconds: float) -> TimedResult:
         raise BenchError(f"{command.argv[0]} could not be started: {_last_line(stderr)}")
     figures = json.loads(report)
     result = TimedResult(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
-    if result.exit not in command.good:
-        raise BenchError(f"`{command.shown}` ended with {result.exit}: {_last_line(stderr) or _last_line(stdout)}")
+    if result.exit not in command.ok_exit_codes:
+        raise BenchError(
+            f"`{command.command_line}` ended with {result.exit}: {_last_line(stderr) or _last_line(stdout)}"
+        )
     text, times = command.expected
     if times and stdout.count(text) < times:
-        raise BenchError(f"`{command.shown}` brought {stdout.count(text)} of {times} answers: {_last_line(stderr)}")
+        raise BenchError(
+            f"`{command.command_line}` brought {stdout.count(text)} of {times} answers: {_last_line(stderr)}"
+        )
     return result
 
 

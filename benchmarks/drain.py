@@ -10,12 +10,12 @@ from pathlib import Path
 from benchmarks import native
 from benchmarks.commands import BenchError, Command, TimedResult, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 
 _GUESTS = 30
-_FIRST_VMID = 3000
+_FIRST_VMID = 4000
 _LAST_VMID = _FIRST_VMID + _GUESTS - 1
 _NODE = "pve02"
 _PARALLEL = 2
@@ -29,22 +29,23 @@ for id in $(seq "$1" "$2"); do
 done
 """
 _MIGRATE_GUESTS = """\
-first=$1 last=$2 most=$3; shift 3
+first=$1 last=$2 parallel=$3; shift 3
 for id in $(seq "$first" "$last"); do
   [ ! -e "/etc/pve/local/qemu-server/$id.conf" ] || echo "$id $1"
   set -- "$@" "$1"; shift
-done | xargs -r -L 1 -P "$most" sh -c 'exec qm migrate "$0" "$1" --online 1 --with-local-disks 1 >/dev/null'
+done | xargs -r -L 1 -P "$parallel" sh -c 'exec qm migrate "$0" "$1" --online 1 --with-local-disks 1 >/dev/null'
 """
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Drain a node with native commands and with pvefleet, and measure the time in which no migration ran."""
     plan.report(f"drain of {_GUESTS} guests")
     others = [name for name in lab.names if name != _NODE]
     _run_on(lab, _NODE, _CREATE_GUESTS, str(_FIRST_VMID), str(_LAST_VMID))
+    # The baseline runs through the wrappers too, so that both sides pay for them.
+    native.install_wrappers(lab, _NODE, "qm", "pct")
     native_seconds = _time_migrations(lab, [_NODE], others)
     _time_migrations(lab, others, [_NODE])
-    native.install_wrappers(lab, _NODE, "qm", "pct")
     began = native.now()
     drained = _fab(lab, "node.drain")
     busy = native.seconds(lab, [_NODE], began, native.now())
@@ -53,14 +54,21 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         raise BenchError(f"only {len(migrated)} of {_GUESTS} guests were migrated from {_NODE}")
     undrained = _fab(lab, "node.undrain")
     rows = (
-        Row(f"`qm migrate`, {_PARALLEL} at a time", Sample((native_seconds,)), "qm migrate ID NODE --online 1"),
+        Row(
+            f"`qm migrate`, {_PARALLEL} at a time",
+            Sample((native_seconds,)),
+            "qm migrate ID NODE --online 1 --with-local-disks 1",
+        ),
         Row("fab node.drain", Sample((drained.seconds,)), f"fab node.drain {_NODE} --yes"),
         Row("of which: migrations", Sample((busy,)), "qm migrate, pct migrate"),
         Row("of which: pvefleet and HA", Sample((drained.seconds - busy,)), ""),
         Row("fab node.undrain", Sample((undrained.seconds,)), f"fab node.undrain {_NODE} --yes"),
     )
-    remark = "The node's sample guests migrate too. HA processes a maintenance request in rounds of 10 s."
-    return Findings((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), ())
+    remark = (
+        "The lab has no HA resources, but the drain also enables maintenance mode. Stopped guests stay on the node."
+    )
+    comparison = Comparison(f"drain of {_GUESTS} guests", rows[1].sample, rows[0])
+    return Results((Table(f"Drain of {_GUESTS} guests", rows, remark=remark),), (comparison,))
 
 
 def _time_migrations(lab: Lab, sources: list[str], targets: list[str]) -> float:

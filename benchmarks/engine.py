@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import ClassVar, TypeVar
 
 from benchmarks.commands import BenchError
+from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
-from benchmarks.rivals import short_temp_directory
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -35,29 +35,25 @@ T = TypeVar("T")
 
 _NODES = (3, 16)
 _STEPS = 200
-_MAX_STEP_SECONDS = 0.030
 _ENTRIES = 10_000
-_MAX_RESUME_SECONDS = 1.0
 _RUN = "20260101-000000-0001"
 _STAMP = "2026-01-01T00:00:00Z"
 _INTENT = re.compile(rb'"step":"step/(\d+)","phase":"intent"')
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Time runs with many steps, and the resumption of a run that has only one step left."""
-    rows, goals = [], []
+    rows = []
     for count in _NODES:
         plan.report(f"engine on {count} nodes")
         overhead = Sample(tuple(_time_per_step(count) for _ in range(plan.rounds)))
         label = f"a step on {count} in-memory nodes"
         rows.append(Row(label, overhead, f"a run of {_STEPS} steps, per step"))
-        goals.append(at_most(f"{label} within 30 ms", overhead.median, _MAX_STEP_SECONDS, " s"))
         resume_times = Sample(tuple(_time_resume(count) for _ in range(plan.rounds)))
         label = f"a run with {_ENTRIES:,} entries in {count + 1} copies resumed"
         rows.append(Row(label, resume_times, "read and merge the journals, run the last step"))
-        goals.append(at_most(f"{label} within 1 s", resume_times.median, _MAX_RESUME_SECONDS, " s"))
     remark = "Plan, lease, local journal, threads and checks, without polling or network time."
-    return Findings((Table("Engine", rows, remark=remark),), tuple(goals))
+    return Results((Table("Engine", rows, remark=remark),))
 
 
 def _time_per_step(count: int) -> float:

@@ -9,7 +9,7 @@ from pathlib import Path
 from benchmarks import native
 from benchmarks.commands import BenchError, Command, TimedResult, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from pvefleet.evidence.probe import PROBE_TIMEOUT
@@ -19,7 +19,6 @@ _GUESTS = 50
 _FIRST_VMID = 2000
 _VMID_RANGE = f"{_FIRST_VMID}-{_FIRST_VMID + _GUESTS - 1}"
 _LOST = "pve02"
-_MAX_OVERHEAD_SECONDS = 5.0
 _TIMEOUT = 600.0
 _MEMBERSHIP_TIMEOUT = 60.0
 _NATIVE = ("qm", "pvesr", "mv")
@@ -48,7 +47,7 @@ done
 """
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Power off a node with 50 guests, fail them over, and measure the time in which no native command ran."""
     plan.report(f"failover of {_GUESTS} guests")
     targets = [name for name in lab.names if name != _LOST]
@@ -86,12 +85,10 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         Row("of which: pvefleet", Sample((overhead,)), ""),
         Row("included in pvefleet's time: waiting for a sign of life", Sample((PROBE_TIMEOUT,)), ""),
     ]
-    remark = "All nodes and pvefleet share the host's cores."
-    text = f"failover of {_GUESTS} guests: pvefleet's overhead is at most {_MAX_OVERHEAD_SECONDS:g} s"
-    return Findings(
-        (Table(f"Failover of {_GUESTS} guests", rows, remark=remark),),
-        (at_most(text, overhead, _MAX_OVERHEAD_SECONDS, " s"),),
-    )
+    remark = "The two safety waits are the wait for a sign of life and the verification that the guests keep running."
+    baseline = Row("the native commands plus the safety waits", Sample((busy + STABLE_SECONDS + PROBE_TIMEOUT,)), "")
+    comparison = Comparison(f"failover of {_GUESTS} guests", rows[1].sample, baseline)
+    return Results((Table(f"Failover of {_GUESTS} guests", rows, remark=remark),), (comparison,))
 
 
 def _wait_for_membership_change(lab: Lab, targets: list[str]) -> None:

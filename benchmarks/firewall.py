@@ -8,18 +8,17 @@ from pathlib import Path
 
 from benchmarks.commands import ROOT, Command, run
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.report import Results, Row, Table
 from benchmarks.revision import export
 from benchmarks.sampling import Sample
 
 _RELEASE, _COMMIT = "0.3.0", "d05f0d38"
 _SMALL, _LARGE = 7_000, 70_000
-_MAX_GROWTH, _MAX_SHARE = 12.0, 0.1
 _WORKLOAD = "benchmarks/firewall_workload.py"
 _TIMEOUT = 300.0
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Alternate between this checkout's check with both list sizes, and the release's check with the large list."""
     plan.report("firewall")
     with tempfile.TemporaryDirectory() as directory:
@@ -33,13 +32,7 @@ def measure(plan: Plan) -> Findings:
         Row(f"{_LARGE:,} addresses in {_RELEASE}", released, f"{_WORKLOAD} {_LARGE}"),
     ]
     remark = "Processor time to parse cluster.fw and check one in-memory node, in a new process."
-    growth = f"firewall check: {_LARGE:,} addresses cost at most {_MAX_GROWTH:g} times as much as {_SMALL:,}"
-    share = f"firewall check: {_LARGE:,} addresses cost at most {_MAX_SHARE:g} times as much as in {_RELEASE}"
-    goals = (
-        at_most(growth, ratio(large, small), _MAX_GROWTH, " times"),
-        at_most(share, ratio(large, released), _MAX_SHARE, " times"),
-    )
-    return Findings((Table("Firewall check with a block list", rows, base=rows[1].what, remark=remark),), goals)
+    return Results((Table("Firewall check with a block list", rows, base=rows[1].name, remark=remark),))
 
 
 def _processor_seconds(tree: Path, addresses: int) -> float:

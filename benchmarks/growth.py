@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from benchmarks import worlds
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from pvefleet.engine import planning
 from pvefleet.failover.decide import FailoverOptions, decide_failover
@@ -24,7 +24,7 @@ from tests.support.failover_world import FailoverWorld
 Work = Callable[[], int]
 """A function that runs a workload once on prepared facts, and returns the number of guests in its result."""
 
-_NODES, _SMALL, _LARGE, _LIMIT = 16, 500, 5000, 12.0
+_NODES, _SMALL, _LARGE = 16, 500, 5000
 
 
 def drain_plan(nodes: int, guests: int) -> Work:
@@ -82,9 +82,9 @@ WORKLOADS: Mapping[str, Callable[[int, int], Work]] = {
 }
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Run each workload alternately with 500 and with 5,000 guests."""
-    tables, goals = [], []
+    tables = []
     for name, prepare in WORKLOADS.items():
         plan.report(name)
         small, large = prepare(_NODES, _SMALL), prepare(_NODES, _LARGE)
@@ -93,10 +93,8 @@ def measure(plan: Plan) -> Findings:
         command = f"benchmarks.growth.{prepare.__name__}"
         rows = [Row(f"{_SMALL:,} guests", few, command), Row(f"{_LARGE:,} guests", many, command)]
         remark = f"Processor time on {_NODES} nodes in memory, after the facts were read."
-        tables.append(Table(f"Growth: {name}", rows, base=rows[0].what, remark=remark))
-        text = f"{name}: {_LARGE:,} guests cost at most {_LIMIT:g} times as much as {_SMALL}"
-        goals.append(at_most(text, ratio(many, few), _LIMIT, " times"))
-    return Findings(tuple(tables), tuple(goals))
+        tables.append(Table(f"Growth: {name}", rows, base=rows[0].name, remark=remark))
+    return Results(tables)
 
 
 def _processor_seconds(work: Work) -> float:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from lab.node import SHARED_DIRECTORY
@@ -18,7 +18,6 @@ from pvefleet.recovery.guest_restore.options import DEFAULT_PARALLEL
 _VMIDS = range(3000, 3050)
 _TASK_SECONDS = 10.0
 """The time to restore 1 GB at 100 MB/s. The longer a restore takes, the less pvefleet's fixed overhead matters."""
-_GOAL = 1.15
 _TIMEOUT = 900.0
 _STORAGE = "bench-backups"
 _DIRECTORY = f"{SHARED_DIRECTORY}/{_STORAGE}"
@@ -49,7 +48,7 @@ done
 """
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Restore all guests alternately with the native commands and with pvefleet."""
     selector = f"{_VMIDS[0]}-{_VMIDS[-1]}"
     arguments = ["guest.restore", selector, "--parallel", str(DEFAULT_PARALLEL), "--start", "none", "--yes"]
@@ -76,15 +75,14 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
 
     label = f"native restores, {DEFAULT_PARALLEL} at a time on every node"
     native = Row(label, Sample(tuple(native_times)), f"xargs -P {DEFAULT_PARALLEL} with qmrestore or pct restore")
-    ours = Row("fab guest.restore", Sample(tuple(tool_times)), f"fab {' '.join(arguments)}")
+    pvefleet = Row("fab guest.restore", Sample(tuple(tool_times)), f"fab {' '.join(arguments)}")
     remark = (
-        f"Each native restore takes {_TASK_SECONDS:g} s. The tool's time includes the search for the backups and their "
+        f"Each native restore takes {_TASK_SECONDS:g} s. pvefleet's time includes the search for the backups and their "
         "configurations. The lab's archives are tiny."
     )
-    goal = f"restore of {len(_VMIDS)} guests on {len(lab.names)} nodes within {_GOAL:g} times the native commands"
-    return Findings(
-        (Table(f"Restore of {len(_VMIDS)} guests", (native, ours), base=native.what, remark=remark),),
-        (at_most(goal, ratio(ours.sample, native.sample), _GOAL),),
+    return Results(
+        (Table(f"Restore of {len(_VMIDS)} guests", (native, pvefleet), base=native.name, remark=remark),),
+        (Comparison(f"restore of {len(_VMIDS)} guests", pvefleet.sample, native),),
     )
 
 

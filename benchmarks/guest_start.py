@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from pvefleet.guests.start_stop import MAX_PARALLEL
@@ -17,7 +17,6 @@ from pvefleet.guests.start_stop import MAX_PARALLEL
 _PER_NODE = 50
 _FIRST_VMID = 2000
 _TASK_SECONDS = 2.0
-_GOAL = 1.15
 _TIMEOUT = 900.0
 _CREATE = """\
 for id in $(seq "$1" "$2"); do
@@ -33,7 +32,7 @@ rm /etc/pvelab/durations.json
 """
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Start all guests alternately with the native command and with pvefleet."""
     guests = _PER_NODE * len(lab.names)
     selector = f"{_FIRST_VMID}-{_FIRST_VMID + guests - 1}"
@@ -53,12 +52,11 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     _on_all_nodes(lab, _REMOVE)
 
     native = Row(f"`qm start`, {MAX_PARALLEL} at a time on every node", Sample(tuple(native_times)), _NATIVE)
-    ours = Row("fab guest.start", Sample(tuple(tool_times)), f"fab guest.start {selector} --yes")
+    pvefleet = Row("fab guest.start", Sample(tuple(tool_times)), f"fab guest.start {selector} --yes")
     remark = f"Each native task takes {_TASK_SECONDS:g} s. The first row is the lower bound at this concurrency."
-    goal = f"start of {guests} guests on {len(lab.names)} nodes within {_GOAL:g} times the native commands"
-    return Findings(
-        (Table(f"Start of {guests} guests", (native, ours), base=native.what, remark=remark),),
-        (at_most(goal, ratio(ours.sample, native.sample), _GOAL),),
+    return Results(
+        (Table(f"Start of {guests} guests", (native, pvefleet), base=native.name, remark=remark),),
+        (Comparison(f"start of {guests} guests", pvefleet.sample, native),),
     )
 
 

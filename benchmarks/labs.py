@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from benchmarks.commands import BenchError
+from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
-from benchmarks.rivals import short_temp_directory
 from lab.client import Lab
 from lab.errors import LabError
 from lab.launch import free_block

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from benchmarks import worlds
 from benchmarks.commands import Command, tool
+from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Goal, Row, Table, at_most
-from benchmarks.rivals import short_temp_directory
+from benchmarks.report import Results, Row, Table, peak_memory
 from benchmarks.sampling import run_alternately
 
 _REPORT_EXIT_CODES = frozenset({0, 4, 5})
@@ -27,20 +27,18 @@ class _Report:
         argv: the command, to which the recording's directory is appended.
         size: a description of the cluster's size.
         record: writes the recording to a directory.
-        limit: the maximum duration in seconds, or None if there is no goal.
         marker: a byte string that the output contains for each item.
         items: the expected number of items.
-        max_mib: the maximum peak memory, or None if there is no goal.
+        reports_memory: list the peak memory under "Resource use".
     """
 
     name: str
     argv: tuple[str | Path, ...]
     size: str
     record: Callable[[Path], None]
-    limit: float | None
     marker: bytes
     items: int
-    max_mib: float | None = None
+    reports_memory: bool = False
 
 
 def _replay_argv(task: str) -> tuple[str | Path, ...]:
@@ -57,10 +55,9 @@ def _logs(per_node: int) -> _Report:
         (tool("fab"), "cluster.logs", "--lines", str(per_node), "--json", "--replay"),
         f"{5 * per_node:,} messages of 5 nodes",
         lambda directory: worlds.journals(directory, nodes=5, messages=per_node),
-        None,
         b'"message"',
         5 * per_node,
-        max_mib=100,
+        reports_memory=True,
     )
 
 
@@ -70,7 +67,6 @@ _REPORTS = (
         _replay_argv("replication.status"),
         f"1,000 jobs on {_NODES} nodes",
         lambda directory: worlds.replication_jobs(directory, nodes=_NODES, jobs=1000),
-        3.0,
         b'"target"',
         1000,
     ),
@@ -79,7 +75,6 @@ _REPORTS = (
         _replay_argv("ha.status"),
         f"1,000 services on {_NODES} nodes",
         lambda directory: worlds.ha_services(directory, nodes=_NODES, services=1000),
-        2.0,
         b'"sid"',
         1000,
     ),
@@ -88,7 +83,6 @@ _REPORTS = (
         (tool("fab"), "ha.what-if", "--lost", "pve02", "--json", "--replay"),
         f"5,000 guests on {_NODES} nodes",
         lambda directory: worlds.guests_under_ha(directory, nodes=_NODES, guests=5000),
-        2.0,
         b'"sid"',
         5000,
     ),
@@ -97,7 +91,6 @@ _REPORTS = (
         (sys.executable, "-m", "benchmarks.read_recording"),
         f"10,000 snapshots of 5,000 guests on {_NODES} nodes",
         _snapshots,
-        2.0,
         b"daily",
         10000,
     ),
@@ -106,7 +99,6 @@ _REPORTS = (
         _replay_argv("snapshot.list"),
         f"10,000 snapshots of 5,000 guests on {_NODES} nodes",
         _snapshots,
-        2.0,
         b'"daily',
         10000,
     ),
@@ -115,10 +107,10 @@ _REPORTS = (
 )
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Generate each recording, and time the report that is produced from it."""
     rows: list[Row] = []
-    goals: list[Goal] = []
+    memory: dict[str, str] = {}
     with short_temp_directory() as name:
         for report in _REPORTS:
             plan.report(f"{report.name}: {report.size}")
@@ -126,19 +118,18 @@ def measure(plan: Plan) -> Findings:
             report.record(directory)
             command = _command(report, directory)
             sample = run_alternately({report.name: command}, rounds=plan.rounds, budget=plan.budget)[report.name]
-            rows.append(Row(f"{report.name}: {report.size}", sample, command.shown))
-            if report.limit is not None:
-                median = sample.median if sample.values else None
-                text = f"{report.name} of {report.size} within {report.limit:g} s"
-                goals.append(at_most(text, median, report.limit, " s"))
-            if report.max_mib is not None:
-                text = f"{report.name} of {report.size} within {report.max_mib:g} MiB"
-                figure = f"{report.name}, {report.size}: peak memory"
-                goals.append(at_most(text, sample.peak_mib or None, report.max_mib, " MiB", figure=figure))
+            rows.append(Row(f"{report.name}: {report.size}", sample, command.command_line))
+            if report.reports_memory:
+                memory[f"{report.name}, {report.size}: peak memory"] = peak_memory(sample)
     remark = "Total process time, with the nodes' output read from generated recordings."
-    return Findings((Table("Large clusters", rows, remark=remark),), tuple(goals))
+    return Results((Table("Large clusters", rows, remark=remark),), resource_use=memory)
 
 
 def _command(report: _Report, directory: Path) -> Command:
-    shown = " ".join([*(str(argument).rpartition("/")[2] for argument in report.argv), "RECORDING"])
-    return Command(shown, [*report.argv, directory], good=_REPORT_EXIT_CODES, expected=(report.marker, report.items))
+    command_line = " ".join([*(str(argument).rpartition("/")[2] for argument in report.argv), "RECORDING"])
+    return Command(
+        command_line,
+        [*report.argv, directory],
+        ok_exit_codes=_REPORT_EXIT_CODES,
+        expected=(report.marker, report.items),
+    )

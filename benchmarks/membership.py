@@ -9,14 +9,13 @@ from benchmarks import native
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.labs import running
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 
 _SMALL, _LARGE = 3, 6
 """The number of nodes in a quick run and in a full run."""
 _ROUNDS = 3
-_MAX_OVERHEAD = 2.0
 _TIMEOUT = 600.0
 _READ_PUBLIC_KEY = "cat /root/.ssh/id_rsa.pub"
 _READ_HOST_KEY = "cut -d' ' -f1,2 /etc/ssh/ssh_host_ed25519_key.pub"
@@ -26,7 +25,7 @@ _WRITABLE = 'until [ "$(stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; 
 """`pvecm create` returns before pmxcfs is writable, and no node can join until then."""
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Build the same cluster manually and with pvefleet, each time from standalone nodes.
 
     The second node is timed separately from the later ones, because pvefleet's overhead must not grow with the cluster.
@@ -45,34 +44,18 @@ def measure(plan: Plan) -> Findings:
     others = "the third node joins" if size == _SMALL else f"nodes 3 to {size} join, one after another"
     stages = ("create the cluster", "the second node joins", others)
     commands = (("pvecm create", "fab cluster.create"), *[("pvecm add", "fab cluster.join")] * 2)
-    rows, overheads = [], []
+    rows = []
     for number, (stage, (native_command, command)) in enumerate(zip(stages, commands, strict=True)):
-        ours = [timings[number] for timings in tool_rounds]
+        stage_times = [timings[number] for timings in tool_rounds]
         rows.append(Row(f"{stage}: {native_command} by hand", Sample((manual_times[number],)), native_command))
-        rows.append(Row(f"{stage}: {command}", Sample(tuple(total for total, _ in ours)), command))
+        rows.append(Row(f"{stage}: {command}", Sample(tuple(total for total, _ in stage_times)), command))
         if number:
-            rows.append(Row(f"of which: {native_command}", Sample(tuple(native for _, native in ours)), ""))
-        overheads.append(
-            Sample(tuple(total - (native if number else manual_times[0]) for total, native in ours)).median
-        )
-    create_goal = f"overhead of `fab cluster.create` over `pvecm create`: at most {_MAX_OVERHEAD:g} s"
-    join_goal = f"overhead of `fab cluster.join` over `pvecm add`: at most {_MAX_OVERHEAD:g} s per node"
-    goals = (
-        at_most(
-            f"a cluster of {size} nodes: pvefleet's overhead is at most {_MAX_OVERHEAD:g} s per node",
-            sum(overheads) / size,
-            _MAX_OVERHEAD,
-            " s",
-        ),
-        at_most(create_goal, overheads[0], _MAX_OVERHEAD, " s"),
-        at_most(f"{join_goal}, for the second node", overheads[1], _MAX_OVERHEAD, " s"),
-        at_most(f"{join_goal}, growing from 2 to {size} nodes", overheads[2] / (size - 2), _MAX_OVERHEAD, " s"),
-    )
+            rows.append(Row(f"of which: {native_command}", Sample(tuple(native for _, native in stage_times)), ""))
     remark = (
         "A manual join is the key exchange and `pvecm`. pvefleet's time also includes the preflight, a backup on "
         "every node, and verification on every node, all on shared cores."
     )
-    return Findings((Table(f"A cluster of {size} nodes", rows, remark=remark),), goals)
+    return Results((Table(f"A cluster of {size} nodes", rows, remark=remark),))
 
 
 def _time_manual_setup(lab: Lab) -> tuple[float, float, float]:

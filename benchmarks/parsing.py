@@ -6,17 +6,16 @@ import time
 
 from benchmarks import worlds
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_least
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import Sample
 from parsers import guest_conf
 
 _FILES = 1000
 _SNAPSHOTS = (0, 2, 20)
-_MIN_MB_PER_SECOND = 10.0
 _MEGA = 1e6
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Parse many generated files, each with different content."""
     plan.report("parsers")
     rows = []
@@ -26,9 +25,7 @@ def measure(plan: Plan) -> Findings:
         rates = tuple(megabytes / _time_parsing(texts) for _ in range(plan.rounds))
         description = f"parsers.guest_conf.read on {len(texts)} files, {megabytes:.2g} MB"
         rows.append(Row(f"guest configurations with {snapshots} snapshots", Sample(rates), description))
-    slowest = min(row.sample.median for row in rows)
-    goal = at_least("guest configurations are parsed at 10 MB/s or more", slowest, _MIN_MB_PER_SECOND, " MB/s")
-    return Findings((Table("Parsers", rows, unit="MB/s"),), (goal,))
+    return Results((Table("Parsers", rows, unit="MB/s"),))
 
 
 def _time_parsing(texts: list[str]) -> float:

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-_FULL_SECONDS, _QUICK_SECONDS = 2400.0, 150.0
-"""No optional work starts after this time, so a full run ends within an hour and a quick run within 3 minutes."""
+_FULL_SECONDS, _QUICK_SECONDS = 4500.0, 1200.0
+"""No further lab or repetition starts after this time."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,17 +5,16 @@ from __future__ import annotations
 from benchmarks.commands import Command, tool
 from benchmarks.labs import running
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import run_alternately
 
 _SMALL, _LARGE = 3, 16
 """The number of nodes in a quick run and in a full run."""
 _REPORT_EXIT_CODES = frozenset({0, 4, 5})
 _LINKS = 2
-_MAX_SECONDS = 15.0
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Run the preflight on all nodes several times."""
     size = _LARGE if plan.rounds > 2 else _SMALL
     paths = size * (size - 1) * _LINKS
@@ -27,16 +26,10 @@ def measure(plan: Plan) -> Findings:
             command_line,
             [tool("fab"), *command_line.split()[1:]],
             variables=variables,
-            good=_REPORT_EXIT_CODES,
+            ok_exit_codes=_REPORT_EXIT_CODES,
             expected=(b'"heard": true', paths),
         )
         sample = run_alternately({"preflight": command}, rounds=plan.rounds, budget=plan.budget)["preflight"]
-    goal = at_most(
-        f"{size} nodes: `fab cluster.preflight` within {_MAX_SECONDS:g} s",
-        sample.median if sample.values else None,
-        _MAX_SECONDS,
-        " s",
-    )
     row = Row(f"{paths} paths between {size} nodes", sample, command_line)
     remark = "Checks names, clocks, ports, keys, latency, and full-size packets in both directions of every link."
-    return Findings((Table(f"A preflight of {size} nodes", (row,), remark=remark),), (goal,))
+    return Results((Table(f"A preflight of {size} nodes", (row,), remark=remark),))

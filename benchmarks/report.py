@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from benchmarks.sampling import Sample
 
-MARKER = "<!-- `inv bench` replaces everything below this line. -->"
+METHOD_START = "<!-- `inv bench` replaces everything above this line. -->"
+METHOD_END = "<!-- `inv bench` replaces everything below this line. -->"
+_SUMMARY = (
+    "Each ratio is pvefleet's median time divided by that of the baseline, so 1.00 means no overhead. "
+    "All times were measured on the lab."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,31 +20,29 @@ class Row:
     """One measured case in a table.
 
     Attributes:
-        what: the name of the case.
+        name: the name of the case.
         sample: the measured values.
         command: the command that reproduces the case manually.
     """
 
-    what: str
+    name: str
     sample: Sample
     command: str
 
 
 @dataclass(frozen=True, slots=True)
-class Goal:
-    """A performance goal and its outcome.
+class Comparison:
+    """One row of the summary.
 
     Attributes:
-        text: the description of the goal, including its limit.
-        value: the measured value with its unit, or an empty string if it could not be measured.
-        met: whether the goal was met.
-        figure: the label under which results.md shows the value; empty if a table already has it.
+        operation: the name of the operation.
+        sample: the seconds that pvefleet took.
+        baseline: the case with which pvefleet is compared.
     """
 
-    text: str
-    value: str
-    met: bool
-    figure: str = ""
+    operation: str
+    sample: Sample
+    baseline: Row
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,49 +65,54 @@ class Table:
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
-    """The tables and goals that one benchmark produced."""
+class Results:
+    """The results of one benchmark.
 
-    tables: tuple[Table, ...]
-    goals: tuple[Goal, ...]
+    Attributes:
+        tables: the measured cases.
+        summary: the rows for the summary at the top of the page.
+        resource_use: the figures for the section "Resource use", by label.
+    """
 
-
-def at_most(text: str, value: float | None, limit: float, unit: str = "", *, figure: str = "") -> Goal:
-    """Return the goal that *value* is at most *limit*. A *value* of None means that it could not be measured."""
-    if value is None:
-        return Goal(text, "", met=False, figure=figure)
-    return Goal(text, f"{value:.3g}{unit}", met=value <= limit, figure=figure)
-
-
-def at_least(text: str, value: float | None, limit: float, unit: str = "") -> Goal:
-    """Return the goal that *value* is at least *limit*. A *value* of None means that it could not be measured."""
-    if value is None:
-        return Goal(text, "", met=False)
-    return Goal(text, f"{value:.3g}{unit}", met=value >= limit)
+    tables: Sequence[Table]
+    summary: Sequence[Comparison] = ()
+    resource_use: Mapping[str, str] = field(default_factory=dict)
 
 
-def ratio(over: Sample, under: Sample) -> float | None:
-    """Return the median of *over* divided by the median of *under*, or None if either sample is empty."""
-    return over.median / under.median if over.values and under.values else None
+def peak_memory(sample: Sample) -> str:
+    """Return the peak memory of *sample* with its unit."""
+    return f"{sample.peak_mib:.3g} MiB" if sample.values else "not measured"
 
 
-def document(head: str, results: Sequence[Findings], problems: Sequence[str]) -> str:
-    """Return the generated part of results.md: the environment, what could not be measured, and the figures."""
-    parts = [head]
+def format_summary(results: Sequence[Results]) -> str:
+    """Return the summary section, or an empty string if no benchmark has a summary row."""
+    rows = [_summary_row(comparison) for result in results for comparison in result.summary]
+    head = ("operation", "baseline", "ratio", "pvefleet, s", "baseline, s")
+    return f"## Summary\n\n{_grid(head, rows)}\n{_SUMMARY}\n\n" if rows else ""
+
+
+def format_details(environment: str, results: Sequence[Results], problems: Sequence[str]) -> str:
+    """Return the sections that follow the method: the environment, the failed benchmarks, and all figures."""
+    parts = [environment]
     if problems:
         parts.append("## Not measured\n\n" + "".join(f"- {problem}\n" for problem in problems))
     parts += [_section(table) for result in results for table in result.tables]
-    figures = [
-        (goal.figure, goal.value or "not measured") for result in results for goal in result.goals if goal.figure
-    ]
-    if figures:
+    if figures := [figure for result in results for figure in result.resource_use.items()]:
         parts.append("## Resource use\n\n" + _grid(("figure", "measured"), figures))
     return "\n".join(parts)
 
 
-def with_results(page: str, results: str) -> str:
-    """Return *page* with its generated part replaced by *results*, keeping the description of the method."""
-    return f"{page.partition(MARKER)[0]}{MARKER}\n\n{results}"
+def updated_page(page: str, summary: str, details: str) -> str:
+    """Return a new results page, which keeps only the hand-written part of *page*."""
+    method = page.split(METHOD_START)[-1].partition(METHOD_END)[0]
+    return f"# Benchmarks\n\n{summary}{METHOD_START}{method}{METHOD_END}\n\n{details}"
+
+
+def _summary_row(comparison: Comparison) -> tuple[str, ...]:
+    measured, baseline = comparison.sample, comparison.baseline.sample
+    ratio = f"{measured.median / baseline.median:.2f}" if measured.values and baseline.values else "not measured"
+    seconds = (f"{sample.median:.3g}" if sample.values else "not run" for sample in (measured, baseline))
+    return (comparison.operation, comparison.baseline.name, ratio, *seconds)
 
 
 def _section(table: Table) -> str:
@@ -113,17 +121,17 @@ def _section(table: Table) -> str:
 
 
 def _ratios(table: Table) -> str:
-    base = next(row.sample for row in table.rows if row.what == table.base)
+    base = next(row.sample for row in table.rows if row.name == table.base)
     base_median = base.median if base.values else 0.0
     rows = []
     for row in table.rows:
         sample = row.sample
         if not sample.values or not base_median:
-            rows.append((row.what, "not run", sample.failure or "nothing to compare with", "0", _code(row.command)))
+            rows.append((row.name, "not run", sample.failure or "nothing to compare with", "0", _code(row.command)))
             continue
         spread = f"{sample.low / base_median:.2f} to {sample.high / base_median:.2f}"
         rows.append(
-            (row.what, f"{sample.median / base_median:.2f}", spread, str(len(sample.values)), _code(row.command))
+            (row.name, f"{sample.median / base_median:.2f}", spread, str(len(sample.values)), _code(row.command))
         )
     return _grid(("case", f"ratio to {table.base}", "lowest to highest", "runs", "command"), rows)
 
@@ -133,10 +141,10 @@ def _figures(table: Table) -> str:
     for row in table.rows:
         sample = row.sample
         if not sample.values:
-            rows.append((row.what, "not run", sample.failure, "0", _code(row.command)))
+            rows.append((row.name, "not run", sample.failure, "0", _code(row.command)))
             continue
         spread = f"{sample.low:.3g} to {sample.high:.3g}"
-        rows.append((row.what, f"{sample.median:.3g}", spread, str(len(sample.values)), _code(row.command)))
+        rows.append((row.name, f"{sample.median:.3g}", spread, str(len(sample.values)), _code(row.command)))
     return _grid(("case", f"median, {table.unit}", "lowest to highest", "runs", "command"), rows)
 
 

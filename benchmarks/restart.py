@@ -8,14 +8,13 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from parsers import corosync_conf
 from pvefleet.cluster.timers import configured_timers, derive_timeouts
 from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 
-_MAX_RATIO = 1.3
 _TASK = "cluster.restart-corosync"
 _TIMEOUT = 1200.0
 _RECOVERY_TIMEOUT = 60.0
@@ -27,7 +26,7 @@ _CHECK_HEALTH = (
 """Succeeds on a node if all nodes are members, all links are connected, and /etc/pve is writable."""
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Alternate between restarting corosync manually, node by node, and a rolling restart with pvefleet."""
     size = len(lab.names)
     command = _fab(lab, "--yes")
@@ -38,15 +37,16 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         manual_times.append(sum(_time_manual_restart(lab, name) for name in lab.names))
         _wait_for_prechecks(lab)
         tool_times.append(run(command, seconds=_TIMEOUT).seconds)
-    manual, ours = Sample(tuple(manual_times)), Sample(tuple(tool_times))
+    manual, pvefleet = Sample(tuple(manual_times)), Sample(tuple(tool_times))
     rows = [
-        Row("baseline: the sum of the individual restarts", manual, "systemctl restart"),
+        Row("the sum of the individual restarts", manual, "systemctl restart"),
         Row("required stable time between nodes", Sample((stable_seconds,)), ""),
-        Row(f"fab {_TASK}", ours, command.shown),
+        Row(f"fab {_TASK}", pvefleet, command.command_line),
     ]
-    text = f"{size} nodes: a rolling restart takes at most {_MAX_RATIO:g} times the baseline, plus the stable time"
-    goal = at_most(text, (ours.median - stable_seconds) / manual.median, _MAX_RATIO)
-    return Findings((Table(f"Rolling restart of {size} nodes", rows),), (goal,))
+    with_stable_time = Sample(tuple(seconds + stable_seconds for seconds in manual_times))
+    baseline = Row("the individual restarts plus the required stable time", with_stable_time, "")
+    comparison = Comparison(f"rolling restart of corosync on {size} nodes", pvefleet, baseline)
+    return Results((Table(f"Rolling restart of {size} nodes", rows),), (comparison,) if size == min(plan.sizes) else ())
 
 
 def _fab(lab: Lab, flag: str) -> Command:

@@ -97,7 +97,7 @@ def _status_command(lab: Lab, tree: Path) -> Command:
     subprocess.run([sys.executable, "-m", "compileall", "-q", *packages], timeout=_TIMEOUT, check=True)
     variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PYTHONPATH": str(tree)}
     argv = [str(tool("fab")), "cluster.status", "--json"]
-    return Command("fab cluster.status --json", argv, variables=variables, cwd=tree, good=_REPORTED)
+    return Command("fab cluster.status --json", argv, variables=variables, cwd=tree, ok_exit_codes=_REPORTED)
 
 
 def _count_per_command(lab: Lab, commands: Mapping[str, Command]) -> dict[str, ProcessCount]:

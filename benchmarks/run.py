@@ -35,14 +35,14 @@ from benchmarks import (
 )
 from benchmarks.commands import ROOT, BenchError
 from benchmarks.labs import running
+from benchmarks.other_tools import VENV, install
 from benchmarks.plan import Plan, quick, thorough
-from benchmarks.report import Findings, document, with_results
-from benchmarks.rivals import VENV, install
+from benchmarks.report import Results, format_details, format_summary, updated_page
 from lab.client import Lab
 from lab.errors import LabError
 
 RESULTS = ROOT / "benchmarks" / "results.md"
-WITHOUT_LAB: Mapping[str, Callable[[Plan], Findings]] = {
+WITHOUT_LAB: Mapping[str, Callable[[Plan], Results]] = {
     "startup": startup.measure,
     "parsing": parsing.measure,
     "large": large.measure,
@@ -50,19 +50,20 @@ WITHOUT_LAB: Mapping[str, Callable[[Plan], Findings]] = {
     "firewall": firewall.measure,
     "engine": engine.measure,
 }
-IN_LAB: Mapping[str, Callable[[Lab, Path, Plan], Findings]] = {
+IN_LAB: Mapping[str, Callable[[Lab, Path, Plan], Results]] = {
     "connection": connection.measure,
     "status": status.measure,
     "restart": restart.measure,
-    "snapshots": snapshots.measure,
     "guest-start": guest_start.measure,
+    "snapshots": snapshots.measure,
     "guest-restore": guest_restore.measure,
     "agent": agent.measure,
     "drain": drain.measure,
     "failover": failover.measure,
 }
-"""The benchmarks run in this order on each lab. The failover is last, because it leaves a node powered off."""
-WITH_OWN_LABS: Mapping[str, Callable[[Plan], Findings]] = {
+"""The benchmarks run in this order on each lab. Snapshots and failover are last on their labs, because the former
+leaves its guests behind and the latter leaves a node powered off."""
+WITH_OWN_LABS: Mapping[str, Callable[[Plan], Results]] = {
     "membership": membership.measure,
     "preflight": preflight.measure,
 }
@@ -79,7 +80,7 @@ _LAB_SIZES: Mapping[str, tuple[int, ...]] = {
 }
 """The lab sizes, in nodes, on which each benchmark runs."""
 _INSTALLED = ("fabric", "invoke", "paramiko", "cryptography")
-_RIVALS = ("asyncssh", "ClusterShell", "ansible-core")
+_OTHER_TOOLS = ("asyncssh", "ClusterShell", "ansible-core")
 _TIMEOUT = 30
 
 
@@ -103,15 +104,16 @@ def main(only: str = "", *, brief: bool = False) -> None:
     install()
     plan = (quick if brief else thorough)(lambda line: print(f"[{time.monotonic() - began:4.0f} s] {line}", flush=True))
     run = _Run(plan, frozenset({only} if only else names))
-    run.alone(WITHOUT_LAB)
+    run.without_shared_lab(WITHOUT_LAB)
     for size in plan.sizes:
         run.in_lab(size)
-    run.alone(WITH_OWN_LABS)
+    run.without_shared_lab(WITH_OWN_LABS)
     flags = " ".join([*(["--only", only] if only else []), *(["--quick"] if brief else [])])
-    text = document(_environment_section(f"inv bench {flags}".strip()), run.found, run.problems)
-    print(text)
+    summary = format_summary(run.results)
+    details = format_details(_environment_section(f"inv bench {flags}".strip()), run.results, run.problems)
+    print(summary + details)
     if not flags:
-        RESULTS.write_text(with_results(RESULTS.read_text(encoding="utf-8"), text), encoding="utf-8")
+        RESULTS.write_text(updated_page(RESULTS.read_text(encoding="utf-8"), summary, details), encoding="utf-8")
         print(f"written to {RESULTS.relative_to(ROOT)} after {time.monotonic() - began:.0f} s")
     if run.problems:
         raise BenchError("; ".join(run.problems))
@@ -121,24 +123,24 @@ class _Run:
     """Runs the selected benchmarks, and continues if one of them fails.
 
     Attributes:
-        found: the results of the benchmarks that succeeded.
+        results: the results of the benchmarks that succeeded.
         problems: the name and the error of each benchmark that failed.
     """
 
     def __init__(self, plan: Plan, wanted: frozenset[str]) -> None:
         self._plan = plan
         self._wanted = wanted
-        self.found: list[Findings] = []
+        self.results: list[Results] = []
         self.problems: list[str] = []
 
-    def alone(self, benchmarks: Mapping[str, Callable[[Plan], Findings]]) -> None:
+    def without_shared_lab(self, benchmarks: Mapping[str, Callable[[Plan], Results]]) -> None:
         """Run the selected *benchmarks*, which need no lab or start their own."""
         for name, measure in benchmarks.items():
             if name in self._wanted:
                 with self._recording_errors(name):
                     if not self._plan.budget:
                         raise BenchError("skipped because the time limit was reached")
-                    self._keep(measure(self._plan))
+                    self.results.append(measure(self._plan))
 
     def in_lab(self, size: int) -> None:
         """Start a lab of *size* nodes, and run the selected benchmarks that use this size."""
@@ -151,12 +153,7 @@ class _Run:
         with self._recording_errors(f"{size} nodes"), running(size, self._plan) as (lab, directory):
             for name in names:
                 with self._recording_errors(f"{name} on {size} nodes"):
-                    self._keep(IN_LAB[name](lab, directory, self._plan))
-
-    def _keep(self, findings: Findings) -> None:
-        self.found.append(findings)
-        for goal in findings.goals:
-            self._plan.report(f"{'met   ' if goal.met else 'missed'} {goal.text}: {goal.value or 'not measured'}")
+                    self.results.append(IN_LAB[name](lab, directory, self._plan))
 
     @contextmanager
     def _recording_errors(self, label: str) -> Iterator[None]:
@@ -174,12 +171,12 @@ def _compile() -> None:
 
 
 def _environment_section(command: str) -> str:
-    ours = ", ".join(f"{name} {version(name)}" for name in _INSTALLED)
+    libraries = ", ".join(f"{name} {version(name)}" for name in _INSTALLED)
     ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, timeout=_TIMEOUT, check=False).stderr.strip()
     return (
         "## Environment\n\n"
         f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one host with {_cores()} cores ({_processor()}).\n\n"
-        f"Python {platform.python_version()}, {ours}; {ssh.partition(',')[0]}; {_rival_versions()}.\n"
+        f"Python {platform.python_version()}, {libraries}; {ssh.partition(',')[0]}; {_other_tool_versions()}.\n"
     )
 
 
@@ -192,8 +189,8 @@ def _processor() -> str:
     return next(model_lines, "").partition(": ")[2] or platform.machine()
 
 
-def _rival_versions() -> str:
-    listing = ", ".join(f"'{name} ' + version('{name}')" for name in _RIVALS)
+def _other_tool_versions() -> str:
+    listing = ", ".join(f"'{name} ' + version('{name}')" for name in _OTHER_TOOLS)
     text = f"from importlib.metadata import version; print({listing}, sep=', ')"
     python = VENV / "bin" / "python"
     result = subprocess.run([python, "-c", text], capture_output=True, text=True, timeout=_TIMEOUT, check=True)

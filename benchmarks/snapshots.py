@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.commands import BenchError, Command, run, tool
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Row, Table, at_most, ratio
+from benchmarks.report import Comparison, Results, Row, Table
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from pvefleet.core.inventory import Policy
@@ -17,7 +17,6 @@ from pvefleet.core.inventory import Policy
 _PER_NODE = 50
 _FIRST_VMID = 1000
 _TASK_SECONDS = 0.5
-_MAX_RATIO = 1.15
 _TIMEOUT = 900.0
 _CREATE_GUESTS = """\
 cd /etc/pve/local/qemu-server
@@ -46,7 +45,7 @@ sed -i "s|ORIGINAL|$3|; s|SECONDS|$4|" /usr/local/sbin/qm
 _PARALLEL_SNAPSHOTS = 'seq "$1" "$2" | xargs -P "$4" -I ID qm snapshot ID "$3" >/dev/null'
 
 
-def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Results:
     """Snapshot all guests with a loop, with parallel native commands, and with pvefleet.
 
     The comparison runs first on nodes that share the workstation's cores, and then with tasks that use no CPU time.
@@ -58,7 +57,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     _on_all(lab, _HOLD_TOKEN_SOONER)
     parallel = Policy().tasks_per_node
     loop = Row("a `for` loop on every node", Sample((_on_all(lab, _LOOP, "loop"),)), _LOOP)
-    shared = _rounds(lab, "tool", plan, most=parallel)
+    shared = _rounds(lab, "tool", plan, parallel=parallel)
     # Prune one snapshot of each guest, which the native commands have just created.
     arguments = ("--match", "tool0by-hand", "--older-than", "0h", "--apply", "--yes")
     prune = Row(
@@ -67,7 +66,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         f"fab snapshot.prune {_vmid_range(lab)} --match NAME --older-than 0h --apply --yes",
     )
     _on_all(lab, _INSTALL_SLEEPING_QM, "/usr/sbin/qm", f"{_TASK_SECONDS:g}")
-    dedicated = _rounds(lab, "own", plan, most=parallel)
+    dedicated = _rounds(lab, "own", plan, parallel=parallel)
 
     remark = (
         f"Each native task takes {_TASK_SECONDS:g} s. The first row is the lower bound at this concurrency. In all "
@@ -75,38 +74,36 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     )
     dedicated_remark = "As above, but the tasks use none of the host's CPU time, as on real nodes."
     title = f"Snapshots of {guests} guests"
-    text = f"snapshots of {guests} guests on {nodes} nodes within {_MAX_RATIO:g} times the native commands"
-    return Findings(
+    operation = f"snapshots of {guests} guests"
+    return Results(
         (
-            Table(title, (shared[0], loop, shared[1], prune), base=shared[0].what, remark=remark),
+            Table(title, (shared[0], loop, shared[1], prune), base=shared[0].name, remark=remark),
             Table(
                 f"{title} on nodes with simulated dedicated CPUs",
                 dedicated,
-                base=dedicated[0].what,
+                base=dedicated[0].name,
                 remark=dedicated_remark,
             ),
         ),
         (
-            at_most(text, ratio(shared[1].sample, shared[0].sample), _MAX_RATIO),
-            at_most(
-                f"{text}, with simulated dedicated CPUs", ratio(dedicated[1].sample, dedicated[0].sample), _MAX_RATIO
-            ),
+            Comparison(operation, shared[1].sample, shared[0]),
+            Comparison(f"{operation}, with simulated dedicated CPUs", dedicated[1].sample, dedicated[0]),
         ),
     )
 
 
-def _rounds(lab: Lab, name: str, plan: Plan, *, most: int) -> tuple[Row, Row]:
+def _rounds(lab: Lab, name: str, plan: Plan, *, parallel: int) -> tuple[Row, Row]:
     """Take snapshots alternately with parallel native commands and with pvefleet, and return a row for each."""
     native_times, tool_times = list[float](), list[float]()
     began = time.monotonic()
     for number in range(plan.rounds):
         plan.report(f"snapshot series {name!r}, round {number + 1}")
-        native_times.append(_on_all(lab, _PARALLEL_SNAPSHOTS, f"{name}{number}by-hand", str(most)))
+        native_times.append(_on_all(lab, _PARALLEL_SNAPSHOTS, f"{name}{number}by-hand", str(parallel)))
         tool_times.append(_fab(lab, "snapshot.create", f"{name}{number}", "--yes"))
         if time.monotonic() - began > plan.share or not plan.budget:
             break
     return (
-        Row(f"`qm snapshot`, {most} at a time on every node", Sample(tuple(native_times)), _PARALLEL_SNAPSHOTS),
+        Row(f"`qm snapshot`, {parallel} at a time on every node", Sample(tuple(native_times)), _PARALLEL_SNAPSHOTS),
         Row("fab snapshot.create", Sample(tuple(tool_times)), f"fab snapshot.create {_vmid_range(lab)} NAME --yes"),
     )
 

@@ -6,19 +6,19 @@ import sys
 from pathlib import Path
 
 from benchmarks.commands import Command, run, tool
+from benchmarks.other_tools import short_temp_directory
 from benchmarks.plan import Plan
-from benchmarks.report import Findings, Goal, Row, Table, at_most, ratio
-from benchmarks.rivals import short_temp_directory
+from benchmarks.report import Results, Row, Table
 from benchmarks.sampling import run_alternately
 
 _STOCK = "fab --list with an empty fabfile"
-_OURS = "fab --list"
+_PVEFLEET = "fab --list"
 _HEAVY = ("fabric", "paramiko", "jc")
 _FACTOR = 4
 """Startup is fast, so it is measured this many times more often than the other benchmarks."""
 
 
-def measure(plan: Plan) -> Findings:
+def measure(plan: Plan) -> Results:
     """Measure ``--list`` of ``fab`` and ``inv``."""
     plan.report("fab --list, inv --list")
     with short_temp_directory() as name:
@@ -26,23 +26,17 @@ def measure(plan: Plan) -> Findings:
         (empty / "fabfile.py").write_text("")
         commands = {
             # Fabric exits with code 1 if there are no tasks to list.
-            _STOCK: Command("cd EMPTY; fab --list", [tool("fab"), "--list"], cwd=empty, good=frozenset({0, 1})),
-            _OURS: Command("fab --list", [tool("fab"), "--list"]),
+            _STOCK: Command(
+                "cd EMPTY; fab --list", [tool("fab"), "--list"], cwd=empty, ok_exit_codes=frozenset({0, 1})
+            ),
+            _PVEFLEET: Command("fab --list", [tool("fab"), "--list"]),
             "inv --list": Command("inv --list", [tool("inv"), "--list"]),
         }
         samples = run_alternately(commands, rounds=plan.rounds * _FACTOR, budget=plan.budget)
-    rows = [Row(name, samples[name], command.shown) for name, command in commands.items()]
-    loaded = _imported_heavy_libraries()
-    goals = (
-        at_most("`fab --list` takes at most 1.3 times stock fab's", ratio(samples[_OURS], samples[_STOCK]), 1.3),
-        Goal(
-            "`inv --list` loads no fabric, paramiko or jc",
-            ", ".join(loaded) or "none",
-            met=not loaded,
-            figure="`inv --list`: which of fabric, paramiko and jc are loaded",
-        ),
-    )
-    return Findings((Table("Start", rows, base=_STOCK),), goals)
+    rows = [Row(name, samples[name], command.command_line) for name, command in commands.items()]
+    loaded = ", ".join(_imported_heavy_libraries()) or "none"
+    figure = "`inv --list`: which of fabric, paramiko and jc are loaded"
+    return Results((Table("Startup", rows, base=_STOCK),), resource_use={figure: loaded})
 
 
 def _imported_heavy_libraries() -> list[str]:

@@ -37,12 +37,12 @@ def _times(node: Node, config: dict[str, Any]) -> dict[str, list[float]]:
     output = ("head", "-c", str(_BYTES), "/dev/zero")
     ssh_argv = config["through"]
     trips: dict[str, Callable[[], int]] = {
-        "ours": lambda: len(node.run(("true",), timeout=_TIMEOUT).stdout),
+        "pvefleet": lambda: len(node.run(("true",), timeout=_TIMEOUT).stdout),
         "wrapped": lambda: _ssh(ssh_argv, line),
         "master": lambda: _ssh(ssh_argv, "true"),
     }
     outputs: dict[str, Callable[[], int]] = {
-        "our_output": lambda: len(node.run(output, timeout=_TIMEOUT).stdout),
+        "pvefleet_output": lambda: len(node.run(output, timeout=_TIMEOUT).stdout),
         "master_output": lambda: _ssh(ssh_argv, " ".join(output)),
     }
     return _time_alternately(trips, config["trips"], expected=0) | _time_alternately(

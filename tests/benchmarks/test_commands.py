@@ -57,8 +57,8 @@ def test_benchmark_run_raises_an_error_for_a_failed_or_incomplete_command(comman
         run(command, seconds=10)
 
 
-def test_benchmark_run_accepts_a_nonzero_exit_status_that_is_declared_good() -> None:
-    assert run(shell("exit 4", good=frozenset({0, 4})), seconds=10).exit == 4
+def test_benchmark_run_accepts_a_nonzero_exit_status_that_is_declared_as_success() -> None:
+    assert run(shell("exit 4", ok_exit_codes=frozenset({0, 4})), seconds=10).exit == 4
 
 
 def test_benchmarked_command_does_not_inherit_pvefleet_environment_variables(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -44,7 +44,7 @@ def install() -> None:
     stamp.write_text(requirements, encoding="utf-8")
 
 
-class Rivals:
+class OtherTools:
     """The commands with which the other tools do the same work on a lab as pvefleet.
 
     Args:
@@ -105,10 +105,10 @@ class Rivals:
             self._lab.known_hosts,
             remote,
         ]
-        shown = f"python benchmarks/with_asyncssh.py NODES KEY KNOWN_HOSTS '{remote}'"
+        command_line = f"python benchmarks/with_asyncssh.py NODES KEY KNOWN_HOSTS '{remote}'"
         if script:
-            argv, shown = [*argv, self._file], f"{shown} facts.sh"
-        return Command(shown, argv, expected=self._expected(script))
+            argv, command_line = [*argv, self._file], f"{command_line} facts.sh"
+        return Command(command_line, argv, expected=self._expected(script))
 
     def _clush(self, remote: str, stdin: bytes) -> Command:
         fanout = str(len(self.names))
@@ -126,8 +126,8 @@ class Rivals:
         source = shlex.quote(str(self._file)) if script else "/dev/null"
         ssh = f"ssh -F {shlex.quote(str(self._config))}"
         line = f"for h in {' '.join(self.names)}; do {ssh} $h '{remote}' <{source} || exit; done"
-        shown = f"for h in NODES; do ssh $h '{remote}' <{'facts.sh' if script else '/dev/null'}; done"
-        return Command(shown, ["sh", "-c", line], expected=self._expected(script))
+        command_line = f"for h in NODES; do ssh $h '{remote}' <{'facts.sh' if script else '/dev/null'}; done"
+        return Command(command_line, ["sh", "-c", line], expected=self._expected(script))
 
     def _ansible(self) -> Command:
         """Return the Ansible command. It opens a new master connection per host in every run."""
