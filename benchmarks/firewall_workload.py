@@ -9,13 +9,19 @@ import random
 import sys
 import time
 from collections.abc import Callable
+from importlib import import_module
 from ipaddress import IPv4Address
 
-from pvefleet.diagnosis.host_health.firewall import firewall_findings
 from pvefleet.facts.firewall import FIREWALL
 from pvefleet.facts.network import NETWORK
 from tests.support.guest_world import GuestWorld
 from tests.support.host_network import ENABLED, set_firewall
+
+try:
+    from pvefleet.diagnosis.host_health.firewall import firewall_findings
+except ModuleNotFoundError:
+    # The module had this name in release 0.3.0.
+    firewall_findings = import_module("pvefleet.host.firewall").firewall_findings
 
 WORKSTATION = "198.51.100.7"
 _RULES = "[RULES]\nIN REJECT -source +blocked\nIN ACCEPT -p tcp -dport 8006\nIN SSH(ACCEPT)\n"
