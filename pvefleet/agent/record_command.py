@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Sequence
-from inspect import getsource
 
 from pvefleet.agent import black_box_content, black_box_on_node
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
@@ -19,6 +18,7 @@ from pvefleet.facts import peers, recording
 from pvefleet.facts.black_box import FOLDER, PEERS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.node_runtime.programs import python_program
 
 _SECONDS = 30.0
 _CALL = """
@@ -52,7 +52,7 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
         _contacts(fleet, facts),
     )
     turns = black_box_content.writing_order(keepers, fleet.origin_node)
-    argv = ("python3", "-ISB", "-c", getsource(black_box_on_node) + _CALL, FOLDER)
+    argv = ("python3", "-ISB", "-c", python_program(black_box_on_node.__name__, _CALL), FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
         files = {**shared_files, "turn": f"{turns[node.name]}\n"}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from inspect import getsource
 from typing import Any
 
 from pvefleet.core.errors import Refused
@@ -13,6 +12,7 @@ from pvefleet.engine import guard
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
+from pvefleet.node_runtime.programs import python_program
 
 _BACKUP_TIMEOUT = 60.0
 _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:]))))\n"
@@ -20,10 +20,7 @@ _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2], *map(int, s
 
 def backup_program() -> str:
     """Return the Python program that makes the backup on a node. Its arguments are those of its function ``keep``."""
-    # Imported late, because it loads modules that only a node needs, such as sqlite3.
-    from pvefleet.engine import backup_on_node
-
-    return getsource(backup_on_node) + _CALL
+    return python_program("pvefleet.engine.backup_on_node", _CALL)
 
 
 def back_up_nodes(procedure: Procedure[Any], context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
@@ -46,6 +43,7 @@ def back_up_nodes(procedure: Procedure[Any], context: RunContext, run_lease: Lea
 
 def location_note(run: str) -> str:
     """Return the note for a run's report that says where its backups are."""
+    # Imported late, because it loads modules that only a node needs, such as sqlite3.
     from pvefleet.engine import backup_on_node
 
     return f"configuration backup on each node: {backup_on_node.FOLDER}/{run}"

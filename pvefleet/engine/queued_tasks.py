@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
-from inspect import getsource
 
 from pvefleet.engine import tasks_on_node
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.node_runtime.programs import python_program
 
 _SUBMIT_TIMEOUT = 20
 """The timeout for submitting the tasks. It does not include their time in the queue."""
@@ -66,8 +66,7 @@ def submit_script(steps: Sequence[Submission], *, nonce: str) -> str:
     """
     return f"""\
 begun=$(timeout -k 5 {_SUBMIT_TIMEOUT} python3 -ISB - "$dir/out" {nonce} "$@" 2>&1 <<'{_END}'
-{getsource(tasks_on_node)}
-{_call(steps)}
+{python_program(tasks_on_node.__name__, _call(steps))}
 {_END}
 )
 said=$?

@@ -8,7 +8,6 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from importlib.resources import files
 from typing import Any, TypeVar
 
 from parsers.errors import ParseError
@@ -16,6 +15,7 @@ from pvefleet.facts.next_boot import kernel_sort_key
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.programs import python_program
 
 T = TypeVar("T")
 
@@ -87,7 +87,7 @@ def exclusive(name: str, command: str) -> str:
 
 def python_command(module: str) -> str:
     """Return shell text that runs a program of this package on the node."""
-    return f"python3 -I -S -c {shlex.quote(files(__package__).joinpath(module).read_text(encoding='utf-8'))}"
+    return f"python3 -I -S -c {shlex.quote(python_program(f'{__package__}.{module}'))}"
 
 
 def from_json(name: str, text: str, build: Callable[[Any], T]) -> T:
@@ -145,6 +145,6 @@ def _parse(answers: Answers) -> Seen[BootFiles]:
     return answers.read("boot-files", "/boot and the ESPs", lambda text: from_json("boot-files", text, _boot_files))
 
 
-_SOURCE = Source("boot-files", exclusive("boot-files", python_command("boot_files_program.py")), SECONDS)
+_SOURCE = Source("boot-files", exclusive("boot-files", python_command("boot_files_program")), SECONDS)
 BOOT_FILES = ParsedSection("boot-files", (_SOURCE,), _parse)
 """The kernels in /boot, and the boot loader's menus."""

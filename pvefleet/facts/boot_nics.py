@@ -68,5 +68,5 @@ def _parse(answers: Answers) -> Seen[BootNics]:
     return answers.read("boot-nics", "the names of the NICs", lambda text: from_json("boot-nics", text, _boot_nics))
 
 
-BOOT_NICS = ParsedSection("boot-nics", (Source("boot-nics", python_command("boot_nics_program.py"), SECONDS),), _parse)
+BOOT_NICS = ParsedSection("boot-nics", (Source("boot-nics", python_command("boot_nics_program"), SECONDS),), _parse)
 """The physical NICs with their expected names."""

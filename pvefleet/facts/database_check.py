@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
-from importlib.resources import files
 from typing import Any
 
 from pvefleet.facts.boot_files import from_json
@@ -14,9 +12,9 @@ from pvefleet.facts.database import PATH
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.programs import python_program
 
-_PROGRAMS = ("database_rows_program.py", "database_tree_program.py", "database_check_program.py")
-_OWN_IMPORT = re.compile(r"^from (?:pvefleet|__future__)\S* import (?:\([^)]*\)|.*)\n", re.MULTILINE)
+_PROGRAM = python_program("pvefleet.facts.database_check_program", "print_node_report()")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,12 +92,6 @@ class DatabaseCheck:
     repairs: Mapping[str, str]
 
 
-def program_source(*more: str) -> str:
-    """Return the modules that check a database, followed by the sources in *more*, as one program for a node."""
-    sources = (*(files(__package__).joinpath(name).read_text(encoding="utf-8") for name in _PROGRAMS), *more)
-    return "from __future__ import annotations\n" + "\n".join(_OWN_IMPORT.sub("", source) for source in sources)
-
-
 def copy_from(data: Any) -> DatabaseCopy:
     """Return the record for the output of ``describe_tree``."""
     return DatabaseCopy(
@@ -142,7 +134,7 @@ def _parse(answers: Answers) -> Seen[DatabaseCheck]:
 # The temporary copy has secrets. The facts script removes this directory even if the program is killed.
 _CHECK = f"""\
 export TMPDIR="${{_answers}}database"
-mkdir "$TMPDIR" && python3 -I -S -c {shlex.quote(program_source("print_node_report()"))}
+mkdir "$TMPDIR" && python3 -I -S -c {shlex.quote(_PROGRAM)}
 """
 _SOURCE = Source("database-check", _CHECK, 30)
 DATABASE_CHECK = ParsedSection("database-check", (_SOURCE,), _parse)

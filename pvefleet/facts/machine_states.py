@@ -11,7 +11,6 @@ import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from importlib.resources import files
 from typing import Any
 
 from parsers.errors import ParseError
@@ -20,6 +19,7 @@ from pvefleet.facts.guest_tasks import error_lines
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.programs import python_program
 
 RUNNING, IO_ERROR = "running", "io-error"
 BUSY = "busy"
@@ -30,7 +30,7 @@ FROZEN = "frozen"
 """The VM runs, but its file systems are frozen and no job is going to thaw them."""
 
 _NAME = "machine-states"
-_PROGRAM = files(__package__).joinpath("machine_states_program.py").read_text(encoding="utf-8")
+_PROGRAM = python_program("pvefleet.facts.machine_states_program")
 _READ = f"""\
 set -- /run/qemu-server/*.pid
 [ -e "$1" ] || [ -s /var/log/pve/tasks/active ] || exit 0

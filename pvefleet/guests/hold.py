@@ -10,8 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from functools import cache, partial
-from importlib.resources import files
+from functools import partial
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
@@ -25,6 +24,7 @@ from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.hold_findings import held_guests as held_guests
 from pvefleet.guests.hold_program import LOCKS
+from pvefleet.node_runtime.programs import python_program
 
 READS = frozenset({HELD_GUESTS})
 KEEP_HA = "ha"
@@ -98,14 +98,9 @@ def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
 
 
-@cache
-def program_text() -> str:
-    """Return the source of the program that edits /etc/pve on a node."""
-    return files(__package__).joinpath("hold_program.py").read_text(encoding="utf-8")
-
-
 def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
-    return ("python3", "-I", "-S", "-c", program_text(), "/etc/pve", action, detail, *map(str, vmids))
+    program = python_program("pvefleet.guests.hold_program")
+    return ("python3", "-I", "-S", "-c", program, "/etc/pve", action, detail, *map(str, vmids))
 
 
 def hold_command(node: str, vmids: Sequence[int], *, by: str, site: HeldFor | None = None) -> Command:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from importlib.resources import files
 from typing import Any
 
 from pvefleet.cluster.preflight_report import Pair, Pairs, Participant, Path
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
+from pvefleet.node_runtime.programs import python_program
 
 LISTEN_SECONDS = 8.0
 """Maximum time that a node listens for datagrams. It stops early once all datagrams have arrived and been confirmed."""
@@ -41,7 +41,7 @@ def probe_all_pairs(
     *fan_out* runs a function on all participants and returns the outcomes in the same order. *nonce* is a hex string
     that distinguishes this test's datagrams from those of another test.
     """
-    program = files("pvefleet.membership").joinpath("pairs_program.py").read_bytes()
+    program = python_program("pvefleet.membership.pairs_program").encode()
     indexes = {participant.name: number for number, participant in enumerate(participants)}
 
     def ask(node: Node) -> ProbeResult:

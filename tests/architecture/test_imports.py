@@ -139,7 +139,6 @@ IO_MODULES = frozenset(
         "evidence.watch",
         "recovery.backup.archive",
         "recovery.backup.encryption",
-        "recovery.guest_restore.trial_steps",
         "status.acceptance_backend",
     )
 )

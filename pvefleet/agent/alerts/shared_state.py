@@ -6,7 +6,6 @@ import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from inspect import getsource
 from typing import Any
 
 from pvefleet.agent.alerts import state_on_node
@@ -18,6 +17,7 @@ from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import decode
 from pvefleet.facts.alerts import ALERTS_DIRECTORY
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.node_runtime.programs import python_program
 
 RUNTIME_DIRECTORY = "/run/pvefleet-alerts"
 _SECONDS = 15.0
@@ -91,7 +91,7 @@ def share_metrics(fleet: Fleet, names: Sequence[str], text: str) -> None:
 
 def _exchange(fleet: Fleet, requests: Mapping[str, Message]) -> dict[str, Message]:
     """Send each node its request. Return the responses of the nodes that have alert settings and did not fail."""
-    argv = ("python3", "-ISB", "-c", getsource(state_on_node) + _CALL, ALERTS_DIRECTORY, RUNTIME_DIRECTORY)
+    argv = ("python3", "-ISB", "-c", python_program(state_on_node.__name__, _CALL), ALERTS_DIRECTORY, RUNTIME_DIRECTORY)
 
     def ask(node: Node) -> Message | None:
         result = node.run(argv, timeout=_SECONDS, stdin=json.dumps(requests[node.name]).encode())

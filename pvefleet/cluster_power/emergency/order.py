@@ -17,14 +17,12 @@ WATCHDOG_SECONDS = 60
 """The timeout of watchdog-mux."""
 
 BOOTSTRAP = """\
-import json, sys, types
+import json, sys
 with open(sys.argv[2] if sys.argv[2:] else 0) as file:
     bundle = json.load(file)
-for name, source in bundle["modules"]:
-    module = sys.modules[name] = types.ModuleType(name)
-    exec(compile(source, name, "exec"), module.__dict__)
-module.main(sys.argv[1], bundle)
+exec(bundle["program"])
 """
+"""Runs the program in a bundle. The program is part of the bundle so that the job can pass itself on to its peers."""
 RECEIVE = ("python3", "-ISBc", BOOTSTRAP, "receive")
 """The command that reads a bundle from standard input and starts the job."""
 STATE_DIRECTORY = "/run/pvefleet-emergency"

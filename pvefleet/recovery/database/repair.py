@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from inspect import getsource
 from typing import ClassVar
 
 from pvefleet.cluster import detached_tasks
@@ -22,7 +21,7 @@ from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy, program_source
+from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database_check_program import REPAIRS
 from pvefleet.facts.database_tree_program import replacement_version
 from pvefleet.facts.detached import TASKS
@@ -30,7 +29,8 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
-from pvefleet.recovery.database import files_program, gates, sources, swap_program
+from pvefleet.node_runtime.programs import python_program
+from pvefleet.recovery.database import gates, sources, swap_program
 from pvefleet.recovery.database.backup_file_command import read_planned_database
 from pvefleet.recovery.database.decision import Decision, Method, SourceRequest, decide
 from pvefleet.recovery.database.swap_program import SwapOrder
@@ -255,7 +255,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
     def _commands(self, order: SwapOrder, note: str) -> tuple[Command, ...]:
-        program = program_source(getsource(files_program), getsource(swap_program), "sys.exit(main())\n")
+        program = python_program(swap_program.__name__, "sys.exit(main())\n")
         argv = ("python3", "-I", "-S", f"{self._directory}/repair.py", json.dumps(order).replace("$", "\\u0024"))
         return (
             self._upload("repair.py", content=program.encode()),

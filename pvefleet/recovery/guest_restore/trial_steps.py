@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import io
 import shlex
-import zipfile
 from dataclasses import replace
-from functools import cache, partial
-from inspect import getsource
-from pathlib import PurePosixPath
+from functools import partial
 
 from pvefleet.cluster.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
-from pvefleet.core import failure_reason
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -30,13 +25,9 @@ from pvefleet.facts.restore_tests import (
     TrialResult,
 )
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.recovery.guest_restore import (
-    archive_check,
-    trial_config,
-    trial_host_program,
-    trial_program,
-    volume_listing,
-)
+from pvefleet.node_runtime.programs import python_program
+from pvefleet.node_runtime.scripts import shell_script
+from pvefleet.recovery.guest_restore import trial_program
 from pvefleet.recovery.guest_restore.checks import is_online, is_owned_by
 from pvefleet.recovery.guest_restore.progress import describe_progress
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
@@ -45,79 +36,18 @@ from pvefleet.recovery.guest_restore.trial_program import COMMAND_SECONDS, LOCK,
 
 READS = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS})
 TASK = "restore-test"
+# The file is Python source. It keeps its name, because a test that release 0.3.0 has armed stores a zip file there.
 _PROGRAM = ("/usr/bin/python3", "-ISB", f"{FOLDER}/program.zip")
-_UNITS = "/etc/systemd/system"
 _ARM_SECONDS = 90.0
-
-_MAIN = f"""\
+_CALL = f"""\
 import sys
 from pathlib import Path
-
-from pvefleet.recovery.guest_restore.trial_program import Host, main
-
 sys.exit(main(Host(Path({FOLDER!r}), Path({RECORDS!r}), {UNIT!r}), *sys.argv[1:]))
 """
-
-# The state is written last. Without it, the timer only removes itself.
-_ARM = f"""\
-set -eu
-umask 022
-exec 8>>/{LOCK}
-flock -w 20 8 || {{ echo "another restore test is running"; exit {REFUSED}; }}
-if [ -e {FOLDER}/state.json ] && [ "$(cat {FOLDER}/state.json)" != "$1" ]; then
-  echo "another restore test has not been cleaned up yet"
-  exit {REFUSED}
-fi
-mkdir -p {FOLDER}
-cat >{FOLDER}/program.new
-sync {FOLDER}/program.new
-mv -T {FOLDER}/program.new {FOLDER}/program.zip
-cat >{_UNITS}/{UNIT}.service <<'end of the unit'
-[Unit]
-Description=Remove the test guest of an interrupted restore test
-After=pve-cluster.service
-
-[Service]
-Type=oneshot
-ExecStart={" ".join(_PROGRAM)} cleanup
-end of the unit
-cat >{_UNITS}/{UNIT}.timer <<'end of the unit'
-[Unit]
-Description=Cleanup timer of a restore test
-
-[Timer]
-OnActiveSec=30
-OnUnitInactiveSec=60
-AccuracySec=1
-
-[Install]
-WantedBy=timers.target
-end of the unit
-sync {FOLDER} {_UNITS}/{UNIT}.service {_UNITS}/{UNIT}.timer {_UNITS}
-systemctl daemon-reload 8>&-
-systemctl -q enable --now {UNIT}.timer 8>&-
-sync {_UNITS}/timers.target.wants
-printf '%s\\n' "$1" >{FOLDER}/state.new
-sync {FOLDER}/state.new
-mv -T {FOLDER}/state.new {FOLDER}/state.json
-sync {FOLDER} {FOLDER.rpartition("/")[0]}
-"""
+_ARM = shell_script(
+    __package__, "arm_trial.sh", FOLDER=FOLDER, LOCK=f"/{LOCK}", PROGRAM=" ".join(_PROGRAM), REFUSED=REFUSED, UNIT=UNIT
+)
 _REMOVE = f"systemctl stop {TASK_UNIT}{TASK} 2>/dev/null\nexec {' '.join(_PROGRAM)} remove\n"
-
-
-@cache
-def program_archive() -> bytes:
-    """Return the test program as a zip file that python3 can run."""
-    files = {"__main__.py": _MAIN}
-    for module in (failure_reason, archive_check, volume_listing, trial_config, trial_host_program, trial_program):
-        path = module.__name__.replace(".", "/")
-        files |= {f"{package}/__init__.py": "" for package in PurePosixPath(path).parents[:-1]}
-        files[f"{path}.py"] = getsource(module)
-    content = io.BytesIO()
-    with zipfile.ZipFile(content, "w") as archive:
-        for name, text in files.items():
-            archive.writestr(zipfile.ZipInfo(name), text, zipfile.ZIP_DEFLATED)
-    return content.getvalue()
 
 
 def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
@@ -133,6 +63,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         done=(partial(is_cleaned_up, plan=plan),),
         timeout=30.0,
     )
+    program = python_program(trial_program.__name__, _CALL).encode()
     arm_argv = ("/bin/sh", "-c", _ARM, "pvefleet-arm", TrialState(plan).line)
     arm_note = (
         f"{UNIT}.timer: if the test is interrupted, remove guest {plan.test_id} while it carries this run's marker"
@@ -143,7 +74,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         reads=READS,
         gate=(partial(node_is_idle, plan=plan), partial(_no_test_runs_elsewhere, plan=plan), has_quorum),
         gate_timeout=seconds,
-        act=(Command(node, arm_argv, _ARM_SECONDS, program_archive(), arm_note, may_refuse=True),),
+        act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True),),
         done=(partial(is_armed, plan=plan),),
         timeout=15.0,
         atomic=True,

@@ -6,11 +6,10 @@ import base64
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cache
-from importlib.resources import files
 
 from pvefleet.facts.node_restore import ORIGIN
 from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.backup.contents import BackupFile
 from pvefleet.recovery.node_restore import cluster_files, host_files
 from pvefleet.recovery.node_restore.disks import HOLDER
@@ -67,10 +66,9 @@ class RestorePremise:
     routing: tuple[str, ...] = ()
 
 
-@cache
 def program_text() -> str:
     """Return the source of the program that restores a node."""
-    return files(__package__).joinpath("node_program.py").read_text(encoding="utf-8")
+    return python_program("pvefleet.recovery.node_restore.node_program")
 
 
 def _encoded(data: bytes) -> str:

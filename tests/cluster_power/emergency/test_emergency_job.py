@@ -5,16 +5,13 @@ from __future__ import annotations
 import json
 import shutil
 import signal
-import subprocess
-import sys
 from math import inf
 from pathlib import Path
 
 import pytest
 
 from pvefleet.cluster_power.emergency import guest_stopper, job, job_state
-from pvefleet.cluster_power.emergency.bundle import module_sources
-from pvefleet.cluster_power.emergency.order import BOOTSTRAP, WATCHDOG_SECONDS
+from pvefleet.cluster_power.emergency.order import WATCHDOG_SECONDS
 from pvefleet.cluster_power.emergency.record import FORMAT, GuestOutcome, NewerFormat, NodeRecord, read_records
 from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
 from pvefleet.engine import guard
@@ -22,7 +19,6 @@ from pvefleet.engine.journal import read_entries, run_state
 from pvefleet.facts.ceph import NOOUT_KEY
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from tests.support.emergency_nodes import RUN, FakeGuest, Site
-from tests.support.waiting import HANGS
 
 
 @pytest.fixture
@@ -259,14 +255,6 @@ def test_the_reader_skips_damaged_records_and_refuses_a_newer_format() -> None:
     assert read_records([new.line, old.line, new.line[:20], ""]) == (new,)
     with pytest.raises(NewerFormat):
         read_records([json.dumps({"format": FORMAT + 1})])
-
-
-def test_the_modules_load_on_a_bare_python() -> None:
-    """The last module replaces the entry point, so nothing is received or run."""
-    bundle = {"modules": [*module_sources(), ("probe", "def main(action, bundle): print(action)")]}
-    argv = (sys.executable, "-ISBc", BOOTSTRAP, "loaded")
-    result = subprocess.run(argv, input=json.dumps(bundle), capture_output=True, text=True, timeout=HANGS, check=False)
-    assert (result.stdout, result.stderr) == ("loaded\n", "")
 
 
 def test_the_job_uses_the_same_constants_as_the_engine() -> None:

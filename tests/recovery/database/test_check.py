@@ -16,8 +16,9 @@ import pytest
 from lab.database_faults import FAULTS
 from lab.pve.pmxcfs.load_check import CannotLoad
 from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
-from pvefleet.facts.database_check import DATABASE_CHECK, program_source
+from pvefleet.facts.database_check import DATABASE_CHECK
 from pvefleet.facts.database_check_program import DatabaseFiles, check_files, node_report, read_files
+from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.report import database_report
 from pvefleet.status.reports import status_report
@@ -131,7 +132,9 @@ def test_the_check_changes_no_file_and_reports_no_content(tmp_path: Path) -> Non
     host = Host.install(tmp_path, "duplicate-file")
     host.database.with_name("config.db-wal").write_bytes(b"x" * 5000)
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
-    program = program_source(f"print(json.dumps(node_report(Path({str(tmp_path)!r}))))")
+    program = python_program(
+        "pvefleet.facts.database_check_program", f"print(json.dumps(node_report(Path({str(tmp_path)!r}))))"
+    )
 
     output = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, check=True).stdout
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import errno
 import fcntl
 import json
@@ -10,7 +9,6 @@ import signal
 import sqlite3
 import subprocess
 from contextlib import closing, suppress
-from inspect import getsource
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,7 +19,6 @@ import pytest
 
 from lab.database_faults import FAULTS, damage
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.facts.database_check import program_source
 from pvefleet.facts.database_check_program import HOST_COROSYNC_CONF, check_node, read_backup, read_files
 from pvefleet.recovery.database import files_program, swap_program
 from pvefleet.recovery.database.swap_program import SwapOrder, Unchanged
@@ -289,16 +286,6 @@ def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
         assert (files_in(host.database), (host.work / "state").read_text()) == (expected, "done")
         assert read_files(host.work / "original/config.db") == original
     assert kill_at > 6
-
-
-def test_the_modules_of_the_program_define_no_name_twice() -> None:
-    """They share one namespace on the node."""
-    module = ast.parse(program_source(getsource(files_program), getsource(swap_program)))
-    names = [node.name for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
-    assignments = [node.targets[0] for node in module.body if isinstance(node, ast.Assign)]
-    names += [name.id for target in assignments for name in ast.walk(target) if isinstance(name, ast.Name)]
-
-    assert len(names) == len(set(names))
 
 
 def running_host(root: Path, fault: str = "bad-page") -> Host:

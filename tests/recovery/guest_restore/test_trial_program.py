@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -20,7 +18,6 @@ from pvefleet.guests.restore_tests import marker
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan, has_guest_agent, isolated_config
 from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed, TrialState
 from pvefleet.recovery.guest_restore.trial_program import LOCK, main
-from pvefleet.recovery.guest_restore.trial_steps import program_archive
 from tests.support.durability import record_syncs
 from tests.support.stage import Killed
 from tests.support.waiting import HANGS
@@ -381,13 +378,6 @@ def test_a_native_command_reports_its_error_or_its_timeout(tmp_path: Path) -> No
         host.run(("sh", "-c", "echo progress; echo no space left >&2; echo command \\'tar\\' failed; exit 1"), HANGS)
     with pytest.raises(StepFailed, match="timed out"):
         host.run(("sleep", "60"), -1)
-
-
-def test_the_program_archive_needs_only_the_standard_library(tmp_path: Path) -> None:
-    (tmp_path / "program.zip").write_bytes(program_archive())
-    load = "import sys; sys.path.insert(0, 'program.zip'); import pvefleet.recovery.guest_restore.trial_program"
-
-    subprocess.run([sys.executable, "-ISB", "-c", load], cwd=tmp_path, check=True, timeout=HANGS)
 
 
 @pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])

@@ -1,0 +1,115 @@
+"""Sending Python programs to a node, whose python3 has only the standard library."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from pvefleet.agent import record_command
+from pvefleet.cluster_power.emergency.bundle import bundle_for
+from pvefleet.cluster_power.emergency.order import RECEIVE, Order
+from pvefleet.node_runtime import programs
+from pvefleet.node_runtime.programs import python_program
+from pvefleet.recovery.guest_restore import trial_steps
+from tests.support.waiting import HANGS
+
+PRODUCT = Path(programs.__file__).parents[1]
+MAX_ARGUMENT_BYTES = 128 * 1024
+MAIN_MODULES = (
+    "agent.alerts.state_on_node",
+    "agent.black_box_on_node",
+    "engine.backup_on_node",
+    "engine.tasks_on_node",
+    "facts.boot_files_program",
+    "facts.boot_nics_program",
+    "facts.database_check_program",
+    "facts.machine_states_program",
+    "guests.hold_program",
+    "membership.pairs_program",
+    "recovery.database.swap_program",
+    "recovery.node_restore.node_program",
+)
+
+
+def bare_python(*arguments: str | Path, stdin: str = "") -> str:
+    argv = [sys.executable, "-ISB", *arguments]
+    return subprocess.check_output(argv, input=stdin, text=True, timeout=HANGS)
+
+
+def test_a_module_without_imports_from_pvefleet_is_sent_unchanged() -> None:
+    source = (PRODUCT / "engine/tasks_on_node.py").read_text()
+
+    assert python_program("pvefleet.engine.tasks_on_node", "main()") == f"{source}main()"
+
+
+def test_a_missing_module_is_an_error() -> None:
+    with pytest.raises(OSError, match="missing"):
+        python_program("pvefleet.facts.missing")
+
+
+def test_modules_from_a_zip_file_import_each_other_and_keep_their_own_names(tmp_path: Path) -> None:
+    files = {
+        "__init__.py": "",
+        "programs.py": Path(programs.__file__).read_text(),
+        "a/__init__.py": '"""A package."""',
+        "a/main.py": "from pvefleet.a import (\n    first,  # a comment\n    second as other,\n)\nNAME = __name__\n",
+        "a/first.py": "def name():\n    from pvefleet.b.third import NAME\n    return NAME\n",
+        "a/second.py": "NAME = 'it\\'s {é}'\n",
+        "b/__init__.py": "",
+        "b/third.py": "NAME = __name__\n",
+    }
+    with zipfile.ZipFile(tmp_path / "pvefleet.pyz", "w") as archive:
+        for name, text in files.items():
+            archive.writestr(f"pvefleet/{name}", text)
+        call = "print(NAME, first.name(), other.NAME)"
+        build = f"from pvefleet.programs import python_program\nprint(python_program('pvefleet.a.main', {call!r}))"
+        archive.writestr("__main__.py", build)
+
+    program = bare_python(tmp_path / "pvefleet.pyz")
+
+    assert bare_python("-", stdin=program) == "__main__ pvefleet.b.third it's {é}\n"
+
+
+@pytest.mark.parametrize("module", MAIN_MODULES)
+def test_a_program_needs_only_the_standard_library_and_fits_into_an_argument(module: str) -> None:
+    """The program is loaded under another name than ``__main__``, so it does nothing."""
+    load = "import sys; probe = sys.modules['probe'] = type(sys)('probe'); exec(sys.stdin.read(), vars(probe))"
+    program = python_program(f"pvefleet.{module}", "print('loaded')")
+
+    assert bare_python("-c", load, stdin=program) == "loaded\n"
+    assert len(shlex.quote(shlex.quote(program)).encode()) < MAX_ARGUMENT_BYTES
+
+
+def test_the_black_box_program_reports_a_damaged_transfer(tmp_path: Path) -> None:
+    program = python_program("pvefleet.agent.black_box_on_node", record_command._CALL)
+    argv = [sys.executable, "-ISB", "-c", program, str(tmp_path)]
+
+    result = subprocess.run(argv, input=b'{"sha256": ""}\n', capture_output=True, timeout=HANGS, check=False)
+
+    assert result.stderr == b"the data was corrupted in transfer (checksum mismatch)\n"
+
+
+def test_the_emergency_job_runs_from_its_bundle() -> None:
+    """No host has this name, so the job is refused before it changes anything."""
+    order = Order("run", {"pve01": "not a host name"}, {}, "", supports_disarm=True, mark=())
+
+    response = bare_python(*RECEIVE[1:], stdin=bundle_for("pve01", order, 60).decode())
+
+    assert list(json.loads(response)) == ["mismatch"]
+
+
+def test_the_restore_test_program_runs_under_the_name_of_a_zip_file(tmp_path: Path) -> None:
+    """The arguments of ``main`` are printed instead of being passed to it."""
+    call = trial_steps._CALL.replace("sys.exit(main(", "print((main.__name__, ")
+    (tmp_path / "program.zip").write_text(python_program("pvefleet.recovery.guest_restore.trial_program", call))
+
+    printed = bare_python(tmp_path / "program.zip", "cleanup")
+
+    assert printed.startswith("('main', Host(folder=PosixPath('/var/lib/pvefleet/restore-test')")
+    assert printed.endswith("'cleanup')\n")
