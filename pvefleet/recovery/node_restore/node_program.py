@@ -20,6 +20,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NoReturn
 
+from pvefleet.node_runtime.durable_files import replace_file, sync_path
+
 DIRECTORY = "var/lib/pvefleet/restore"
 REVERT_SECONDS = 120
 _REFUSED = 75
@@ -91,14 +93,22 @@ class Restore:
     def _write(self, path: str, data: bytes, mode: int = 0o600) -> None:
         file = self.root / path
         file.parent.mkdir(parents=True, exist_ok=True)
-        temporary = file.with_name(f"{file.name}.tmp.{os.getpid()}")
-        with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as stream:
-            stream.write(data)
-            stream.flush()
-            if not path.startswith("etc/pve/"):
-                os.fchmod(stream.fileno(), mode)
-                os.fsync(stream.fileno())
-        temporary.rename(file)
+        if path.startswith("etc/pve/"):
+            temporary = file.with_name(f"{file.name}.tmp.{os.getpid()}")
+            with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as stream:
+                stream.write(data)
+            temporary.rename(file)
+            return
+        replace_file(file, data, mode=mode)
+        # The directories may be new, such as those of a file that is set aside.
+        for directory in Path(path).parents[1:]:
+            sync_path(self.root / directory)
+
+    def _remove(self, path: str) -> None:
+        file = self.root / path
+        file.unlink(missing_ok=True)
+        with contextlib.suppress(FileNotFoundError):
+            sync_path(file.parent)
 
     def _aside(self, path: str) -> str:
         return f"{DIRECTORY}/replaced/{self.state['attempt']}/{path}"
@@ -138,7 +148,7 @@ class Restore:
         self._write(f"{DIRECTORY}/payload.json", payload)
         if "network-trial" in self.state["stages"]:
             # An aborted run has left its trial behind. This login proves that the network works as it is.
-            (self.root / f"{_INTERFACES}.new").unlink(missing_ok=True)
+            self._remove(f"{_INTERFACES}.new")
         importing = (stage for stage in self.state["stages"] if stage.startswith("importing "))
         lasting = set(self.state["stages"]) & {*self.payload["lasting"], *importing}
         self.state.update(attempt=self.payload["attempt"], stages=sorted(lasting), notes=[])
@@ -190,10 +200,10 @@ class Restore:
             return
         for path in self.state["network_files"]:
             if path in self.state["new_network_files"]:
-                (self.root / path).unlink(missing_ok=True)
+                self._remove(path)
             else:
                 self._write(path, self._read(self._aside(path)), 0o644)
-        (self.root / f"{_INTERFACES}.new").unlink(missing_ok=True)
+        self._remove(f"{_INTERFACES}.new")
         self.run("timeout", "60", "ifreload", "-a")
         self._record("network-reverted", without=("network-trial",))
 
@@ -201,7 +211,7 @@ class Restore:
         """Confirm the trial, unless the timer or a reboot has reverted it."""
         if any(self._read(path) != base64.b64decode(data) for path, (data, _) in self.payload["network"].items()):
             _refuse("the network configuration has been reverted")
-        (self.root / f"{_INTERFACES}.new").unlink(missing_ok=True)
+        self._remove(f"{_INTERFACES}.new")
         self._record("network", without=("network-trial",))
         self.run("systemctl", "stop", f"{_REVERT_UNIT}.timer")
 
@@ -307,7 +317,7 @@ class Restore:
         for path in (f"{_DATABASE}{suffix}" for suffix in ("", "-wal", "-shm")):
             self._set_aside(path)
         for suffix in ("-wal", "-shm", ""):
-            (self.root / f"{_DATABASE}{suffix}").unlink(missing_ok=True)
+            self._remove(f"{_DATABASE}{suffix}")
         self._install("corosync")
         if self.payload["corosync"] and "etc/corosync/authkey" not in self.payload["corosync"]:
             self._write("etc/corosync/authkey", os.urandom(256), 0o400)
@@ -321,6 +331,7 @@ class Restore:
             entries["priv/authorized_keys"] = "".join(f"{line}\n" for line in lines).encode("latin-1")
             write_database(self.root / f"{_DATABASE}.new", entries, self.payload["version"], self.payload["now"])
             (self.root / f"{_DATABASE}.new").rename(self.root / _DATABASE)
+            sync_path((self.root / _DATABASE).parent)
         self._record("joined", *(() if self.payload["corosync"] else ("standalone",)), without=("joining",))
 
     def _add_lines(self, path: str, lines: list[str]) -> None:
@@ -339,16 +350,16 @@ class Restore:
 
     def discard(self) -> None:
         """Delete the staged files, which include secrets."""
-        (self.root / DIRECTORY / "payload.json").unlink(missing_ok=True)
+        self._remove(f"{DIRECTORY}/payload.json")
 
     def finish(self) -> None:
         """With quorum: publish the node's keys and certificate, and start the services that act on guests."""
         self._require("pvecm", "updatecerts")
         self._add_lines(_CLUSTER_KEYS, self.state["login_keys"])
         self._require("systemctl", "restart", "pvedaemon", "pveproxy", "pvestatd")
-        (self.root / _INHIBIT.lstrip("/")).unlink(missing_ok=True)
+        self._remove(_INHIBIT.lstrip("/"))
         for unit in _DROP_INS:
-            (self.root / f"etc/systemd/system/{unit}.service.d/pvefleet-restore.conf").unlink(missing_ok=True)
+            self._remove(f"etc/systemd/system/{unit}.service.d/pvefleet-restore.conf")
         self._require("systemctl", "daemon-reload")
         self._require("systemctl", "start", "pve-ha-crm", "pve-ha-lrm", "pvescheduler")
         working = self._read("root/.ssh/authorized_keys").decode("latin-1").splitlines()
@@ -356,7 +367,7 @@ class Restore:
         if others := [line for line in spare if line not in working]:
             self._write(_SPARE_KEYS, "".join(f"{line}\n" for line in others).encode("latin-1"))
         else:
-            (self.root / _SPARE_KEYS).unlink(missing_ok=True)
+            self._remove(_SPARE_KEYS)
         self._record("joined", "finished", without=("joining",))
 
 

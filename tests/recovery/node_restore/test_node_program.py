@@ -185,7 +185,7 @@ def test_host_files_are_set_aside_before_they_are_replaced(node: Node, monkeypat
 
     node.program.files()
 
-    assert synced[:2] == [b"fresh", b"restored"]
+    assert [content for content in synced if isinstance(content, bytes)][:2] == [b"fresh", b"restored"]
     assert (node.read(f"{REPLACED}/{key}"), (node.root / key).stat().st_mode & 0o777) == ("fresh", 0o640)
     assert (node.read(grub), node.read(f"{DIRECTORY}/review/{grub}")) == (None, "restored")
     assert node.program.state["notes"][0].endswith(grub)
