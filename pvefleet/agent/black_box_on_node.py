@@ -12,8 +12,9 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import json
-import os
 from pathlib import Path
+
+from pvefleet.node_runtime.durable_files import replace_file
 
 MAX_BYTES = 20_000_000
 _RECOVERY_SECONDS = 86_400
@@ -37,13 +38,13 @@ def keep(directory: Path, payload: bytes) -> None:
         summaries = {node: _inherit(last_seen / f"{node}.json", line) for node, line in metadata["last_seen"].items()}
         _free_space(directory, len(payload) + sum(map(len, summaries.values())))
         try:
-            _write_atomically(temporary, newest, recording)
+            replace_file(newest, recording, temporary=temporary)
             for node, summary in summaries.items():
                 temporary.hardlink_to(newest)
                 temporary.replace(last_seen / f"{node}.zip")
-                _write_atomically(temporary, last_seen / f"{node}.json", summary.encode())
+                replace_file(last_seen / f"{node}.json", summary.encode(), temporary=temporary)
             for name, text in metadata["files"].items():
-                _write_atomically(temporary, directory / name, text.encode())
+                replace_file(directory / name, text.encode(), temporary=temporary)
         finally:
             temporary.unlink(missing_ok=True)
 
@@ -66,14 +67,6 @@ def _inherit(stored: Path, line: str) -> str:
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return line
     return json.dumps(new) + "\n"
-
-
-def _write_atomically(temporary: Path, file: Path, data: bytes) -> None:
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as stream:
-        stream.write(data)
-        stream.flush()
-        os.fsync(stream.fileno())
-    temporary.replace(file)
 
 
 def _free_space(directory: Path, needed: int) -> None:

@@ -25,6 +25,8 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
+from pvefleet.node_runtime.durable_files import sync_path
+
 FOLDER = Path("/var/lib/pvefleet/backups")
 DATABASE = Path("/var/lib/pve-cluster/config.db")
 SETTINGS = ("etc/corosync", "etc/network", "etc/hosts", "etc/hostname", "etc/resolv.conf")
@@ -138,12 +140,12 @@ def keep(name: str, reason: str, count: int = 0, *, root: Path = Path("/")) -> d
             shutil.rmtree(backups / f"{name}.new", ignore_errors=True)
             raise
         (backups / f"{name}.new").rename(backups / name)
-        _sync(backups)
+        sync_path(backups)
         expired = _expired(backups, backups / name, count) if manifest["complete"] else []
         # With --keep 1, this becomes the only backup, so all of it must survive a power failure.
         for path in (backups / name, *(backups / name).rglob("*")) if expired and reason == REQUESTED else ():
             if not path.is_symlink():
-                _sync(path)
+                sync_path(path)
         for old in expired:
             # If this is interrupted, the next backup deletes the remainder.
             shutil.rmtree(old.rename(old.with_name(f"{old.name}.new")))
@@ -249,7 +251,7 @@ def _make(root: Path, target: Path, reason: str, count: int, cleanup: ExitStack)
     sums = {path: _digest(file) for path, file in files.items()}
     (target / "manifest.json").write_text(json.dumps(manifest | {"files": sums}, indent=1) + "\n", encoding="utf-8")
     for name in ("config.db", "manifest.json"):
-        _sync(target / name)
+        sync_path(target / name)
     return manifest | {"files": len(files), "bytes": size}
 
 
@@ -372,11 +374,3 @@ def _program_output(process: subprocess.Popen[bytes] | None, deadline: float) ->
     except subprocess.TimeoutExpired:
         return b"", "timed out"
     return (b"", f"exited with status {process.returncode}") if process.returncode else (output, "")
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

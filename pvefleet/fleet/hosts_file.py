@@ -6,7 +6,6 @@ import os
 import re
 import tomllib
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from pvefleet.fleet.hosts_editing import CannotEditError, HostsChange, apply_cha
 from pvefleet.fleet.hosts_schema import SchemaError
 from pvefleet.fleet.inventory import build_inventory, load_inventory
 from pvefleet.fleet.toml_file import read_toml, toml_text
+from pvefleet.node_runtime.durable_files import replace_file
 
 _BOM = b"\xef\xbb\xbf"
 """The byte order mark, which editors on Windows write at the start of a file."""
@@ -72,26 +72,18 @@ class HostsFile:
             Refused: the file has been modified since it was read.
         """
         file = self.path.resolve()
-        temporary = file.with_name(f".{file.name}.{os.getpid()}")
         try:
             if (file.read_bytes() if file.exists() else None) != self.data:
                 message = f"{self.path} was modified by another process and has not been overwritten"
                 raise Refused(message, hint="run the command again")
             file.parent.mkdir(parents=True, exist_ok=True)
-            with temporary.open("wb") as stream:
-                stream.write(self._encoded(text))
-                stream.flush()
-                os.fsync(stream.fileno())
+            mode, owner = None, None
             if self.data is not None:
-                temporary.chmod(file.stat().st_mode & 0o7777)
-                with suppress(PermissionError):
-                    os.chown(temporary, file.stat().st_uid, file.stat().st_gid)
-            temporary.replace(file)
+                status = file.stat()
+                mode, owner = status.st_mode & 0o7777, (status.st_uid, status.st_gid)
+            replace_file(file, self._encoded(text), mode=mode, owner=owner, require_directory_sync=False)
         except OSError as error:
             raise UsageError(f"cannot write {self.path}: {error.strerror}") from error
-        finally:
-            with suppress(OSError):
-                temporary.unlink(missing_ok=True)
 
     def _encoded(self, text: str) -> bytes:
         data = self.data or b""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import stat
-import tempfile
 from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
 
 from pvefleet.core.errors import ExitCode, Undelivered
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.node_runtime.durable_files import replace_file
 from pvefleet.status.check_report import CheckReport, TextReport
 from pvefleet.status.metrics import metrics_text
 
@@ -30,7 +30,8 @@ def write_metrics(path: Path, facts: ClusterFacts, report: CheckReport) -> None:
         if not report.nodes_read:
             with suppress(OSError):
                 previous = path.read_text("utf-8", "replace")
-        _replace(path, metrics_text(facts, report, previous=previous))
+        text = metrics_text(facts, report, previous=previous)
+        replace_file(path, text.encode(), mode=0o644, require_directory_sync=False)
     except OSError as error:
         raise _unwritable(path, error.strerror or str(error)) from error
 
@@ -48,21 +49,6 @@ def _check_replaceable(path: Path) -> None:
     with suppress(FileNotFoundError):
         if not stat.S_ISREG(path.lstat().st_mode):
             raise _unwritable(path, "not a regular file")
-
-
-def _replace(path: Path, text: str) -> None:
-    # Node exporter reads *.prom, so it never sees the temporary file.
-    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".pvefleet-", suffix=".tmp")
-    temporary = Path(name)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            os.fchmod(descriptor, 0o644)
-            file.write(text.encode())
-            file.flush()
-            os.fsync(descriptor)
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
 
 
 def _unwritable(path: Path, reason: str) -> Undelivered:

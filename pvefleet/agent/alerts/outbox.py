@@ -12,7 +12,7 @@ import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from pvefleet.agent.alerts.mail import send_mail
 from pvefleet.agent.alerts.senders import Attempt, run_hook, send_http
 from pvefleet.agent.alerts.settings import AlertSettings, WebhookFormat
 from pvefleet.facts.alerts import ALERTS_DIRECTORY, Channel, ChannelStatus, parse_channel_status
+from pvefleet.node_runtime.durable_files import replace_file
 
 MAX_MESSAGES = 200
 """Per channel. Beyond this number, the oldest messages are dropped."""
@@ -199,20 +200,11 @@ class Outbox:
 
     def _write(self, channel: Channel, file: Path, text: str) -> bool:
         """Replace *file* atomically and durably. Return False if that fails."""
-        temporary = file.with_name(f".{file.name}.{os.getpid()}")
         try:
             file.parent.mkdir(mode=0o700, exist_ok=True)
-            with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as stream:
-                stream.write(text)
-                stream.flush()
-                os.fsync(stream.fileno())
-            temporary.replace(file)
-            with _opened(file.parent) as descriptor:
-                os.fsync(descriptor)
+            replace_file(file, text.encode())
         except OSError as error:
             self._disk_errors[channel] = f"cannot write to {file.parent}: {error.strerror}"
-            with suppress(OSError):
-                temporary.unlink()
             return False
         return True
 

@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from pvefleet.node_runtime.durable_files import replace_file
+
 _MAX_ANNOUNCEMENT_AGE = 86400
 _MAX_RUNBOOK_AGE = 7 * 86400
 """An older journal is ignored: the node may have missed the end of a run that the other nodes have since deleted."""
@@ -36,11 +38,11 @@ def serve(alerts: Path, runtime: Path, request: dict[str, Any]) -> dict[str, Any
             return {"states": states, "has_pending": has_pending, **runs}
         if request.get("replaces", states) != states:
             return {"conflict": True}
-        _replace(runtime / "state", request["state"])
+        replace_file(runtime / "state", request["state"].encode())
         if "schedule" in request:
             _schedule(runtime, request["schedule"], now - request["check_age"])
         with suppress(OSError):
-            _replace(alerts / "state", request["state"])
+            replace_file(alerts / "state", request["state"].encode())
         return {}
 
 
@@ -71,7 +73,7 @@ def _runbooks(base: Path, now: float) -> list[dict[str, Any]]:
 
 def _schedule(runtime: Path, line: str, begun: float) -> None:
     """Store the node's turn, and when the check began, so that a membership change during the check is not missed."""
-    _replace(runtime / "schedule", line)
+    replace_file(runtime / "schedule", line.encode())
     (runtime / "begun").touch()
     os.utime(runtime / "begun", (begun, begun))
 
@@ -83,7 +85,7 @@ def _write_metrics(alerts: Path, text: str) -> dict[str, Any]:
         file = Path(os.path.normpath(name))
         is_usable = file.is_absolute() and not file.is_relative_to("/etc/pve") and not file.is_symlink()
         if is_usable and (file.is_file() or not file.exists()):
-            _replace(file, text, mode=0o644)
+            replace_file(file, text.encode(), mode=0o644)
     return {}
 
 
@@ -92,16 +94,3 @@ def _read(file: Path) -> str:
         return file.read_text("utf-8", "replace")
     except OSError:
         return ""
-
-
-def _replace(file: Path, text: str, mode: int = 0o600) -> None:
-    temporary = file.with_name(f".{file.name}.{os.getpid()}.tmp")
-    try:
-        with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as stream:
-            os.fchmod(stream.fileno(), mode)
-            stream.write(text.encode())
-            stream.flush()
-            os.fsync(stream.fileno())
-        temporary.replace(file)
-    finally:
-        temporary.unlink(missing_ok=True)

@@ -20,6 +20,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
+from pvefleet.node_runtime.durable_files import replace_file, sync_path
+
 T = TypeVar("T")
 FAILED = -1
 """The exit status of a program that could not be started or has timed out."""
@@ -116,19 +118,15 @@ class Host:
     def write(self, name: str, text: str, *, append: bool = False) -> bool:
         """Replace a file atomically, or append to it, and sync it to disk. Return whether that succeeded."""
         path = self.path(name)
-        written = path if append else path.with_name(f".{path.name}.{os.getpid()}")
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            with written.open("a" if append else "w") as file:
-                file.write(text)
-                file.flush()
-                os.fsync(file.fileno())
-            written.replace(path)
-            directory = os.open(path.parent, os.O_RDONLY)
-            try:
-                os.fsync(directory)
-            finally:
-                os.close(directory)
+            if append:
+                with path.open("a") as file:
+                    file.write(text)
+                sync_path(path)
+                sync_path(path.parent)
+            else:
+                replace_file(path, text.encode())
         except OSError:
             return False
         return True

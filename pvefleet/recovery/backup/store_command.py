@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
+from pvefleet.node_runtime.durable_files import replace_file, sync_path
 from pvefleet.recovery.backup.contents import Backup
 from pvefleet.recovery.backup.encryption import encrypt
 from pvefleet.recovery.backup.open_command import open_backup
@@ -56,27 +57,15 @@ def write_index(directory: Path, download: Download) -> None:
 
 def _write(file: Path, data: bytes) -> None:
     """Write a file that gets its name only when it is complete and on the disk."""
-    partial = file.with_name(f"{file.name}.part")
     try:
-        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as target:
-            target.write(data)
-            target.flush()
-            os.fsync(target.fileno())
-            # Make the verification read the disk instead of the page cache. macOS has no such call.
-            with suppress(AttributeError, OSError):
-                os.posix_fadvise(target.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        partial.rename(file)
+        replace_file(file, data, temporary=file.with_name(f"{file.name}.part"), require_directory_sync=False)
     except OSError as error:
-        with suppress(OSError):
-            partial.unlink()
         raise UsageError(f"cannot write {file}: {error.strerror}") from error
-    for directory in (file.parent, file.parent.parent):
-        with suppress(OSError):  # Some network file systems cannot sync a directory.
-            descriptor = os.open(directory, os.O_RDONLY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+    with suppress(OSError):  # Some network file systems cannot sync a directory.
+        sync_path(file.parent.parent)
+    # Make the verification read the disk instead of the page cache. macOS has no such call.
+    with suppress(AttributeError, OSError), file.open("rb") as written:
+        os.posix_fadvise(written.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def remove_expired(destination: Path, new: Download, keep: int) -> tuple[list[str], list[str]]:

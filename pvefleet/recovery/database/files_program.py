@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import sqlite3
 from contextlib import closing
 from itertools import count
@@ -12,6 +11,7 @@ from pathlib import Path
 from pvefleet.facts.database_check_program import DatabaseFiles
 from pvefleet.facts.database_rows_program import DIRECTORY_TYPE, FILE_TYPE, Row
 from pvefleet.facts.database_tree_program import Tree
+from pvefleet.node_runtime.durable_files import replace_file, sync_path
 
 _SCHEMA = """\
 CREATE TABLE tree (
@@ -31,20 +31,11 @@ def write_durably(path: Path, content: bytes | None) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     if content is None:
         path.unlink(missing_ok=True)
+        sync_path(path.parent)
     else:
-        temporary = path.with_name(f".{path.name}.pvefleet")
-        try:
-            with temporary.open("wb") as file:
-                file.write(content)
-                file.flush()
-                os.fsync(file.fileno())
-            temporary.replace(path)
-        finally:
-            temporary.unlink(missing_ok=True)
-    for directory in path.parents[:3]:
-        descriptor = os.open(directory, os.O_RDONLY)
-        os.fsync(descriptor)
-        os.close(descriptor)
+        replace_file(path, content, temporary=path.with_name(f".{path.name}.pvefleet"))
+    for directory in path.parents[1:3]:
+        sync_path(directory)
 
 
 def unused_path(path: Path) -> Path:

@@ -20,6 +20,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from pvefleet.core.failure_reason import failure_reason, last_message
+from pvefleet.node_runtime.durable_files import replace_file
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 
 _HEARTBEAT_SECONDS = 5.0
@@ -103,17 +104,7 @@ class Host:
 
     def save(self, state: TrialState) -> None:
         """Write the state so that it survives a power loss."""
-        temporary = self.folder / "state.new"
-        with temporary.open("w") as file:
-            file.write(f"{state.line}\n")
-            file.flush()
-            os.fsync(file)
-        temporary.replace(self.state_file)
-        directory = os.open(self.folder, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        replace_file(self.state_file, f"{state.line}\n".encode(), mode=0o644, temporary=self.folder / "state.new")
 
     def try_to_save(self, state: TrialState) -> None:
         """Write the state if possible. A disk that the restore has filled must not prevent the cleanup."""
