@@ -19,5 +19,5 @@ class Disk(LocalNode):
         """Run it on that folder."""
         words = tuple(word.replace("/var/lib/pvefleet", f"{self.root}/var/lib/pvefleet") for word in argv)
         program = stdin.replace(b'Path("/")', f'Path("{self.root}")'.encode())
-        program = program.replace(b"os.uname().nodename", repr(self.name).encode())
+        program = program.replace(b"os.uname().nodename", f'"{self.name}"'.encode())
         return super().run(words, timeout=timeout, stdin=program)
