@@ -35,7 +35,7 @@ UNDISTURBED_OUTCOME = {"run": ["qm rollback 100 three"], "state": "done", "ha": 
 """The outcome of the run if all of its output can be written."""
 
 
-def told_run(
+def run_rollback_with_progress(
     directory: Path, *, as_json: bool, before: Callable[[int], None] = lambda _at: None
 ) -> tuple[int, dict[str, object], int]:
     """Run the rollback. Return the exit code, the outcome in the run journal and cluster, and the number of events.
@@ -69,6 +69,6 @@ def told_run(
 
 if __name__ == "__main__":
     quiet_on_a_closed_pipe()
-    exit_code, outcome, _ = told_run(Path(sys.argv[1]), as_json="json" in sys.argv)
+    exit_code, outcome, _ = run_rollback_with_progress(Path(sys.argv[1]), as_json="json" in sys.argv)
     Path(sys.argv[1], "became").write_text(json.dumps(outcome))
     sys.exit(exit_code)

@@ -21,7 +21,7 @@ from pvefleet.cluster.run import RunEvent, RunState, ShownRun
 from pvefleet.views.outlet import Outlet, defer_interrupts, outlet
 from pvefleet.views.progress import progress
 from tests.support.report_output import present
-from tests.support.run_with_progress import UNDISTURBED_OUTCOME, told_run
+from tests.support.run_with_progress import UNDISTURBED_OUTCOME, run_rollback_with_progress
 from tests.support.scenarios.snapshots_rollback_guest import RUN
 from tests.support.sweep_sampling import sample_kill_points
 
@@ -65,7 +65,7 @@ def run_in_subprocess(
 def test_run_completes_when_the_output_reader_exits_at_any_event(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_json: bool
 ) -> None:
-    count = told_run(tmp_path / "calm", as_json=as_json)[2]
+    count = run_rollback_with_progress(tmp_path / "calm", as_json=as_json)[2]
     assert count > len(UNDISTURBED_OUTCOME)
     for at in sorted({0, *sample_kill_points(count, 3), count - 1}):
         with pipe() as (reader, writer), os.fdopen(os.dup(writer), "w") as stream:
@@ -75,7 +75,7 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
                     disconnect(reader)
 
             monkeypatch.setattr(sys, "stdout" if as_json else "stderr", outlet(stream, result=as_json))
-            code, outcome, _ = told_run(tmp_path / str(at), as_json=as_json, before=before)
+            code, outcome, _ = run_rollback_with_progress(tmp_path / str(at), as_json=as_json, before=before)
 
             assert (code, outcome) == (0, UNDISTURBED_OUTCOME), at
 
@@ -116,7 +116,7 @@ def test_run_completes_with_a_warning_when_the_local_state_directory_is_full(
             shutil.rmtree(run_directory)
             run_directory.touch()
 
-    code, outcome, _ = told_run(tmp_path, as_json=False, before=fill)
+    code, outcome, _ = run_rollback_with_progress(tmp_path, as_json=False, before=fill)
 
     assert (code, outcome) == (0, UNDISTURBED_OUTCOME)
     assert "the copy of the run journal on this workstation is incomplete" in capsys.readouterr().out
@@ -170,7 +170,7 @@ def test_sighup_pauses_a_run_unless_the_signal_is_ignored_as_under_nohup(
 
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN if ignored else signal.SIG_DFL)
     try:
-        exit_code, outcome, _ = told_run(tmp_path, as_json=False, before=hang_up)
+        exit_code, outcome, _ = run_rollback_with_progress(tmp_path, as_json=False, before=hang_up)
     finally:
         signal.signal(signal.SIGHUP, before)
 
@@ -223,7 +223,7 @@ def test_interrupt_while_printing_the_result_leaves_the_run_complete_and_exits_w
 ) -> None:
     monkeypatch.setattr(sys, "stdout", Interrupted())
 
-    code, outcome, _ = told_run(tmp_path, as_json=False)
+    code, outcome, _ = run_rollback_with_progress(tmp_path, as_json=False)
 
     assert (code, outcome) == (1, UNDISTURBED_OUTCOME)
     hint = f"  hint: show the outcome of the run:\n        fab run.show {RUN}"

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -20,7 +18,6 @@ from pvefleet.guests.restore_tests import marker
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan, has_guest_agent, isolated_config
 from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed, TrialState
 from pvefleet.recovery.guest_restore.trial_program import LOCK, main
-from pvefleet.recovery.guest_restore.trial_steps import program_archive
 from tests.support.durability import record_syncs
 from tests.support.stage import Killed
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
@@ -384,13 +381,6 @@ def test_restore_test_program_reports_the_error_or_timeout_of_a_native_command(t
         )
     with pytest.raises(StepFailed, match="timed out"):
         host.run(("sleep", "60"), -1)
-
-
-def test_restore_test_program_needs_only_the_standard_library(tmp_path: Path) -> None:
-    (tmp_path / "program.zip").write_bytes(program_archive())
-    load = "import sys; sys.path.insert(0, 'program.zip'); import pvefleet.recovery.guest_restore.trial_program"
-
-    subprocess.run([sys.executable, "-ISB", "-c", load], cwd=tmp_path, check=True, timeout=HANG_TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])

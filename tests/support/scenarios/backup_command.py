@@ -19,5 +19,5 @@ class DirectoryNode(LocalNode):
         """Run a command with its paths redirected to *root*, and with the node's name as the host name."""
         arguments = tuple(argument.replace("/var/lib/pvefleet", f"{self.root}/var/lib/pvefleet") for argument in argv)
         program = stdin.replace(b'Path("/")', f'Path("{self.root}")'.encode())
-        program = program.replace(b"os.uname().nodename", repr(self.name).encode())
+        program = program.replace(b"os.uname().nodename", f'"{self.name}"'.encode())
         return super().run(arguments, timeout=timeout, stdin=program)
