@@ -21,6 +21,7 @@ from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.alerts import SETTINGS_FILE
 from pvefleet.facts.certificates import CA_CERTIFICATE
+from pvefleet.node_runtime.scripts import shell_script
 
 _EXIT_LINE = re.compile(r"exit (\d+)")
 _IDLE_TIMES = re.compile(r"([\d.]+) ([\d.]+)")
@@ -50,27 +51,7 @@ class GuardStatus(IntEnum):
 
 
 SET_ENVIRONMENT = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
-_HEAD = f"""\
-set -u
-umask 077
-{SET_ENVIRONMENT}\
-base={BASE} run=$1 epoch=$2
-dir=$base/runs/$run
-unwritable() {{ echo "cannot write to $base"; exit {GuardStatus.DISK}; }}
-[ -d "$base/runs" ] || mkdir -p "$base/runs" || unwritable
-exec 9>>"$base/lock" || unwritable
-flock -w "$3" 9 || {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
-held_run= held_epoch=0 held_by= held_in=
-[ ! -s "$base/lease" ] || IFS='\t' read -r held_run held_epoch held_by held_in <"$base/lease"
-put() {{
-  # put FILE LINE: replace the file atomically
-  printf '%s\\n' "$2" >"$1.new" && sync "$1.new" && mv -T "$1.new" "$1" && sync "${{1%/*}}"
-}}
-note() {{
-  # The leading newline separates the entry from a line that a full disk or a power cut left incomplete.
-  printf '\\n%s\\n' "$1" >>"$dir/journal" && sync "$dir/journal"
-}}
-"""
+_HEAD = shell_script(__package__, "guard.sh", SET_ENVIRONMENT, BASE=BASE, BUSY=GuardStatus.BUSY, DISK=GuardStatus.DISK)
 """The start of every guarded script. Unless stated otherwise, the arguments are run, epoch and lock timeout."""
 
 _REQUIRE_LEASE = f"""\
@@ -81,69 +62,11 @@ if [ "$held_run" != "$run" ] || [ "$held_epoch" != "$epoch" ]; then
 fi
 """
 
-_TAKE = f"""\
-{_HEAD}\
-if [ -n "$held_run" ] && [ "$held_run" != "$run" ]; then
-  printf '%s\\t%s\\t%s\\t%s\\n' "$held_run" "$held_epoch" "$held_by" "$held_in"
-  exit {GuardStatus.HELD}
-fi
-if [ "$held_run" = "$run" ] && [ "$held_epoch" -ge "$epoch" ]; then
-  echo "attempt $held_epoch has taken over this run"
-  exit {GuardStatus.STALE}
-fi
-# Find the last time a lease was taken or released. Both modify this directory. With no runs, there never was one.
-calm=ever
-for one in "$base/runs"/*; do
-  [ ! -e "$one" ] || calm="$(date +%s.%N) $(stat -c %.Y "$base")"
-  break
-done
-mkdir -p "$dir" || unwritable
-put "$base/lease" "$run\t$epoch\t$4${{5:+\t$5}}" || unwritable
-[ ! -e "$dir/pause" ] || rm -f "$dir/pause"
-"""
-
-_RELEASE_LOCKS = f"""\
-if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
-  rm -f "$base/lease"
-  sync "$base"
-fi
-if [ -e {CLUSTER_LOCK}/owner ] && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner)" = "$run" ]; then
-  # pmxcfs briefly rejects writes when a node joins or leaves.
-  timeout 12 sh -c 'for pause in 0 0.3 1 2; do
-    sleep $pause
-    owner=$(cat "$1/owner" 2>/dev/null)
-    [ "${{owner:-$2}}" = "$2" ] || break
-    rm -f "$1/owner"
-    if rmdir "$1" 2>/dev/null || [ ! -d "$1" ]; then break; fi
-  done' sh {CLUSTER_LOCK} "$run"
-fi
-exit 0
-"""
-
-_CLUSTER_LOCK = f"""\
-if timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null; then
-  echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
-else
-  owner=$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)
-  if [ -z "$owner" ]; then
-    # The owner died between creating the lock and writing its name. pmxcfs removes a lock that is two minutes old.
-    timeout 5 touch -d @0 {CLUSTER_LOCK} 2>/dev/null
-    timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || exit {GuardStatus.HELD}
-    echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
-  elif [ "$owner" != "$run" ]; then
-    # A closed run needs no lock. It may have left this one behind because it had no quorum.
-    # Only its last entry counts, because run.undo opens a failed run again.
-    if ! grep -s '"step":""' "$base/runs/$owner/journal" | tail -n 1 | grep -qE {shlex.quote(CLOSED_PATTERN)}; then
-      echo "$owner"
-      exit {GuardStatus.HELD}
-    fi
-    echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
-    # Another process may be taking over the same lock. The last writer wins.
-    sleep 0.3
-    [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit {GuardStatus.HELD}
-  fi
-fi
-"""
+_TAKE = shell_script(__package__, "take_lease.sh", _HEAD, HELD=GuardStatus.HELD, STALE=GuardStatus.STALE)
+_RELEASE_LOCKS = shell_script(__package__, "release_locks.sh", CLUSTER_LOCK=CLUSTER_LOCK)
+_CLUSTER_LOCK = shell_script(
+    __package__, "take_cluster_lock.sh", CLUSTER_LOCK=CLUSTER_LOCK, CLOSED_PATTERN=CLOSED_PATTERN, HELD=GuardStatus.HELD
+)
 
 
 RELEASE = _HEAD + _RELEASE_LOCKS
@@ -156,7 +79,7 @@ PAUSE = f'set -u\n[ -d "{BASE}/runs/$1" ] && : >"{BASE}/runs/$1/pause"\n'
 
 def take_lease_script(*, cluster_lock: bool) -> str:
     """Return the script that takes the lease. Extra arguments: the owner and, optionally, the cluster's fingerprint."""
-    report = f'echo "$calm"\n[ ! -e {SETTINGS_FILE} ] || echo {_ALERTS}\n'
+    report = f'echo "$idle_times"\n[ ! -e {SETTINGS_FILE} ] || echo {_ALERTS}\n'
     return _TAKE + (_CLUSTER_LOCK if cluster_lock else "") + report
 
 

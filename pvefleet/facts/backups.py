@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
 from parsers.errors import ParseError
+from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.facts.guest_configs import EXIT_IF_MISSING, ONLINE_MEMBERS
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, Section
-from pvefleet.facts.sources import Answers, Source, read_once, scaled_timeout
+from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,65 +125,30 @@ for item in json.loads(sys.stdin.readlines()[-1]):
     if (item.get("verification") or {}).get("state") != "failed":
         print(item["volid"], item["format"], "backup", item.get("size", 1), item.get("vmid", ""))
 """
+READ_ONLINE_MEMBERS = f"read_online_members() {{\n{ONLINE_MEMBERS}}}"
 _LIST_SECONDS = 20
-_CACHE, _CACHE_MINUTES, _RETRY_MINUTES = "/run/pvefleet-backups", 60, 15
-# The storages are listed in parallel, so that any number of hung storages costs one timeout. They write to files,
-# because an unkillable process would keep a pipe open.
-_LIST = f"""\
-echo "zone $(unset TZ; date +%z)"
-cd /etc/pve || exit 3
-own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
-{ONLINE_MEMBERS}{EXIT_IF_MISSING}config=$(there . storage.cfg; {read_once("storage.cfg")}) || exit 3
-plan=$(printf '%s\\n' "$config" |
-  awk -v own="$own" -v online="$(echo $online)" -v details=1 '{ASSIGN_STORAGES}') || exit 3
-work=${{_answers}}backup-list.d
-mkdir "$work" && cd "$work" || exit 3
-list() {{
-  began=$(date +%s)
-  if [ "$2" = pbs ]; then
-    timeout -k 1 "$server_seconds" pvesh get "/nodes/$own/storage/$1/content" --content backup --output-format json \\
-      >"$1.json" 2>"$1.error" && python3 -IS -c {shlex.quote(_USABLE_ROWS)} <"$1.json" >"$1.rows" 2>/dev/null
-  else
-    timeout -k 1 {scaled_timeout(_LIST_SECONDS)} pvesm list "$1" --content backup >"$1.rows" 2>"$1.error"
-  fi
-  case $? in
-  0) awk '{_KEEP_NEWEST}' "$1.rows" && echo "listed $1 $began" && return ;;
-  124 | 137) echo "pvesm list timed out" >"$1.error" ;;
-  esac
-  printf 'unread %s\\nerror %s %s\\n' "$1" "$1" "$(head -n 1 "$1.error")"
-}}
-is_cached() {{
-  [ -n "$cache" ] && [ -s "$cache/$1" ] || return
-  minutes={_CACHE_MINUTES}
-  ! grep -q '^unread ' "$cache/$1" || minutes={_RETRY_MINUTES}
-  [ -n "$(find "$cache/$1" -mmin "-$minutes")" ]
-}}
-refresh() {{
-  list "$@" >"$1.out"
-  [ -z "$cache" ] || {{ mkdir -p "$cache" && cp "$1.out" "$cache/.$1.$$" && mv "$cache/.$1.$$" "$cache/$1"; }}
-}}
-names=
-while read -r action name type _; do
-  if [ "$action" != list ]; then echo "$action $name"
-  elif is_cached "$name"; then cat "$cache/$name"
-  else names="$names $name.out"; refresh "$name" "$type" </dev/null &
-  fi
-done <<EOF
-$plan
-EOF
-wait
-[ -z "$names" ] || cat $names
-"""
 
 
 def _list_source(name: str, cache: str, server_seconds: int) -> Source:
-    variables = f"cache={cache} server_seconds={scaled_timeout(server_seconds)}\n"
-    return Source(name, variables + _LIST, server_seconds + 5, needs_pmxcfs=True)
+    script = shell_script(
+        __package__,
+        "backup_list.sh",
+        EXIT_IF_MISSING,
+        READ_ONLINE_MEMBERS,
+        CACHE=cache,
+        LIST_SECONDS=_LIST_SECONDS,
+        SERVER_SECONDS=server_seconds,
+        SINGLE_READ=SINGLE_READ,
+        ASSIGN_STORAGES=ASSIGN_STORAGES,
+        KEEP_NEWEST=_KEEP_NEWEST,
+        USABLE_ROWS=_USABLE_ROWS,
+    )
+    return Source(name, script, server_seconds + 5, needs_pmxcfs=True)
 
 
 _LIST_SOURCE = _list_source("backup-list", "", SERVER_LIST_SECONDS)
 # A periodic poll must not delay the alerts by minutes.
-_CACHED_LIST_SOURCE = _list_source("backup-list-cached", _CACHE, _LIST_SECONDS)
+_CACHED_LIST_SOURCE = _list_source("backup-list-cached", "/run/pvefleet-backups", _LIST_SECONDS)
 
 _ZONE = re.compile(r"zone ([+-]\d{4})")
 _ROW = re.compile(r"(?P<volid>\S+:\S+) +(?P<format>\S+) +backup +(?:~?(?P<size>\d+)|-)(?: +(?P<vmid>\d+))? *")

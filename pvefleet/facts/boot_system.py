@@ -12,6 +12,7 @@ from pvefleet.facts.boot_files import SECONDS, exclusive
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,36 +78,7 @@ class EncryptionRoot:
 _DKMS = "! command -v dkms >/dev/null || dkms status"
 _DKMS_LINE = re.compile(r"([^\s,/]+)(?:/|, )[^\s,]+(?:, (\S+), [^\s:]+)?: (\w+)")
 
-# findmnt --verify ignores nofail, and findmnt 2.41 can crash on a malformed file. systemd waits for udev's links, so
-# these decide. Looking a UUID up with blkid would wake sleeping disks.
-_FSTAB = """\
-[ -e /etc/fstab ] || exit 0
-is_missing() {
-  case $type/,$options,/$source in
-  */*,bind,* | */*,rbind,* | */,*,//dev/*) return 1 ;;
-  zfs/*)
-    ! grep -qF -- "$source $target zfs " /proc/mounts && ! error=$(FIND_DATASET 2>&1) || return
-    case $error in *'does not exist'*) ;; *) echo "$error" >&2; exit 1 ;; esac ;;
-  */*,loop[,=]*//* | ext[234]/*,//* | xfs/*,//* | btrfs/*,//* | iso9660/*,//* | swap/*,//*)
-    [ ! -e "$(printf '%s' "$source" | sed 's/\\\\040/ /g')" ] ;;
-  *) return 1 ;;
-  esac
-}
-while read -r source target type options _ || [ -n "$source" ]; do
-  case $source in '' | '#'*) continue ;; /dev/*) [ ! -e "$source" ] || printf 'device %s\\n' "$source" ;; esac
-  kept=
-  for option in nofail noauto _netdev x-systemd.automount; do
-    case ,$options, in *,$option,*) kept=$kept,$option ;; esac
-  done
-  [ -z "$target" ] || printf 'entry %s %s %s defaults%s 0 0\\n' "$source" "$target" "${type:-auto}" "$kept"
-  [ -n "$kept" ] || [ "$target" = / ] || ! is_missing || printf 'missing %s\\n' "$source"
-done </etc/fstab
-for link in /dev/disk/by-*/*; do [ ! -e "$link" ] || printf 'device %s\\n' "$link"; done
-while read -r _ target _; do
-  case $target in /boot | /boot/efi) echo "mounted $target" ;; esac
-done </proc/mounts
-""".replace("FIND_DATASET", exclusive("boot-fstab", 'zfs list -H -o name -- "$source"'))
-"""Prints only the options that matter for the boot, because others may contain passwords."""
+_FSTAB = shell_script(__package__, "boot_fstab.sh", EXCLUSIVE_ZFS=exclusive("boot-fstab", "zfs"))
 _TAG = re.compile(r"(UUID|LABEL|PARTUUID|PARTLABEL)=(.*)")
 
 # With --generators=yes, systemd 257 runs the generators in a sandbox in which they cannot write their units.
@@ -140,25 +112,7 @@ if command -v cloud-init >/dev/null && [ ! -e /etc/cloud/cloud-init.disabled ]; 
 fi
 """
 
-_KEYS = """\
-command -v zfs >/dev/null || exit 0
-all=$(LIST) || { [ ! -e /dev/zfs ]; exit; }
-printf '%s\\n' "$all" | while read -r status name location; do
-  [ "$status" = available ] || continue
-  case $location in
-  prompt) echo "key prompt $name" ;;
-  file://*) if [ -e "${location#file://}" ]; then echo "key file $name"; else echo "key missing-file $name"; fi ;;
-  http*) echo "key url $name" ;;
-  esac
-done
-case $all in *available*) ;; *) exit 0 ;; esac
-while read -r source target type _; do [ "$target $type" != "/ zfs" ] || echo "root $source"; done </proc/mounts
-! grep -qsE 'load-key|zfs mount.* -[a-z]*l' /etc/systemd/system/*.wants/* || echo unit
-for file in /etc/zfs/zfs-list.cache/*; do [ ! -s "$file" ] || echo unit; done
-for file in /etc/zfs/initramfs-tools-load-key /etc/zfs/initramfs-tools-load-key.d/*; do
-  [ ! -e "$file" ] || echo hook
-done
-""".replace("LIST", exclusive("boot-keys", "zfs list -H -o keystatus,name,keylocation"))
+_KEYS = shell_script(__package__, "boot_keys.sh", EXCLUSIVE_ZFS=exclusive("boot-keys", "zfs"))
 
 
 def _labeled(name: str, text: str, *labels: str) -> dict[str, list[str]]:

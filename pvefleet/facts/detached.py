@@ -11,6 +11,7 @@ from pvefleet.core import failure_reason
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet/tasks"
 """Holds one directory per task, with its start time, output and exit status."""
@@ -60,61 +61,7 @@ class DetachedTask:
 
 
 _NAME = "detached-tasks"
-_LINES = 40
-"""The number of log lines to read from a failed task. The cause comes before the cleanup messages."""
-
-# Hundreds of queued tasks may be polled repeatedly on a busy node. `read` costs one system call per character, so the
-# script uses the fact that most of the tasks share one worker process.
-_QUEUED_TASKS = f"""\
-nl='
-'
-seen= IFS=$nl
-for line in $(grep -Hs . */{STAT}); do
-  task=${{line%%/*}} was=${{line#*:}}
-  if [ "$was" != "$seen" ]; then
-    seen=$was now= unit=inactive IFS=' '
-    read -r now 2>/dev/null <"/proc/${{was%% *}}/stat"
-    set -- ${{was##*") "}}
-    began=${{20}}
-    set -- ${{now##*") "}}
-    [ "${{20-}}" != "$began" ] || unit=active
-    IFS=$nl
-  fi
-  said= exit=
-  [ ! -s "$task/exit" ] || read -r exit 2>/dev/null <"$task/exit"
-  case $exit in ''|0) lines=1 ;; *) lines={_LINES} ;; esac
-  [ ! -s "$task/log" ] || said=$(tail -n $lines "$task/log")
-  # A task that succeeded has removed its directory.
-  [ -d "$task" ] || continue
-  printf 'task %s\nunit %s\n' "$task" "$unit"
-  [ -z "$exit" ] || echo "exit $exit"
-  case $said in *"$nl"*) printf '%s\\n' "$said" | sed 's/^/said /' ;; *) echo "said $said" ;; esac
-done
-unset IFS
-"""
-
-_UNITS = f"""\
-for began in */began; do
-  [ -r "$began" ] || continue
-  task=${{began%/*}}
-  unit={UNIT}$task
-  # Check the unit first: a unit that has ended has already written its exit status.
-  printf "task %s\nunit %s\n" "$task" "$(systemctl is-active "$unit")"
-  [ ! -r "$task/exit" ] || printf "exit %s\n" "$(cat "$task/exit")"
-  # The unit's journal identifies the task exactly; the task list may have several of the same type.
-  upid=$(journalctl -q --no-pager -o cat -u "$unit" --since "@$(cat "$began")" |
-    sed -n 's/.*starting task \\(UPID:[^ ]*\\).*/\\1/p' | head -n 1)
-  log=$task/log
-  if [ -n "$upid" ]; then
-    printf "upid %s\n" "$upid"
-    start=${{upid#UPID:*:*:*:}} start=${{start%%:*}}
-    log=/var/log/pve/tasks/${{start#???????}}/$upid
-  fi
-  tail -n {_LINES} "$log" 2>/dev/null | sed 's/^/said /'
-done
-"""
-
-SOURCES = (Source(_NAME, f"cd {FOLDER} 2>/dev/null || exit 0\n{_QUEUED_TASKS}{_UNITS}", 4),)
+SOURCES = (Source(_NAME, shell_script(__package__, "detached.sh", TASKS=FOLDER, STAT=STAT, UNIT_PREFIX=UNIT), 4),)
 
 
 def parse_detached_tasks(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:

@@ -12,6 +12,7 @@ from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.probes import MARKER_PREFIX, split_probes, with_probes
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,73 +62,8 @@ class Disk:
     skipped: str = ""
 
 
-_REUSE_SECONDS = 6 * 3600
-"""Longer than the longest standby timer of an ATA disk, which is 5.5 hours."""
-
-# A query restarts the standby timer of some hard disks. The last answer is therefore reused while the disk has no I/O.
-_QUERY = f"""\
-unsaved=
-IFS=. read -r now _ </proc/uptime
-query() {{
-  saved={MARKER_PREFIX}smart.$name rotational= io=
-  read -r rotational <queue/rotational
-  read -r io <stat
-  if read -r expires saved_io <"$saved.io" && [ "$saved_io" = "$io" ] && [ "$now" -lt "$expires" ] &&
-    grep -q '"smart_status"' "$saved"; then
-    probe "$name" sed '/^@probe /d' "$saved"
-  else
-    probe "$name" smartctl -j -H -A -n standby "$@" "/dev/$name"
-    [ "$rotational" = 1 ] && true >"$saved" && echo "$((now + {_REUSE_SECONDS})) $io" >"$saved.io" &&
-      unsaved="$unsaved $answer=$saved"
-  fi
-}}
-save_answers() {{
-  wait
-  for pair in $unsaved; do cp "${{pair%%=*}}" "${{pair#*=}}"; done
-}}
-"""
-
-# Only SATA, SAS and NVMe disks are queried, which leaves out RAID controllers, SAN LUNs and virtual SCSI disks.
-# A container sees the disks of its host in /sys, but has no device files for them.
-# Three things would wake a disk despite "-n standby": smartctl's detection of the device type, a USB bridge that cannot
-# report the power mode, and opening a disk that the kernel has suspended.
-# With native NVMe multipath, "device" is the subsystem, which has no state but links to its controllers.
-_DISKS = """\
-for link in /sys/block/sd* /sys/block/nvme*; do
-  name=${link##*/} states= vendor= model= power= removable= size= transport=pcie
-  cd -P "$link" || continue
-  case $PWD in */session[0-9]*/* | */rport-* | */nvme*c[0-9]*n[0-9]*) continue ;; esac
-  for device in device device/nvme[0-9]*; do
-    read -r state <"$device/state" && states=${states:+$states,}$state
-    read -r transport <"$device/transport"
-  done
-  case $states/$PWD in /*/nvme-subsystem/*) states=removed ;; esac
-  read -r removable <removable
-  read -r size <size
-  read -r vendor <device/vendor
-  read -r model <device/model
-  read -r power <device/power/runtime_status
-  case $removable/$states/$size in 1/offline/* | 1/*/0) continue ;; esac
-  echo "$name ${states:-unknown}"
-  case ,$states, in ,, | *,running,* | *,live,*) ;; *) continue ;; esac
-  case $model in QEMU* | VBOX* | VMware* | Virtual*) continue ;; esac
-  [ "$transport" = pcie ] && [ -e "/dev/$name" ] || continue
-  case $name/$vendor/$PWD in
-  */usb[0-9]*) echo "skipped $name usb"; continue ;;
-  nvme*) options='-d nvme' ;;
-  "$name"/ATA/*) options='-d sat -i -l selftest' ;;
-  */end_device-*) options='-d scsi' ;;
-  *) echo "skipped $name raid"; continue ;;
-  esac
-  if [ "$power" = suspended ]; then echo "skipped $name asleep"
-  elif ! command -v smartctl >/dev/null; then echo "skipped $name no-smartctl"
-  else query $options
-  fi
-done 2>/dev/null
-save_answers
-"""
-
-_HEALTH = Source("disk-health", with_probes("disk-health", 15, _QUERY + _DISKS), 20)
+_DISKS = shell_script(__package__, "disks.sh", MARKER_PREFIX=MARKER_PREFIX)
+_HEALTH = Source("disk-health", with_probes("disk-health", 15, _DISKS), 20)
 
 _ANY_EXIT = range(256)
 """The exit status of smartctl is a bit field, and its JSON document has the same information."""

@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from parsers.errors import ParseError
-from pvefleet.facts.sources import Source, read_once
+from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.facts.sources import Source
+from pvefleet.node_runtime.scripts import shell_script
 
 Version = tuple[int, int]
 """The major and minor number of a QEMU or machine version."""
@@ -53,31 +55,7 @@ stat -L -c '%n %d-%i' $(printf '%s/exe ' "$@") 2>/dev/null | while read -r exe b
 done
 """
 
-# The storage "local" exists even if storage.cfg does not define it.
-_FILES = rf"""
-config=
-[ ! -e /etc/pve/storage.cfg ] || config=$({read_once("/etc/pve/storage.cfg")}) || exit
-printf '%s\n' "$config" | awk '
-  function flush() {{
-    if (id != "" && listed && path != "") print id, path "/" dirs["iso"], path "/" dirs["snippets"]
-    id = path = ""; dirs["iso"] = "template/iso"; dirs["snippets"] = "snippets"
-  }}
-  /^[a-z]+:/ {{ flush(); id = $2; defined[id]; listed = ($1 == "dir:" || $1 == "btrfs:") }}
-  $1 == "path" {{ path = $2 }}
-  ($1 == "shared" || $1 == "disable") && $2 != "0" {{ listed = 0 }}
-  $1 == "content-dirs" {{
-    for (n = split($2, pairs, ","); n; n--) {{ split(pairs[n], pair, "="); dirs[pair[1]] = pair[2] }}
-  }}
-  END {{ flush(); if (!("local" in defined)) {{ id = "local"; path = "/var/lib/vz"; listed = 1; flush() }} }}
-' | while read -r storage iso snippets; do
-  for content in "iso $iso" "snippets $snippets"; do
-    volume="$storage:${{content%% *}}/%f\n" directory=${{content#* }}
-    [ ! -d "$directory" ] || find -L "$directory" -maxdepth 1 -type f \
-      \( -perm /111 -printf "executable $volume" -o -printf "file $volume" \) || exit
-  done
-  echo "storage $storage"
-done
-"""
+_FILES = shell_script(__package__, "local_files.sh", SINGLE_READ=SINGLE_READ)
 
 # The paths are written as in fstab, with octal escapes for spaces.
 _HOST_PATHS = r"""

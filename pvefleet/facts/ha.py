@@ -26,6 +26,7 @@ from pvefleet.core import perl_text
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,32 +150,13 @@ _ROOT = "/etc/pve"
 _CONFIGURATION = ("resources.cfg", "groups.cfg", "rules.cfg")
 _READ = (*_CONFIGURATION, "manager_status", "crm_commands", "lrm_status")
 
-# The listings prove which files do not exist, so an unreadable directory fails the source; a glob that matches nothing
-# expands to itself. fence.cfg can contain passwords and Proxmox VE never uses it, so only its existence is reported.
-_FILES = f"""\
-{CAN_LIST}cd {_ROOT} || return 3
-printf 'clock '
-{PRINT_CLOCK}set -- *
-[ "$*" != '*' ] || return 3
-top=" $* "
-set -- nodes/*
-[ "$*" != 'nodes/*' ] || return 3
-case $top in
-*' datacenter.cfg '*) grep -E '^(ha|crs):' datacenter.cfg || [ $? = 1 ] || return 3 ;;
-esac
-set -- nodes/*/lrm_status
-[ "$*" != 'nodes/*/lrm_status' ] || set --
-case $top in
-*' ha '*) set -- ha/* "$@"; [ "$1" != 'ha/*' ] || {{ can_list ha || return 3; shift; }} ;;
-esac
-for file; do
-  shift
-  echo "file ./$file"
-  case ${{file##*/}} in {"|".join(_READ)}) set -- "$@" "./$file" ;; esac
-done
-echo
-[ $# -eq 0 ] || tar -cf - "$@"
-"""
+_FILES = shell_script(
+    __package__,
+    "ha_files.sh",
+    CAN_LIST,
+    f"print_clock() {{\n{PRINT_CLOCK}}}",
+    f"is_parsed() {{ case $1 in {'|'.join(_READ)}) ;; *) return 1 ;; esac; }}",
+)
 
 _WATCHDOG = """\
 [ -d /run ] || return 3

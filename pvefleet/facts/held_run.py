@@ -12,6 +12,7 @@ from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, r
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet"
 """The directory in which a node keeps its lease and the run journals."""
@@ -49,33 +50,7 @@ class HeldRun:
 
 
 _NAME = "held-run"
-
-# The options and the premise in the header may name thousands of guests. They are not needed, so they are not sent.
-_READ_LEASE = rf"""
-cd {FOLDER} 2>/dev/null && [ -s lease ] || exit 0
-echo "lease $(cat lease)"
-flock -ns lock true || echo acts
-for task in tasks/*; do
-  [ ! -e "$task/exit" ] || continue
-  if [ -e "$task/stat" ]; then
-    read -r process more <"$task/stat"
-    [ ! -e "/proc/$process" ] || echo acts
-  elif [ -e "$task/began" ] && systemctl is-active -q "pvefleet-task-${{task#*/}}"; then
-    echo acts
-  fi
-done
-run=runs/$(cut -f 1 lease)
-last=lease
-if [ -r "$run/header" ]; then
-  echo "header $(sed -E 's/"(options|premise)":"([^"\\]|\\.)*",//g' "$run/header")"
-fi
-if [ -r "$run/journal" ]; then
-  last=$run/journal
-  echo "said $(grep -E '"step":"".*\}}$' "$run/journal" | tail -n 1)"
-  echo "failed $(sed -n 's/.*"step":"\([^"]*\)","phase":"stuck".*/\1/p' "$run/journal" | tail -n 100 | tr '\n' ' ')"
-fi
-echo "quiet $(($(date +%s) - $(stat -c %Y "$last")))"
-"""
+_READ_LEASE = shell_script(__package__, "held_run.sh", BASE=FOLDER)
 
 # Usually there is no lease, and then no process is started.
 SOURCES = (Source(_NAME, f"[ ! -s {FOLDER}/lease ] || ({_READ_LEASE})", 3, quick=True, inline=True),)

@@ -11,36 +11,16 @@ from pvefleet.facts.kernel_messages import KEYWORDS, Fault, KernelFault, classif
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 MAX_MESSAGES = 20_000
 """Only the newest messages of priority warning or higher are read."""
 MAX_REPEATS = 25
 """Of messages that differ only in numbers such as the sector, only the newest are kept."""
-_MAX_LINES, _MAX_KILLS = 2000, 10
-_JOURNAL = "journalctl -q --no-pager -k -o short-unix"
 
-# The line that names the cgroup of an OOM victim has priority info, so it is looked up by the time of the kill.
-_READ = rf"""
-command -v journalctl >/dev/null || exit 0
-faults=$({{ {_JOURNAL} -p warning -r -n {MAX_MESSAGES}; echo "exit $?"; }} | awk '
-  /^exit / {{ if (total >= {MAX_MESSAGES} || kept >= {_MAX_LINES}) print "truncated", oldest; exit $2 }}
-  !/^[0-9]/ || kept >= {_MAX_LINES} {{ next }}
-  {{ total++; oldest = $1 }}
-  /{KEYWORDS}/ {{
-    key = substr($0, length($1) + 1)
-    sub(/(total-vm|\(channel|sector [1-9][0-9]*).*/, "", key)
-    gsub(/[ #{{][0-9][0-9a-fx]*/, "", key)
-    if (repeats[key]++ < {MAX_REPEATS}) {{ kept++; print }}
-  }}') || exit
-[ -n "$faults" ] || exit 0
-printf '%s\n' "$faults"
-printf '%s\n' "$faults" | awk '/Killed process/ && kills[/Memory cgroup/]++ < {_MAX_KILLS} {{ print int($1) }}' | uniq |
-  while read -r at; do {_JOURNAL} --since "@$((at - 5))" --until "@$((at + 1))" | grep -a ' oom-kill:'; done
-for pid in $(printf '%s\n' "$faults" | sed -n 's/.*:\([0-9]*\) blocked for more than .*/\1/p' | sort -u); do
-  grep -sHE '^(Name:|State:|0::)' "/proc/$pid/status" "/proc/$pid/cgroup"
-done
-exit 0
-"""
+_READ = shell_script(
+    __package__, "kernel_log.sh", KEYWORDS=KEYWORDS, MAX_MESSAGES=MAX_MESSAGES, MAX_REPEATS=MAX_REPEATS
+)
 _ENTRY = re.compile(r"(\d{1,12}\.\d+) \S+ [^:]+: (.*)")
 _TRUNCATED = re.compile(r"truncated (\d{1,12}\.\d+)")
 _PROCESS = re.compile(r"/proc/(\d{1,9})/\w+:(Name|State|0):[:\t](.*)")

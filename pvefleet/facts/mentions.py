@@ -9,6 +9,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,30 +39,7 @@ class Mentions:
     lines: tuple[Mention, ...]
 
 
-# Only the comment of an authorized key and the host names of a known_hosts line are sent; neither is secret.
-_MENTIONS = r"""cd /etc/pve || exit 3
-folders=$(ls nodes) || exit 3
-for name in $folders; do echo "folder $name"; done
-names=$(sed -n 's/^[[:space:]]*name:[[:space:]]*//p' corosync.conf 2>/dev/null)
-set --
-for file in *.cfg ha/*.cfg sdn/*.cfg mapping/*.cfg vzdump.cron ceph.conf priv/authorized_keys priv/known_hosts \
-  nodes/*/host.fw; do
-  [ ! -f "$file" ] || set -- "$@" "$file"
-done
-# Thousands of guests may have a firewall file each, so these are added in one step.
-case $(echo firewall/*.fw) in *"*"*) ;; *) set -- "$@" firewall/*.fw ;; esac
-[ $# -gt 0 ] && [ -n "$folders" ] || exit 0
-exec awk -v names="$(echo $names $folders)" '
-BEGIN { gsub(/ /, "|", names); known = "(^|[^A-Za-z0-9-])(" names ")($|[^A-Za-z0-9-])" }
-FNR == 1 { section = "" }
-/^[^ \t#]/ && (/^\[/ || FILENAME !~ /fw$/) { section = $0 }
-{
-  text = $0
-  if (FILENAME ~ /^priv/) { text = FILENAME ~ /keys$/ ? $NF : $1; section = "" }
-}
-text ~ known { print "line " FILENAME "\t" section "\t" text }' "$@"
-"""
-
+_MENTIONS = shell_script(__package__, "mentions.sh")
 _CEPH = "cd /var/lib/ceph 2>/dev/null || exit 0; ls -d mon/* mgr/* mds/* osd/* 2>/dev/null; true"
 
 SOURCES = (

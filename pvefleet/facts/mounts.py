@@ -10,6 +10,7 @@ from pvefleet.facts import load
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,31 +34,7 @@ class Mount:
 
 _NAME = "mounts"
 _SOURCE = "/proc/self/mountinfo, stat -f"
-LOCK_PREFIX = "/run/lock/pvefleet-mount-"
-
-# The table is readable while a mount hangs. Container volumes are left out, because there may be thousands.
-# A probe of a hung mount can be unkillable. It then keeps the mount's lock, and the probes of later polls wait for the
-# lock, where they can be killed. So at most one process per mount is left behind.
-_READ = rf"""
-table=$(LC_ALL=C grep -P '^(\S+ ){{4}}(/ |(?!\S*/(sub|base)vol-).* - (ext[234]|xfs|zfs|btrfs|nfs4?|cifs|smb3|ceph) |/mnt/.* - fuse[. ])' \
-  /proc/self/mountinfo) || [ $? = 1 ] || exit
-set -f
-IFS='
-'
-for line in $table; do
-  printf 'mount %s\n' "$line"
-  case ${{line#* - }} in nfs* | cifs* | smb3* | ceph* | 'fuse '* | fuse.*) ;; *) continue ;; esac
-  id=${{line%% *}} directory=${{line#* * * * }}
-  directory=${{directory%% *}}
-  case $directory in *\\*) directory=$(env printf "$(printf %s "$directory" | sed 's/%/%%/g')") ;; esac
-  echo "probe $id"
-  {{
-    error=$(exec flock -F "{LOCK_PREFIX}$id" stat -f -c '' "$directory" 2>&1)
-    printf 'exit %s %s %s\n' "$id" "$?" "${{error##*: }}"
-  }} &
-done
-wait
-"""  # noqa: E501
+_READ = shell_script(__package__, "mounts.sh")
 
 _MOUNT = re.compile(r"mount (\d+) \S+ \S+ \S+ (\S+) (\S+)(?: \S+)*? - (\S+) (\S*) (\S+).*")
 _PROBE = re.compile(r"probe (\d+)")

@@ -15,6 +15,7 @@ from pvefleet.facts.health import ResolvedName
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 CONFIG_FILE = "/etc/network/interfaces"
 PENDING_FILE = f"{CONFIG_FILE}.new"
@@ -123,30 +124,7 @@ def by_any_name(interfaces: tuple[Interface, ...]) -> dict[str, Interface]:
     return {name: interface for interface in interfaces for name in (*interface.altnames, interface.name)}
 
 
-# Other options never leave the node, because hooks and wireless settings may contain secrets. `read` without -r joins
-# continued lines. "#in" names the file of the following lines.
-_READ_CONFIG = f"""\
-show() {{
-  [ -f "$1" ] && [ ${{#2}} -lt 5 ] || return 0
-  echo "#in $1"
-  while read key value || [ -n "$key" ]; do
-    case $key in
-    source) for file in $value; do show "$file" "$2+"; done; echo "#in $1" ;;
-    source-directory)
-      for file in $value/*; do case ${{file##*/}} in *[!A-Za-z0-9_-]*) ;; *) show "$file" "$2+" ;; esac; done
-      echo "#in $1" ;;
-    auto | allow-* | iface | vlan | mapping | address | slaves | bridge[-_]ports | bond[-_]slaves | bond[-_]ports | \\
-    ovs[-_]type | ovs[-_]ports | ovs[-_]bonds | ovs[-_]bridge | vlan[-_]raw[-_]device | link[-_]type | vxlan[-_]id | \\
-    bond[-_]master | tunnel[-_]mode | vrf[-_]table) printf '%s %s\\n' "$key" "$value" ;;
-    esac
-  done <"$1" || exit
-}}
-[ -d /etc/network ] || exit 0
-cd /etc/network || exit
-[ ! -f {CONFIG_FILE} ] || {{ echo '#current'; show {CONFIG_FILE} ''; }}
-[ -f {PENDING_FILE} ] || exit 0
-cmp -s {CONFIG_FILE} {PENDING_FILE} || {{ echo '#pending'; show {PENDING_FILE} ''; }}
-"""
+_READ_CONFIG = shell_script(__package__, "network_config.sh", CONFIG_FILE=CONFIG_FILE, PENDING_FILE=PENDING_FILE)
 INTERFACES_SOURCE = Source("interfaces", "ip -json -details addr show", 3, quick=True)
 SOURCES = (INTERFACES_SOURCE, Source("network-config", _READ_CONFIG, 2, quick=True), health.NAMES)
 

@@ -11,7 +11,8 @@ from pvefleet.facts.boot_files import from_json
 from pvefleet.facts.held_guests import RECORD
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 DIRECTORY = "/var/lib/pvefleet/restore"
 ORIGIN = "pvefleet-restored-from"
@@ -59,28 +60,8 @@ echo
 """
 _ORIGIN = f"[ ! -e /etc/pve/{ORIGIN} ] || cat /etc/pve/{ORIGIN}"
 
-_DISK_LINE = r"^((ide|sata|scsi|virtio|efidisk|tpmstate|mp)[0-9]+|rootfs): *(file=|volume=)?"
 _LIST_SECONDS = 60
-# The storages are listed in parallel, so that any number of hung storages costs one timeout.
-_VOLUMES = f"""\
-[ -e {RECORD} ] || exit 0
-disks=$(cat /etc/pve/local/*/*.conf 2>/dev/null | sed -nE '/media=cdrom/d; s/{_DISK_LINE}([^,]*).*/\\4/p')
-printf '%s\\n' "$disks" | while IFS= read -r path; do
-  # An empty directory may be the mount point of a missing disk.
-  case $path in /*) [ -z "$(timeout 5 ls -A "$path" 2>/dev/null | head -n 1)" ] || printf 'path %s\\n' "$path" ;; esac
-done
-storages=$(printf '%s\\n' "$disks" | sed -n 's|^\\([^/:]*\\):.*|\\1|p' | sort -u) work=${{_answers}}held-volumes
-for storage in $storages; do
-  {{ timeout -k 1 {scaled_timeout(_LIST_SECONDS)} pvesm list "$storage" >"$work-$storage.rows" 2>/dev/null &&
-    : >"$work-$storage.listed"; }} &
-done
-wait
-for storage in $storages; do
-  [ -e "$work-$storage.listed" ] || continue
-  echo "storage $storage"
-  awk 'NR > 1 && $3 != "backup" {{ print "volume", $1 }}' "$work-$storage.rows"
-done
-"""
+_VOLUMES = shell_script(__package__, "held_volumes.sh", RECORD=RECORD, LIST_SECONDS=_LIST_SECONDS)
 
 
 def _parse_state(answers: Answers) -> Seen[RestoreState]:

@@ -11,6 +11,7 @@ from parsers.errors import ParseError
 from pvefleet.core.node import Node, Outcome
 from pvefleet.core.remote_files import run_script
 from pvefleet.facts.section import Section
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,39 +71,7 @@ PORT = 5403
 KEY_TRANSFER_FILE = "/etc/pve/qdevice-net-node.p12"
 """The file in which ``pvecm`` passes the cluster's private key to the other nodes. An interrupted setup leaves it."""
 
-# The output may include a login banner, so every line of this script begins with "server".
-_ASK_SERVER = """\
-echo "server name $(uname -n)"
-if command -v corosync-qnetd >/dev/null; then echo "server installed"; fi
-if systemctl is-active --quiet corosync-qnetd; then echo "server runs"; fi
-sort -u /sys/class/net/*/address | grep -v "^00:00:00:00:00:00" | sed "s/^/server card /"
-for file in /etc/corosync/qnetd/nssdb/cluster-*.crt; do
-  [ ! -e "$file" ] || echo "server signed $(basename "$file" .crt | sed "s/^cluster-//")"
-done
-corosync-qnetd-tool -l 2>/dev/null | sed "s/^/server said /"
-exit 0
-"""
-
-_ASK = f"""\
-set -u
-export LC_ALL=C.UTF-8
-server=$1
-if command -v corosync-qdevice-net-certutil >/dev/null; then echo installed; fi
-if [ -e /etc/corosync/qdevice/net/nssdb ] || [ -e {KEY_TRANSFER_FILE} ]; then echo leftovers; fi
-if systemctl is-active --quiet corosync-qdevice; then echo runs; fi
-[ -n "$server" ] || exit 0
-if ip -o addr show | grep -qF " $server/"; then echo is-server; fi
-if timeout 5 bash -c 'exec 3<>"/dev/tcp/$0/{PORT}"' "$server" 2>/dev/null; then echo reaches; fi
-if said=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=5 "root@$server" /bin/sh -s 2>&1 <<'END'
-{_ASK_SERVER}END
-); then
-  printf '%s\\n' "$said"
-  printf '%s\\n' "$said" | sed -n 's/^server card //p' |
-    timeout 5 grep -rilFf - --include='*.conf' /etc/pve/nodes | sed -n 's,.*/\\([0-9]*\\)\\.conf$,guest \\1,p'
-else
-  echo "refused $(printf '%s\\n' "$said" | grep . | tail -n 1)"
-fi
-"""
+_ASK = shell_script(__package__, "qnetd.sh", PORT=PORT, KEY_TRANSFER_FILE=KEY_TRANSFER_FILE)
 
 
 FanOut = Callable[[Callable[[Node], QnetdSide]], Sequence[Outcome[QnetdSide]]]

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.facts.backups import ASSIGN_STORAGES, SERVER_LIST_SECONDS
-from pvefleet.facts.guest_configs import EXIT_IF_MISSING, ONLINE_MEMBERS
+from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.facts.backups import ASSIGN_STORAGES, READ_ONLINE_MEMBERS, SERVER_LIST_SECONDS
+from pvefleet.facts.guest_configs import EXIT_IF_MISSING
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section
-from pvefleet.facts.sources import Source, read_once, scaled_timeout
+from pvefleet.facts.sources import Source
+from pvefleet.node_runtime.scripts import shell_script
 
 UNKNOWN_FINGERPRINT = "1"
 """What Proxmox VE reports instead of the fingerprint of a key that has none."""
@@ -90,60 +91,6 @@ class BackupStorages:
 
 _NAME = "restore-points"
 _LIST_SECONDS = 40
-_UNUSED_VMID = 999999999
-_GET = """\
-for vmid; do
-  [ "$vmid" = all ] && filter= || filter="--vmid $vmid"
-  json=$(pvesh get "$0" --content backup --output-format json $filter) || exit
-  printf 'content %s\\n' "$(printf '%s\\n' "$json" | tail -n 1)"
-done
-"""
-# The storages are listed in parallel, so that any number of hung storages costs one timeout. They write to files,
-# because an unkillable process would keep a pipe open. vzdump names its files in the node's own time zone.
-# A backup server reads the manifest of every snapshot that it lists, so $vmids and $once limit its work.
-_READ = f"""\
-unset TZ
-cd /etc/pve || exit 3
-own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
-{EXIT_IF_MISSING}config=$(there . storage.cfg; {read_once("storage.cfg")}) || exit 3
-plan=$(printf '%s\\n' "$config" | awk -v own="$own" -v details=1 '{ASSIGN_STORAGES}') || exit 3
-{ONLINE_MEMBERS}lister=$(printf '%s\\n' "$online" | head -n 1)
-work=${{_answers}}{_NAME}.d
-mkdir "$work" && cd "$work" || exit 3
-secrets() {{
-  file=/etc/pve/priv/storage/$1
-  [ -e "$file.pw" ] || echo no-password
-  printf '%s\\n' "$config" | awk -v name="$1" '/^[a-z]/ {{ here = $2 == name }}
-    here && $1 == "encryption-key" {{ print "expects-key" }}'
-  [ ! -e "$file.enc" ] || echo "key $(sed -n 's/.*"fingerprint" *: *"\\([0-9a-fA-F:]*\\)".*/\\1/p' "$file.enc")"
-}}
-list() {{
-  echo "storage $1 $2 $3"
-  seconds={scaled_timeout(_LIST_SECONDS)} filters=all
-  if [ "$2" = pbs ]; then
-    secrets "$1"
-    seconds={scaled_timeout(SERVER_LIST_SECONDS)} filters=${{vmids:-all}}
-    [ -z "$once" ] || [ "${{lister:-$own}}" = "$own" ] || filters={_UNUSED_VMID}
-  fi
-  timeout -k 1 "$seconds" sh -c {shlex.quote(_GET)} "/nodes/$own/storage/$1/content" $filters >"$1.json" 2>"$1.error"
-  case $? in
-  0) [ "$filters" = {_UNUSED_VMID} ] && echo delegated || cat "$1.json" ;;
-  124 | 137) echo "error the listing timed out" ;;
-  *) echo "error $(grep -v '^Use of uninit' "$1.error" | head -n 1)" ;;
-  esac
-}}
-outputs=
-while read -r action name type shared; do
-  case $action in
-  disabled) echo "disabled $name" ;;
-  list) outputs="$outputs $name.out"; list "$name" "${{type:-dir}}" "${{shared:-0}}" >"$name.out" </dev/null & ;;
-  esac
-done <<EOF
-$plan
-EOF
-wait
-[ -z "$outputs" ] || cat $outputs
-"""
 _TYPES = {"qemu": "qemu", "lxc": "lxc", "openvz": "lxc"}
 _FILE_FORMAT = re.compile(r"vma|tar|tgz")
 _STANDARD_NAME = re.compile(r"/vzdump-[a-z]+-\d+-\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d\.(?:vma|tar|tgz)(?:\.\w+)?$")
@@ -227,8 +174,19 @@ def _backup(item: dict[str, Any]) -> StoredBackup:
 
 
 def _source(vmids: Collection[int] = (), *, once: bool = False) -> Source:
-    variables = f"vmids={shlex.quote(' '.join(map(str, sorted(vmids))))} once={'yes' if once else ''}\n"
-    return Source(_NAME, variables + _READ, SERVER_LIST_SECONDS + 5, needs_pmxcfs=True)
+    script = shell_script(
+        __package__,
+        "restore_points.sh",
+        EXIT_IF_MISSING,
+        READ_ONLINE_MEMBERS,
+        VMIDS=" ".join(map(str, sorted(vmids))),
+        ONCE="yes" if once else "",
+        LIST_SECONDS=_LIST_SECONDS,
+        SERVER_SECONDS=SERVER_LIST_SECONDS,
+        SINGLE_READ=SINGLE_READ,
+        ASSIGN_STORAGES=ASSIGN_STORAGES,
+    )
+    return Source(_NAME, script, SERVER_LIST_SECONDS + 5, needs_pmxcfs=True)
 
 
 def server_snapshots_of(vmids: Collection[int]) -> Section:

@@ -49,7 +49,8 @@ class Source:
             under the longest of their timeouts. Each one that has not finished by then counts as timed out.
         inline: run this quick source as a shell function, which saves the subshell. It must use ``return`` instead of
             ``exit``, and nothing that ends or alters a shell: ``exec``, arithmetic on file content, a lasting ``IFS``.
-            Its variables and working directory remain for the quick sources after it.
+            Its variables and working directory remain for the quick sources after it, and so would the named
+            arguments of a script file.
     """
 
     name: str

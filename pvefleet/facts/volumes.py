@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, scaled_timeout
+from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.scripts import shell_script
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +35,6 @@ class StorageVolumes:
 
 _NAME = "volumes"
 
-# Proxmox VE provides the storage "local" even if storage.cfg lacks it or does not exist.
-_LOCAL = "/var/lib/vz"
 
 # Skips storages that are disabled, restricted to other nodes, or not for disks. The path comes last, because it may
 # contain spaces.
@@ -60,51 +59,7 @@ $1 == "path" || $1 == "vgname" || $1 == "pool" { place = value }
 END { out(); if (implied != "") print "dir|local|||||" implied }
 """
 
-_READ = f"""\
-cd /etc/pve || exit 3
-own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
-config=
-[ ! -e storage.cfg ] || config=$(cat storage.cfg) || exit 3
-local={_LOCAL}
-[ -d "$local/images" ] || local=
-files() {{
-  # An unmounted share has no such directory, and must not be mistaken for a storage without snapshots.
-  found=$(cd "$1/images" && timeout {scaled_timeout(5)} find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
-  [ -n "$found" ] || return 0
-  echo "$found" | sed 's/^/name\\t/'
-  [ -z "$2" ] || return 0
-  echo "$found" | {{ grep '\\.qcow2$' || :; }} | while read -r file; do
-    tags=$(timeout {scaled_timeout(5)} qemu-img snapshot -U -l "$1/images/$file") || exit
-    echo "$tags" | awk -v file="$file" 'NR > 2 {{print "inside\\t" file "\\t" $2}}'
-  done
-}}
-logical() {{
-  found=$(timeout {scaled_timeout(5)} lvs --noheadings -o lv_name ${{2:+-S "pool_lv=$2"}} "$1") || return
-  echo "$found" | sed -n 's/^ *\\([^ ]\\)/name\\t\\1/p'
-}}
-ceph() {{
-  conf=/etc/pve/priv/ceph/$1.conf key=/etc/pve/priv/ceph/$1.keyring user=${{2:-admin}} monitors=$3 within=$4
-  [ -r "$conf" ] || conf=/etc/pve/ceph.conf
-  set -- -p "${{5:-rbd}}" -c "$conf"
-  [ -z "$within" ] || set -- "$@" --namespace "$within"
-  [ -z "$monitors" ] || set -- "$@" -m "$monitors"
-  [ ! -r "$key" ] || set -- "$@" -n "client.$user" --keyring "$key"
-  found=$(timeout {scaled_timeout(5)} rbd "$@" ls -l) || return
-  echo "$found" | awk 'NR > 1 {{print "name\\t" $1}}'
-}}
-printf '%s\\n' "$config" | awk -v own="$own" -v implied="$local" '{_STORAGES}' |
-while IFS='|' read -r type id chain user monitors within place; do
-  case $type in zfspool | iscsi | iscsidirect | pbs | esxi) continue ;; esac
-  printf 'storage\\t%s\\t%s\\n' "$id" "$type"
-  case $type in
-  dir | nfs | cifs | cephfs | glusterfs | btrfs) files "${{place:-/mnt/pve/$id}}" "$chain" ;;
-  lvm | lvmthin) logical "$place" "$within" ;;
-  rbd) ceph "$id" "$user" "$monitors" "$within" "$place" ;;
-  *) false ;;
-  esac </dev/null 2>/dev/null && echo whole
-done
-exit 0
-"""
+_READ = shell_script(__package__, "volumes.sh", SELECT_STORAGES=_STORAGES)
 
 SOURCES = (Source(_NAME, _READ, 20, needs_pmxcfs=True),)
 

@@ -13,44 +13,15 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from pvefleet.facts.pending_imports import LIST_PROCESSES, PROGRAM_PREFIX
+from pvefleet.node_runtime.scripts import shell_script
 
 if TYPE_CHECKING:
     from pvefleet.engine.procedure import Command
 
 _WAIT_SECONDS = 60
-
-# Arguments: the pattern of the imports, then datasets. The datasets of the imports' children are added, because an
-# import may have chosen another name. A rollback or destroy that has already started is left to finish.
-_END_IMPORTS = rf"""{LIST_PROCESSES}
-pattern=$1
-shift
-datasets=" $* " waited=0
-matching() {{ printf '%s\n' "$processes" | grep -E "^[0-9]+ $1"; }}
-while :; do
-  processes=$(list_processes) || {{ echo "could not list the processes"; exit 1; }}
-  imports=$(matching "$pattern" | cut -d ' ' -f 1 | tr '\n' ' ')
-  receives= pending=${{imports:+pvesm import}}
-  while read -r pid command; do
-    [ -n "$pid" ] && read -r _ _ _ parent _ 2>/dev/null <"$proc/$pid/stat" || continue
-    dataset=${{command##* }}
-    dataset=${{dataset%@*}}
-    case " $imports" in *" $parent "*) datasets="$datasets$dataset " ;; esac
-    case $datasets in *" $dataset "*) pending=$command ;; *) continue ;; esac
-    case $command in *"zfs rec"*) receives="$receives $pid" ;; esac
-  done <<END
-$(matching '{PROGRAM_PREFIX}zfs (recv|receive|(rollback|destroy) -r --) ')
-END
-  for pid in $imports; do kill -STOP "$pid" 2>/dev/null; done
-  for pid in $receives $imports; do kill -9 "$pid" 2>/dev/null && echo "ended process $pid"; done
-  if [ -z "$pending" ] && [ -n "${{datasets#  }}" ]; then
-    pending=$(zfs list -H -o name $(printf '%s/%%recv ' $datasets) 2>/dev/null)
-  fi
-  [ -n "$pending" ] || exit 0
-  [ "$waited" -lt {_WAIT_SECONDS} ] || {{ echo "still present after $waited s: $pending"; exit 1; }}
-  waited=$((waited + 1))
-  sleep 1
-done
-"""
+_END_IMPORTS = shell_script(
+    __package__, "end_imports.sh", LIST_PROCESSES, PROGRAM_PREFIX=PROGRAM_PREFIX, WAIT_SECONDS=_WAIT_SECONDS
+)
 
 
 def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:

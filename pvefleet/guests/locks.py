@@ -8,49 +8,19 @@ from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.guest_configs import LIVE_TASKS
 from pvefleet.guests.guest_lanes import PROGRAMS, PlacedGuest
 from pvefleet.guests.inventory import CONSOLE_TASKS
+from pvefleet.node_runtime.scripts import shell_script
 
 _SECONDS = 30.0
 CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 """The directory below ``/etc/pve/local`` that holds the configurations of each guest type."""
 
-# A task appears in the task list before it sets a lock. So if there is no task, the lock has no holder, and a task that
-# starts later fails on the old lock. Console sessions are tasks too, but change nothing. One backup task can cover many
-# guests: on a VM it holds only the lock "backup", and on a container also the locks for its own snapshot, vzdump. If
-# $own names an incomplete snapshot, the lock belongs to that snapshot. A manual mount, fstrim or import sets a lock
-# without a task. The new guest of a clone operation is locked like a guest that is being created.
-UNLOCK_SCRIPT = f"""\
-set -u
-program=$1 folder=$2 id=$3
-shift 3
-conf=/etc/pve/local/$folder/$id.conf
-lock=$(sed -n '/^\\[/q; s/^lock: //p' "$conf")
-refuse() {{ echo "$1"; exit {REFUSED}; }}
-for one; do
-  [ "$one" = "$lock" ] || continue
-  tasks=$({LIVE_TASKS}) || refuse "the list of running tasks could not be read"
-  tasks=$(echo "$tasks" | grep -vE ':({"|".join(sorted(CONSOLE_TASKS))}):')
-  many=no
-  case $lock in
-  backup) many=yes ;;
-  snapshot*)
-    ! grep -q '^\\[vzdump]' "$conf" || many=yes
-    [ -z "${{own:-}}" ] || [ -z "$(sed -n "/^\\[$own]/,/^\\[/s/^snapstate: //p" "$conf")" ] || many=no ;;
-  mounted)
-    ! mountpoint -q "/var/lib/lxc/$id/rootfs" || refuse "CT $id is mounted; unmount it first: pct unmount $id" ;;
-  clone) many=clone ;;
-  create)
-    many=clone
-    ! pgrep -f "qm importovf $id( |\\$)" >/dev/null || refuse "qm importovf is still running for VM $id" ;;
-  fstrim)
-    ! pgrep -f "pct fstrim $id( |\\$)" >/dev/null || refuse "pct fstrim is still running for CT $id" ;;
-  esac
-  case $many:$lock:$tasks in
-  *":$id:"* | yes:*:vzdump::* | clone:*:qmclone:* | clone:*:vzclone:*) refuse "a task is still using guest $id" ;;
-  esac
-  "$program" unlock "$id"
-done
-"""
-"""Arguments: program, directory, VMID and lock names. The exit status is not 0 if a lock could not be removed."""
+UNLOCK_SCRIPT = shell_script(
+    __package__,
+    "unlock.sh",
+    f"live_tasks() {{\n{LIVE_TASKS}}}",
+    CONSOLE_TASKS="|".join(sorted(CONSOLE_TASKS)),
+    REFUSED=REFUSED,
+)
 
 
 def unlock_command(place: PlacedGuest, locks: Sequence[str], *, only_if: str = "") -> Command:

@@ -13,7 +13,7 @@ import pytest
 from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
 from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST, BackupList
 from pvefleet.facts.section import PollAnswers, Section
-from pvefleet.facts.sources import ParseCache, scaled_timeout
+from pvefleet.facts.sources import ParseCache
 from tests.support.sources import run
 
 pytestmark = pytest.mark.clocked
@@ -105,9 +105,8 @@ def node(tmp_path: Path) -> Path:
 def answers(node: Path, section: Section, list_seconds: int = 20) -> PollAnswers:
     (source,) = section.sources
     shell = source.shell.replace("/etc/pve", f"{node}/pve").replace("/var/log/pve", str(node))
-    shell = (
-        shell.replace("/run/", f"{node}/").replace(" iflag=direct", "").replace(scaled_timeout(20), str(list_seconds))
-    )
+    shell = shell.replace("/run/", f"{node}/").replace(" iflag=direct", "")
+    shell = shell.replace("SECONDS=20\n", f"SECONDS={list_seconds}\n")
     result = run(replace(source, shell=f"PATH={node}/bin:$PATH\n{shell}"))
     return PollAnswers.from_answers(result, frozenset(), ParseCache())
 

@@ -78,6 +78,7 @@ def answers(node: Path, source: Source, timeouts: dict[int, int]) -> PollAnswers
     shell = source.shell.replace("/etc/pve", f"{node}/pve").replace(" iflag=direct", "")
     for seconds, shorter in timeouts.items():
         shell = shell.replace(scaled_timeout(seconds), str(shorter))
+        shell = shell.replace(f"SECONDS={seconds}\n", f"SECONDS={shorter}\n")
     result = run(replace(source, shell=f"export PATH={node}/bin:$PATH PERL5LIB={node}/lib\n{shell}"))
     return PollAnswers.from_answers(result, frozenset(), ParseCache())
 

@@ -12,6 +12,7 @@ from pvefleet.facts.archive_configs import DiskContent
 from pvefleet.facts.detached import FOLDER
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES
 from pvefleet.guests.guest_lanes import BEGIN_SECONDS
+from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.recovery.guest_restore import progress
 from pvefleet.recovery.guest_restore.archive_check import DAMAGED, check_command
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
@@ -28,91 +29,10 @@ LEFTOVERS = "leftovers"
 volume ID, or ``STORAGE:`` for a storage that could not be listed."""
 TASK_SECONDS = 7 * 86400.0
 _COMMAND_SECONDS = 30.0
-_LIST_SECONDS = 25
 
-# Every script takes the VMID and the key of the restore first.
-_COMMON = f"""\
-set -u
-{RECORD_FUNCTION}\
-id=$1 key=$2 aside={ASIDE}/$2 marker={FOLDER}/.restore-$1-$2
-shift 2
-refuse() {{ echo "$1"; exit {REFUSED}; }}
-receipt() {{ note "$1-$id-$key" && echo 0 >"{FOLDER}/$1-$id-$key/exit"; }}
-require_stopped() {{
-  pid=
-  {{ read -r pid <"/run/qemu-server/$id.pid"; }} 2>/dev/null
-  if {{ [ -n "$pid" ] && grep -qsazx -- "$id" "/proc/$pid/cmdline"; }} ||
-    grep -qs "@/var/lib/lxc/$id/command" /proc/net/unix; then
-    refuse "guest $id is running"
-  fi
-}}
-require_no_config() {{
-  [ -d /etc/pve/nodes ] || refuse "/etc/pve is not mounted"
-  for file in /etc/pve/nodes/*/qemu-server/"$id.conf" /etc/pve/nodes/*/lxc/"$id.conf"; do
-    [ ! -e "$file" ] || refuse "guest $id has a configuration: $file"
-  done
-}}
-set_aside() {{
-  kept=$aside/$2 number=1
-  while [ -e "$kept" ]; do number=$((number + 1)) kept=$aside/$2.$number; done
-  {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && mv "$1" "$kept"
-}}
-"""
-
-# The marker exists from the start of a native restore until its result is handled. It lists the target storages and
-# the volumes that the VMID had on them before, so any further volume was created by that restore. Such a volume is
-# never freed, because the restore may have completed just before a crash, and the guest may have run since.
-_ATTEMPTS = f"""\
-has_leftovers=
-volumes_on() {{
-  listing=$(timeout -k 1 "$2" {shlex.join(LIST_VOLUMES)} "$1" "$id" </dev/null) || return
-  printf '%s\\n' "$listing" | awk -v prefix="$1:" 'index($0, prefix) == 1 && !/vm-[0-9]+-cloudinit/'
-}}
-list_targets() {{
-  printf '%s\\n' "$1" | while read -r storage pool; do
-    [ -z "$storage" ] || {{ echo "storage $storage $pool" && volumes_on "$storage" 0; }} || exit
-  done
-}}
-write_marker() {{
-  new={FOLDER}/.new-restore-$id
-  printf '%s\\n' "$1" >"$new" && sync "$new" && mv "$new" "$marker" && sync {FOLDER}
-}}
-is_leftover() {{
-  grep -qxF "$2" "$1" && return 1
-  # After another run's attempt, the operator may have restored the guest by other means.
-  [ "$1" = "$marker" ] || ! grep -qsF "$2" "$aside/$id.conf" /etc/pve/nodes/*/*/"$id.conf"
-}}
-report_leftover() {{
-  has_leftovers=yes record={FOLDER}/{LEFTOVERS}-$id-$key
-  {{ [ -s "$record/exit" ] || receipt {LEFTOVERS}; }} && printf '%s,' "$1" >>"$record/log"
-}}
-rename_leftover() {{
-  kept=$1/failed-$key-$2 number=1
-  while zfs list -H -o name "$kept" >/dev/null 2>&1; do number=$((number + 1)) kept=$1/failed-$key.$number-$2; done
-  report_leftover "$kept" && zfs rename "$1/$2" "$kept" || return
-  zfs set refreservation=none "$kept" || :
-}}
-keep_leftovers() {{
-  while read -r kind storage pool; do
-    [ "$kind" = storage ] || continue
-    # An offline storage must not keep the original guest from being put back.
-    volumes=$(volumes_on "$storage" {_LIST_SECONDS} 2>/dev/null) || report_leftover "$storage:" || return
-    for volume in $volumes; do
-      is_leftover "$1" "$volume" || continue
-      if [ -n "$pool" ]; then rename_leftover "$pool" "${{volume#*:}}"; else report_leftover "$volume"; fi || return
-    done
-  done <"$1"
-}}
-clear_failed_attempts() {{
-  for attempt in {FOLDER}/.restore-"$id"-*; do
-    [ -e "$attempt" ] || continue
-    require_stopped
-    [ "$attempt" != "$marker" ] || [ ! -e "$1" ] || set_aside "$1" "$id.failed" || exit {REFUSED}
-    keep_leftovers "$attempt" || exit {REFUSED}
-    rm "$attempt"
-  done
-}}
-"""
+_COMMON = shell_script(__package__, "common.sh", RECORD_FUNCTION, ASIDE=ASIDE, TASKS=FOLDER, REFUSED=REFUSED)
+_LIST_VOLUMES = f'list_volumes() {{ timeout -k 1 "$2" {shlex.join(LIST_VOLUMES)} "$1" "$id" </dev/null; }}'
+_ATTEMPTS = shell_script(__package__, "attempts.sh", _LIST_VOLUMES, LEFTOVERS=LEFTOVERS, TASKS=FOLDER, REFUSED=REFUSED)
 
 _VERIFY = f"""\
 {_COMMON}\
@@ -163,27 +83,7 @@ _CLEAR = f"""\
 clear_failed_attempts "$1"
 """
 
-# An interrupted restore may have left a partial volume under the original's name. If the pool has no space for
-# the original's reservation, the volume returns as a thin one.
-_RENAME_BACK = f"""\
-{_COMMON}\
-exists() {{ zfs list -H -o name "$1" >/dev/null 2>&1; }}
-while [ $# -ge 3 ]; do
-  if exists "$2"; then
-    require_no_config
-    if exists "$1"; then
-      failed=${{2%/*}}/failed-${{2##*/old-}}
-      zfs rename "$1" "$failed" || exit {REFUSED}
-      zfs set refreservation=none "$failed"
-    fi
-    [ "$3" = 0 ] || zfs set "refreservation=$3" "$2"
-    zfs rename "$2" "$1" || exit {REFUSED}
-  elif ! exists "$1" && ! exists "${{2%/*}}"; then
-    refuse "cannot rename $2 back: its ZFS pool is suspended or not imported"
-  fi
-  shift 3
-done
-"""
+_RENAME_BACK = shell_script(__package__, "rename_back.sh", _COMMON, REFUSED=REFUSED)
 
 _FINISH_UNDO = f"""\
 {_COMMON}\
@@ -196,47 +96,9 @@ fi
 receipt returned
 """
 
-# The native restore overwrites the guest's firewall rules. If it fails, pct deletes them, and qmrestore leaves a
-# placeholder configuration, which may have an identity and the backup's identity as a pending change.
-# A cloud-init volume has a fixed name, and no data: Proxmox VE generates its content at each start.
-_RESTORE = f"""\
-{_COMMON}\
-{_ATTEMPTS}\
-{progress.SHELL_FUNCTIONS}\
-config=$1 old=$2 targets=$3 cloudinit=$4 settings=$5 archive=$6 bytes=$7 firewall=/etc/pve/firewall/$id.fw
-shift 7
-require_stopped
-clear_failed_attempts "$config"
-before=$(list_targets "$targets") || exit {REFUSED}
-if [ -n "$old" ] && [ -e "$old" ]; then set_aside "$old" "$id.conf" || exit {REFUSED}; fi
-require_no_config
-if [ -e "$firewall" ] && [ ! -e "$aside/$id.fw" ]; then
-  {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && cp "$firewall" "$aside/$id.fw" || exit
-fi
-rm -rf {FOLDER}/restored-"$id"-* {FOLDER}/returned-"$id"-*
-write_marker "$before" || exit
-if [ -n "$cloudinit" ]; then
-  for volume in $(pvesm list "$cloudinit" --vmid "$id" | grep -oE "^[^ ]*[:/]vm-$id-cloudinit(\\.[a-z0-9]+)? "); do
-    pvesm free "$volume"
-  done
-fi
-start_progress "$archive" "$bytes"
-"$@"
-status=$?
-stop_progress
-if [ $status = 0 ] && eval "$settings"; then
-  receipt restored && exec rm -rf "$marker" {FOLDER}/verified-"$id"-*
-  exit 1
-fi
-grep -qsvxE '(memory: 128|meta: .*|\\[PENDING\\])?' "$config"
-[ $? != 1 ] || rm "$config"
-[ ! -e "$config" ] && keep_leftovers "$marker" || exit 1
-rm "$marker"
-if [ -e "$aside/$id.fw" ]; then cp "$aside/$id.fw" "$firewall"; else rm -f "$firewall"; fi || exit 1
-[ -z "$old" ] || [ ! -e "$aside/$id.conf" ] || mv "$aside/$id.conf" "$old" || exit 1
-[ -z "$has_leftovers" ] || exit 1
-exit {REFUSED}
-"""
+_RESTORE = shell_script(
+    __package__, "restore.sh", _COMMON, _ATTEMPTS, progress.SHELL_FUNCTIONS, TASKS=FOLDER, REFUSED=REFUSED
+)
 
 
 @dataclass(frozen=True, slots=True)

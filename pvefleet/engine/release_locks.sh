@@ -1,0 +1,22 @@
+# Release the node's lease and the cluster-wide lock if this run holds them, and exit. It follows guard.sh.
+#
+# Arguments:
+#   CLUSTER_LOCK  the lock directory in /etc/pve
+# shellcheck disable=SC2154 # guard.sh sets $base, $run, $epoch and the fields of the lease.
+
+if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
+  rm -f "$base/lease"
+  sync "$base"
+fi
+if [ -e "$CLUSTER_LOCK/owner" ] && [ "$(timeout 3 cat "$CLUSTER_LOCK/owner")" = "$run" ]; then
+  # pmxcfs briefly rejects writes when a node joins or leaves.
+  # shellcheck disable=SC2016
+  timeout 12 sh -c 'for pause in 0 0.3 1 2; do
+    sleep $pause
+    owner=$(cat "$1/owner" 2>/dev/null)
+    [ "${owner:-$2}" = "$2" ] || break
+    rm -f "$1/owner"
+    if rmdir "$1" 2>/dev/null || [ ! -d "$1" ]; then break; fi
+  done' sh "$CLUSTER_LOCK" "$run"
+fi
+exit 0

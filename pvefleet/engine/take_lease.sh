@@ -1,0 +1,26 @@
+# Take the node's lease. It follows guard.sh.
+#
+# Arguments:
+#   $4           the owner
+#   $5           the fingerprint of the cluster; optional
+#   HELD, STALE  exit statuses; see GuardStatus
+# shellcheck disable=SC2154 # guard.sh sets $base, $dir, $run, $epoch and the fields of the lease.
+# shellcheck disable=SC2034 # take_lease_script() prints $idle_times.
+
+if [ -n "$held_run" ] && [ "$held_run" != "$run" ]; then
+  printf '%s\t%s\t%s\t%s\n' "$held_run" "$held_epoch" "$held_by" "$held_in"
+  exit "$HELD"
+fi
+if [ "$held_run" = "$run" ] && [ "$held_epoch" -ge "$epoch" ]; then
+  echo "attempt $held_epoch has taken over this run"
+  exit "$STALE"
+fi
+# Find the last time a lease was taken or released. Both modify this directory. With no runs, there never was one.
+idle_times=ever
+for run_directory in "$base/runs"/*; do
+  [ ! -e "$run_directory" ] || idle_times="$(date +%s.%N) $(stat -c %.Y "$base")"
+  break
+done
+mkdir -p "$dir" || unwritable
+put "$base/lease" "$run	$epoch	$4${5:+	$5}" || unwritable
+[ ! -e "$dir/pause" ] || rm -f "$dir/pause"
