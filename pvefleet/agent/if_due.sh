@@ -51,11 +51,11 @@ if [ -e "$ALERT_SETTINGS" ]; then
   trap wait EXIT
 fi
 # Remove the keys of nodes that have left the cluster, but only if corosync.conf is valid.
-# shellcheck disable=SC2094 # only_members writes to another file
 if [ /etc/corosync/corosync.conf -nt "$KEYS" ] && corosync -t >/dev/null 2>&1; then
   only_members <"$KEYS" >"$KEYS.due" && sync "$KEYS.due" && mv "$KEYS.due" "$KEYS"
 fi
 turn=0 last=$(stat -c %Y begun 2>/dev/null) || last=0
+# shellcheck disable=SC2094 # The variable has the name of the file.
 [ ! -s turn ] || read -r turn <turn
 due=$((last + 285))
 # corosync writes this file with every new membership.
