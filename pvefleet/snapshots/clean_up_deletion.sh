@@ -17,7 +17,7 @@
 #   $1              the directory of the configuration, below /etc/pve/local
 #   $2              the replication jobs that may be run, separated by spaces
 #   $3 ...          the failed command: PROGRAM delsnapshot VMID NAME ...
-#   JOB_LOGS        the directory of the replication logs
+#   JOB_LOG_PREFIX  the path of a replication log, without the ID of the job
 #   PMXCFS_TIMEOUT  the seconds to wait for /etc/pve to become writable
 # The task passes the exit status of the failed command in $said, and its log as standard output.
 # Functions: unlock
@@ -27,7 +27,7 @@ shift 2
 error=$(tail -n 1 "/proc/$$/fd/1")
 job=${error#*"needed by replication job '"} job=${job%%"'"*}
 case "$error: $jobs " in *"run replication first:"*" $job "*)
-  log=$JOB_LOGS/$job
+  log=$JOB_LOG_PREFIX$job
   before=$(stat -c %y "$log") end=$(($(date +%s) + 180))
   pvesr schedule-now "$job"
   while [ "$(stat -c %y "$log")" = "$before" ] && [ "$(date +%s)" -lt "$end" ]; do sleep 1; done

@@ -20,7 +20,7 @@ _PMXCFS_TIMEOUT = 600
 _UNLOCK = f"unlock() (\n{UNLOCK_SCRIPT})"
 _CLEAN_UP_CREATION = shell_script(__package__, "clean_up_creation.sh", _UNLOCK, PMXCFS_TIMEOUT=_PMXCFS_TIMEOUT)
 _CLEAN_UP_DELETION = shell_script(
-    __package__, "clean_up_deletion.sh", _UNLOCK, JOB_LOGS=LOGS, PMXCFS_TIMEOUT=_PMXCFS_TIMEOUT
+    __package__, "clean_up_deletion.sh", _UNLOCK, JOB_LOG_PREFIX=f"{LOGS}/", PMXCFS_TIMEOUT=_PMXCFS_TIMEOUT
 )
 
 
