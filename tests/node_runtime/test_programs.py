@@ -90,7 +90,9 @@ def test_the_black_box_program_reports_a_damaged_transfer(tmp_path: Path) -> Non
     program = python_program("pvefleet.agent.black_box_on_node", record_command._CALL)
     argv = [sys.executable, "-ISB", "-c", program, str(tmp_path)]
 
-    result = subprocess.run(argv, input=b'{"sha256": ""}\n', capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False)
+    result = subprocess.run(
+        argv, input=b'{"sha256": ""}\n', capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False
+    )
 
     assert result.stderr == b"the data was corrupted in transfer (checksum mismatch)\n"
 
