@@ -7,8 +7,7 @@ from pathlib import Path
 
 from pvefleet.facts import ha, held_run
 from pvefleet.facts.sources import Source
-from tests.support.sources import run
-from tests.support.waiting import HANGS
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
 def test_inline_sources_leave_no_named_arguments_for_later_sources(tmp_path: Path) -> None:
@@ -21,7 +20,7 @@ def test_inline_sources_leave_no_named_arguments_for_later_sources(tmp_path: Pat
         )
         for source in (ha.SOURCES[0], *held_run.SOURCES)
     ]
-    before, after = (Source(name, "set | grep -o '^[A-Z_]*='", HANGS, quick=True) for name in ("before", "after"))
+    before, after = (Source(name, "set | grep -o '^[A-Z_]*='", HANG_TIMEOUT_SECONDS, quick=True) for name in ("before", "after"))
 
     answers = run(before, *inline, after).by_name
 
