@@ -7,6 +7,7 @@ from pathlib import Path
 
 from pvefleet.facts import ha, held_run
 from pvefleet.facts.sources import Source
+from tests.support.local_sources import run_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 
@@ -20,9 +21,11 @@ def test_inline_sources_leave_no_named_arguments_for_later_sources(tmp_path: Pat
         )
         for source in (ha.SOURCES[0], *held_run.SOURCES)
     ]
-    before, after = (Source(name, "set | grep -o '^[A-Z_]*='", HANG_TIMEOUT_SECONDS, quick=True) for name in ("before", "after"))
+    before, after = (
+        Source(name, "set | grep -o '^[A-Z_]*='", HANG_TIMEOUT_SECONDS, quick=True) for name in ("before", "after")
+    )
 
-    answers = run(before, *inline, after).by_name
+    answers = run_sources(before, *inline, after).by_name
 
     assert answers["held-run"].stdout.startswith(b"lease run")
     assert b"PATH=" in answers["before"].stdout

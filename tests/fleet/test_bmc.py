@@ -330,7 +330,7 @@ class TestUnusualRedfishResponses:
         ):
             with pytest.raises(BmcError, match="which was not followed"):
                 scripted(http_response({}, "308 Moved", location=location), first=()).bmc.status()
-        assert other.commands_run == []
+        assert other.asked == []
 
     def test_redfish_redirect_loop_ends_with_a_bmc_error(self, scripted: Callable[..., ScriptedBmc]) -> None:
         with pytest.raises(BmcError, match="sent too many HTTP redirects"):

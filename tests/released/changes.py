@@ -111,7 +111,7 @@ _EAB = "key-id\nswordfish\n"
 _CERTIFICATE = SetCertificate(
     node="pve02", chain=CHAIN, fingerprint=fingerprint(CHAIN), about="pve02.example.com", key="own.key"
 )
-_LINK, _NEW = {"link": 1, "asked": linking.asked()}, linking.NEW_ADDRESSES
+_LINK, _NEW = {"link": 1, "asked": linking.successful_address_probe()}, linking.NEW_ADDRESSES
 _FOUNDER = Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1")))
 _NEWCOMER = Candidate("pve03", ((0, "10.77.0.3"), (1, "10.78.0.3")))
 _OFF = (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))

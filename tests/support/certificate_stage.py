@@ -46,7 +46,7 @@ class CertificateStage(Stage):
     server requires external account binding with the key ID ``key-id`` and the key ``swordfish``.
 
     Attributes:
-        deaf: the nodes whose pveproxy does not load a new certificate.
+        ignores_reload: the nodes whose pveproxy does not load a new certificate.
         terms: whether the ACME server has terms of service.
     """
 
@@ -148,6 +148,8 @@ def apply_certificate_command(stage: Stage, name: str, argv: list[str]) -> None:
         stage.reload(name)
 
 
-def make_certificate_stage(directory: Path, *, deaf: tuple[str, ...] = (), terms: bool = True) -> CertificateStage:
+def make_certificate_stage(
+    directory: Path, *, ignores_reload: tuple[str, ...] = (), terms: bool = True
+) -> CertificateStage:
     """Return an in-memory cluster of three nodes, each with its own certificate."""
-    return CertificateStage(directory, World(3), apply_certificate_command, ignores_reload=deaf, terms=terms)
+    return CertificateStage(directory, World(3), apply_certificate_command, ignores_reload=ignores_reload, terms=terms)

@@ -93,7 +93,7 @@ class FailoverStage(Stage):
     """An in-memory cluster for a :class:`FailoverWorld`.
 
     Attributes:
-        twice: a description of each case in which a guest ran on two nodes at once.
+        double_starts: a description of each case in which a guest ran on two nodes at once.
         dead: the nodes without power. A node that is only isolated keeps running its guests.
     """
 

@@ -62,7 +62,7 @@ class JoinStage(MemberStage):
     """An in-memory cluster with nodes that have not joined yet.
 
     Attributes:
-        breaks_off: how the next join of each node fails. With ``refused``, the task reports an error. With
+        interruptions: how the next join of each node fails. With ``refused``, the task reports an error. With
             ``request``, the cluster lists the node, but the node has no configuration. With ``quorum``, the task is
             killed while it waits for quorum. With ``outdated``, the cluster's configuration changes during the join.
             With ``dies``, the node loses power as soon as it is listed.

@@ -85,7 +85,7 @@ def test_the_cluster_wizard_runs_with_an_accepted_risk_and_shares_the_accept_wit
     report = confirm_and_run(run_wizard(f"{RISK}=a test", plan=True), YES, stages)
 
     assert (report.exit_code, [result.outcome for result in report.stages]) == (ExitCode.OK, [StageOutcome.DONE] * 2)
-    assert [options.shared_accepts for options in stages.commands_run] == [True, True]
+    assert [options.shared_accepts for options in stages.asked] == [True, True]
 
 
 @pytest.mark.parametrize(

@@ -208,7 +208,7 @@ def test_logs_passes_a_grep_pattern_that_looks_like_an_option_as_a_pattern() -> 
     node = JournalNode("pve01", messages=[(NOW, "x")])
     read_logs(make_log_fleet(node), make_log_query(grep="--flush"))
 
-    argv = node.commands_run[0]
+    argv = node.asked[0]
     assert argv[argv.index("-g") + 1] == "--flush"
 
 
