@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fleet.conftest import Site
 from tests.support.package import ROOT, build_wheel, create_empty_environment, pip, site_packages
+from tests.support.ssh_site import Site
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow

@@ -143,7 +143,7 @@ def test_every_task_and_finding_code_named_in_the_manual_exists(page: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md", ROOT / "benchmarks/results.md"], ids=page_name)
+@pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md", *sorted(ROOT.glob("benchmarks/*.md"))], ids=page_name)
 def test_every_relative_link_in_the_documentation_points_to_an_existing_file_and_anchor(page: Path) -> None:
     targets = [token.attrGet("href") or token.attrGet("src") for token in tokens(page.read_text())]
     broken = []

@@ -24,8 +24,8 @@ from pvefleet.core.inventory import Endpoint
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.fleet.local import LocalNode
-from tests.fleet.conftest import Site
 from tests.support.scenarios.fleet_bmc import NodeWithBmc
+from tests.support.ssh_site import Site
 from tests.support.tls import write_self_signed
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 

@@ -18,7 +18,7 @@ from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.local_failure import raise_if_local
 from pvefleet.fleet.ssh.errors import login_failure
 from pvefleet.fleet.ssh.failures import LoginStage
-from tests.fleet.conftest import Site
+from tests.support.ssh_site import Site
 
 pytestmark = pytest.mark.clocked
 

@@ -24,9 +24,9 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.tied_process import make_socket_directory
 from pvefleet.fleet.ssh.user_config import resolve_entries
 from pvefleet.fleet.ssh.user_keys import offered_public_keys
-from tests.fleet.conftest import HOST_KEYS, Site
 from tests.support.scenarios.closed_ports import closed_port
 from tests.support.ssh_client import isolated_defaults, path_with_own_ssh
+from tests.support.ssh_site import HOST_KEYS, Site
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.clocked

@@ -14,8 +14,8 @@ from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachabl
 from pvefleet.core.inventory import Endpoint, GatewayEntry
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.ssh.runner import CommandSender
-from tests.fleet.conftest import HOST_KEYS, Site
-from tests.fleet.ssh_server import Session, run_here
+from tests.support.ssh_server import Session, run_here
+from tests.support.ssh_site import HOST_KEYS, Site
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.clocked

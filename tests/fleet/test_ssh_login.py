@@ -13,8 +13,8 @@ from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint
 from pvefleet.fleet.ssh import hostkeys
 from pvefleet.fleet.ssh.node import SshNode
-from tests.fleet.conftest import HOST_KEYS, Site
-from tests.fleet.ssh_server import SshServer
+from tests.support.ssh_server import SshServer
+from tests.support.ssh_site import HOST_KEYS, Site
 
 pytestmark = pytest.mark.clocked
 

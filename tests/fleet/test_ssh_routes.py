@@ -16,8 +16,8 @@ from pvefleet.core.inventory import Endpoint, GatewayEntry, Inventory
 from pvefleet.fleet.addresses import addresses_from_peers, direct_addresses
 from pvefleet.fleet.ssh.connect import fetch_node_host_key
 from pvefleet.fleet.ssh.node import SshNode
-from tests.fleet.conftest import HOST_KEYS, Site
 from tests.support.scenarios.closed_ports import closed_port
+from tests.support.ssh_site import HOST_KEYS, Site
 
 pytestmark = pytest.mark.clocked
 

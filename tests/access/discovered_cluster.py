@@ -6,8 +6,8 @@ import shlex
 from contextlib import suppress
 
 from pvefleet.core.node import CommandResult
-from tests.fleet.conftest import HOST_KEYS, Site
-from tests.fleet.ssh_server import Command, Session, SshServer
+from tests.support.ssh_server import Command, Session, SshServer
+from tests.support.ssh_site import HOST_KEYS, Site
 from tests.support.world import World, WorldConnection, WorldNode
 
 _WRAPPER_ARGUMENTS = 7

@@ -13,8 +13,8 @@ from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy
 from pvefleet.fleet.environment import Environment
-from tests.fleet.conftest import Site
-from tests.fleet.ssh_server import SshServer
+from tests.support.ssh_server import SshServer
+from tests.support.ssh_site import Site
 
 pytestmark = pytest.mark.clocked
 

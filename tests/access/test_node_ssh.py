@@ -17,8 +17,8 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.fleet.conftest import Site
 from tests.support.scenarios.closed_ports import closed_port
+from tests.support.ssh_site import Site
 
 pytestmark = pytest.mark.clocked
 
