@@ -15,6 +15,7 @@ from pvefleet.cluster.totem import Applies
 from pvefleet.corosync.report import DriftRow, Waits
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import SETTINGS
 
 _FLAGS = {
     "quorum.wait_for_all": "WaitForAll",
@@ -44,6 +45,8 @@ _NODE = re.compile(r"nodelist\.node\.([0-9]+)\.(\w+)")
 _ADDRESS = re.compile(r"\.ring[0-7]_addr$")
 _IGNORED_KEYS = re.compile(r"totem\.config_version|totem\.interface\.[0-9]+\.bindnetaddr")
 """Ignored keys. The version is checked separately, and each node replaces ``bindnetaddr`` with its own address."""
+_SETTINGS_KEYS = ("logging.", "node.", "quorum.")
+"""The prefixes of the runtime values that only the section ``settings`` reads. A recording may lack that section."""
 
 
 def flatten_conf(conf: CorosyncConf) -> dict[str, str]:
@@ -92,8 +95,11 @@ def drift_rows(facts: ClusterFacts) -> tuple[DriftRow, ...]:
         return ()
     wanted = flatten_conf(record.conf)
     rows: dict[tuple[str, Waits, str | None, str | None, str | None], list[str]] = {}
+    unread_keys = _SETTINGS_KEYS if SETTINGS.name in facts.not_recorded else ()
     for node in facts.responding_nodes:
         for key, waits, local, runtime in _node_drift(node, wanted):
+            if waits is not Waits.COPY and runtime is None and key.startswith(unread_keys):
+                continue
             rows.setdefault((key, waits, wanted.get(key), local, runtime), []).append(node.name)
     return tuple(DriftRow(key, waits, tuple(nodes), *values) for (key, waits, *values), nodes in rows.items())
 

@@ -12,8 +12,10 @@ import pytest
 
 from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode
+from pvefleet.corosync.checks import corosync_report
 from pvefleet.facts import recording
 from pvefleet.facts.ceph import CEPH, CEPH_STOP
+from pvefleet.facts.corosync import SETTINGS
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
@@ -97,3 +99,11 @@ def test_status_can_be_recorded_when_it_reads_the_guest_configurations_as_well(t
 
     assert (tmp_path / "rec/pve01/guest-configs.out").exists()
     assert cluster_status(replay(tmp_path / "rec")) == live
+
+
+def test_corosync_report_does_not_take_unrecorded_settings_for_drift() -> None:
+    facts = replay(Path(__file__).parents[2] / "docs/recordings/healthy").facts(SETTINGS)
+
+    report = corosync_report(facts)
+
+    assert (report.drift, [finding.code for finding in report.findings]) == ((), ["OUT-W-0003"])
