@@ -72,21 +72,9 @@ def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
 
 def other_nodes_running(facts: ClusterFacts, guest: PowerGuest) -> tuple[str, ...]:
     """Return the cluster nodes other than its owner that are known to run the guest."""
-    if guest.node in hosts_outside_cluster(facts):
-        return ()
-    return tuple(node for node in _running(facts).get((guest.type, guest.vmid), ()) if node != guest.node)
-
-
-@cached_per_facts
-def _running(facts: ClusterFacts) -> Mapping[tuple[str, int], list[str]]:
-    found: dict[tuple[str, int], list[str]] = {}
-    for node in facts.responding_nodes:
-        processes = node.guest_processes.value if node.guest_processes else None
-        if processes is not None and node.name not in hosts_outside_cluster(facts):
-            for kind in ("qemu", "lxc"):
-                for vmid in processes.of_type(kind):
-                    found.setdefault((kind, vmid), []).append(node.name)
-    return found
+    outside = hosts_outside_cluster(facts)
+    others = (node for node in facts.responding_nodes if node.name != guest.node and node.name not in outside)
+    return () if guest.node in outside else gates.nodes_running(others, guest.vmid, guest.type)
 
 
 def last_task(facts: ClusterFacts, guest: PowerGuest) -> GuestTask | None:

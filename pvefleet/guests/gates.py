@@ -13,7 +13,7 @@ from typing import Protocol
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -146,21 +146,40 @@ def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> V
     return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
 
+def nodes_running(nodes: Iterable[NodeFacts], vmid: int, kind: str = "") -> tuple[str, ...]:
+    """Return those *nodes* that are known to run the guest. Without *kind*, both a VM and a container count."""
+    return tuple(
+        node.name
+        for node in nodes
+        if node.guest_processes and (running := node.guest_processes.value) is not None
+        if any(vmid in running.of_type(guest_type) for guest_type in ((kind,) if kind else ("qemu", "lxc")))
+    )
+
+
+def runs_on_none_of(nodes: Sequence[NodeFacts], vmid: int, kind: str = "", *, except_node: str = "") -> Verdict:
+    """Check that the running guests of all *nodes* were read, and that only *except_node* may be running this guest.
+
+    A running instance fails permanently, even if another node was not read.
+    """
+    if others := [name for name in nodes_running(nodes, vmid, kind) if name != except_node]:
+        return failed_permanently(f"guest {vmid} is running on {others[0]}")
+    unread = [node.name for node in nodes if not node.guest_processes or node.guest_processes.value is None]
+    return unmet(f"the running guests on {unread[0]} could not be read") if unread else MET
+
+
 def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
     """Check that no responding node other than its target is running one of these guests.
 
+    Hosts outside the cluster count, because a removed node may still run the guest. A step may wait for it to stop.
     A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
     """
     known = (guest_owners(facts) or {}) if previous_owner else {}
     for guest in guests:
         if previous_owner and known.get(guest.vmid) == previous_owner:
             continue
-        for node in facts.responding_nodes:
-            running = node.guest_processes.value if node.guest_processes else None
-            if running is None:
-                return unmet(f"the running guests on {node.name} could not be read")
-            if node.name != guest.target and guest.vmid in running.of_type(guest.type):
-                return unmet(f"guest {guest.vmid} is running on {node.name}")
+        verdict = runs_on_none_of(facts.responding_nodes, guest.vmid, guest.type, except_node=guest.target)
+        if not verdict.met:
+            return unmet(verdict.why)
     return MET
 
 

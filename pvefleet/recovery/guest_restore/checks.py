@@ -90,14 +90,8 @@ def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verd
 
 
 def runs_nowhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
-    """Check that no responding member runs a VM or container with this VMID."""
-    for node in cluster_nodes(facts):
-        running = node.guest_processes.value if node.guest_processes else None
-        if running is None:
-            return unmet(f"the running guests on {node.name} could not be read")
-        if vmid in running.vms or vmid in running.containers:
-            return failed_permanently(f"guest {vmid} is running on {node.name}")
-    return MET
+    """Check that no responding quorate node runs a VM or container with this VMID."""
+    return gates.runs_on_none_of(cluster_nodes(facts), vmid)
 
 
 def is_not_replicating(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
