@@ -33,6 +33,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_TEST_WATCHDOG_ARMED, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK
 from pvefleet.ha import disarm_steps
+from pvefleet.node_runtime.revert_timer import ARM_REVERT_TIMER
 
 _UNIT = "pvefleet-test-link"
 _MARGIN = 20.0
@@ -42,11 +43,8 @@ _POLL_TIMEOUT = 5.0
 
 _DROP = f"""\
 set -eu
-systemctl stop {_UNIT}.timer {_UNIT}.service 2>/dev/null || true
-nft delete table inet {_TABLE} 2>/dev/null || true
-systemd-run --quiet --collect --unit={_UNIT} --on-active="$2" --timer-property=AccuracySec=100ms \\
-  "$(command -v nft)" delete table inet {_TABLE}
-systemctl is-active --quiet {_UNIT}.timer
+{ARM_REVERT_TIMER}nft delete table inet {_TABLE} 2>/dev/null || true
+arm_revert_timer {_UNIT} "$2" "$(command -v nft)" delete table inet {_TABLE}
 nft -f - <<END
 table inet {_TABLE} {{
   chain in {{ type filter hook input priority -300; policy accept; udp dport $1 drop; udp sport $1 drop; }}

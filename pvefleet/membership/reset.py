@@ -2,33 +2,66 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster import removal
+from pvefleet.access.prepare.local_key import KEYS_DIR
+from pvefleet.cluster import detached_tasks, removal
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine import expected_findings
-from pvefleet.engine.detached import watch_task
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine import detached, expected_findings
+from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
+from pvefleet.facts import alerts, black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.detached import TASKS
+from pvefleet.facts.detached import TASKS, UNIT
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Login, Section
 from pvefleet.membership import reset_checks
+from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
-from pvefleet.membership.reset_script import RESET_TIMEOUT, start_reset
+from pvefleet.node_runtime.revert_timer import ARM_REVERT_TIMER
+from pvefleet.node_runtime.scripts import shell_script
 
 _READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
 _POLL_TIMEOUT = 20.0
+_RESET_TIMEOUT = 180.0
+"""Timeout of reset.sh. Stopping the services has taken up to 22 s, and the LRM can be slow to stop."""
+
+
+def start_reset(
+    node: str, storages: Sequence[str], deletable_guests: Sequence[int] = (), login_keys: Sequence[str] | None = None
+) -> Command:
+    """Return the command that starts reset.sh as a detached task. For *login_keys*, see ``ResetNode``."""
+    script = shell_script(
+        __package__,
+        "reset.sh",
+        ARM_REVERT_TIMER,
+        f"remove_metrics() {alerts.REMOVE_METRICS}",
+        LOGIN_KEYS=" ".join(login_keys or ()),
+        DROP_ROOT_KEYS="" if login_keys is None else "yes",
+        GUARD_SECONDS=round(_RESET_TIMEOUT + 20),
+        JOIN_UNIT=f"{UNIT}{JOIN_TASK}",
+        DELETED_FILES=" ".join(reset_checks.DELETED_FILES),
+        AGENT_KEYS=f"{KEYS_DIR}/authorized_keys.root",
+        AGENT_KEY_PREFIX=black_box.KEY_COMMENT_PREFIX,
+        BLACK_BOX_UNIT=black_box.UNIT,
+        BLACK_BOX_FILES=f"{black_box.FOLDER}/blackbox.zip {black_box.LAST_SEEN} {black_box.PEERS}",
+        ALERT_FILES=f"{alerts.ALERTS_DIRECTORY} {alerts.WAIVERS_FILE} {alerts.OBJECTIVES_FILE}",
+        REFUSED=REFUSED,
+    )
+    argv = ("/bin/sh", "-c", script, "pvefleet-separate", ",".join(map(str, deletable_guests)), *storages)
+    note = (
+        "stop pve-cluster and corosync; pmxcfs -l; remove corosync.conf, authkey, the other nodes' directories and "
+        "root keys, the black box and the alert settings; start pve-cluster"
+    )
+    return detached.start(node, reset_checks.RESET_TASK, argv, seconds=_RESET_TIMEOUT, note=note)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,13 +172,13 @@ class ResetNode(Procedure[ResetPremise]):
             gate=(
                 partial(reset_checks.is_safe_to_reset, node=node),
                 partial(reset_checks.watchdog_released, node=node),
-                partial(detached.is_not_running, node=node, task=reset_checks.RESET_TASK),
+                partial(detached_tasks.is_not_running, node=node, task=reset_checks.RESET_TASK),
             ),
             act=(start_reset(node, premise.storages, premise.deletable_guests, self.login_keys),),
             done=(partial(reset_checks.is_standalone, node=node),),
             settled=(partial(reset_checks.reset_has_finished, node=node, storages=premise.storages),),
-            watch=(watch_task(node, reset_checks.RESET_TASK),),
-            timeout=RESET_TIMEOUT + _POLL_TIMEOUT,
+            watch=(detached.watch_task(node, reset_checks.RESET_TASK),),
+            timeout=_RESET_TIMEOUT + _POLL_TIMEOUT,
             expects=expected_findings.nodelist_change(node),
         )
         steps = [separate_step]

@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED
-from pvefleet.membership.reset_script import start_reset
+from pvefleet.membership.reset import start_reset
 from tests.support.waiting import HANGS
 
 _SHIMS = {

@@ -14,6 +14,8 @@ from pvefleet.access.prepare.report import PrepareRow, PrepareState
 from pvefleet.core.errors import NodeError
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
+from pvefleet.node_runtime.revert_timer import ARM_REVERT_TIMER
+from pvefleet.node_runtime.scripts import shell_script
 
 DROP_IN = "/etc/ssh/sshd_config.d/00-pvefleet.conf"
 KEYS_DIR = "/etc/ssh/pvefleet"
@@ -36,41 +38,17 @@ if grep -qsF "$key" "/etc/ssh/pvefleet/authorized_keys.$user"; then echo has-key
 echo "$line"
 """
 
-_APPLY = f"""\
-set -eu
-user=$1 files=$2
-key=$(cat)
-keys={KEYS_DIR}/authorized_keys.$user
-undo() {{ {_RESTORE}; }}
-umask 022
-mkdir -p {KEYS_DIR} /etc/ssh/sshd_config.d
-umask 077
-new=$(mktemp {KEYS_DIR}/.new.XXXXXX)
-[ ! -e "$keys" ] || cat "$keys" >"$new"
-grep -qxF "$key" "$new" || printf '%s\\n' "$key" >>"$new"
-sync "$new"
-mv "$new" "$keys"
-rm -f {DROP_IN}.before
-[ ! -e {DROP_IN} ] || cp -p {DROP_IN} {DROP_IN}.before
-umask 022
-printf '# Kept by pvefleet: logins work although /etc/pve does not.\\nAuthorizedKeysFile %s\\n' "$files" >{DROP_IN}.new
-sync {DROP_IN}.new
-mv {DROP_IN}.new {DROP_IN}
-if ! said=$(sshd -t 2>&1); then undo; echo "sshd -t: $said" >&2; exit 3; fi
-first=$(sshd -T -C user="$user",host=localhost,addr=127.0.0.1 | sed -n 's/^authorizedkeysfile \\([^ ]*\\).*/\\1/p')
-if [ "$first" != "{KEYS}" ]; then
-  undo
-  echo "{DROP_IN} has no effect: sshd_config has no Include before AuthorizedKeysFile," \\
-    "or a Match block overrides the setting" >&2
-  exit 3
-fi
-systemctl stop {REVERT_UNIT}.timer {REVERT_UNIT}.service >/dev/null 2>&1 || true
-if ! systemd-run --quiet --collect --unit={REVERT_UNIT} --on-active={REVERT_SECONDS} /bin/sh -c \\
-  '{_RESTORE}; systemctl reload ssh'; then
-  undo; echo "could not start the automatic revert timer" >&2; exit 3
-fi
-systemctl reload ssh
-"""
+_APPLY = shell_script(
+    __package__,
+    "install_key.sh",
+    ARM_REVERT_TIMER,
+    KEYS_DIR=KEYS_DIR,
+    KEYS=KEYS,
+    DROP_IN=DROP_IN,
+    RESTORE=_RESTORE,
+    REVERT_UNIT=REVERT_UNIT,
+    REVERT_SECONDS=REVERT_SECONDS,
+)
 
 _KEEP = f"""\
 systemctl stop {REVERT_UNIT}.timer || exit 4
