@@ -1,9 +1,8 @@
 """The steps that every change of corosync.conf uses to write the file safely.
 
-A rollback timer is first armed on every node. The write holds Proxmox VE's own lock, verifies that the file still has
-the content on which the plan is based, and is a single rename inside /etc/pve. After an edit partitions the cluster,
-nodes still report quorum and a writable /etc/pve for several seconds. Links are therefore checked first, and all checks
-must keep passing for longer than that before the timer is cancelled.
+A rollback timer is first armed on every node. After an edit partitions the cluster, nodes still report quorum and a
+writable /etc/pve for several seconds. Links are therefore checked first, and all checks must keep passing for longer
+than that before the timer is cancelled.
 """
 
 from __future__ import annotations
@@ -33,6 +32,7 @@ from pvefleet.facts.fallback import FALLBACK, FOLDER, UNIT
 from pvefleet.facts.ha import HA
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
 from pvefleet.ha import disarm_steps
+from pvefleet.node_runtime.scripts import shell_script
 
 _DISK_SPACE_READS = frozenset({COROSYNC_START})
 _STEP_READS = frozenset({COROSYNC, HA, FALLBACK})
@@ -45,43 +45,11 @@ _VERIFY_TIMEOUT = 20.0
 _SECONDS_PER_NODE = 1.5
 """Seconds allowed to arm or cancel the timer on one node over a slow connection."""
 _SLACK = 12.0
-_LOCK_TRIES = 15
 _RELOAD_TIMEOUT = 20.0
 
-_WRITE = f"""\
-set -u
-umask 077
-record=/etc/pve/corosync.conf
-refuse() {{ echo "$1"; exit {REFUSED}; }}
-{rollback_timer.LOCK_FUNCTIONS}content=$(mktemp) || refuse "cannot create a temporary file; check the free disk space"
-trap 'release; rm -f "$content"' EXIT
-trap 'exit 1' HUP INT TERM
-cat >"$content"
-take() {{
-  # Use a separate process that survives if this one is killed: a lock without a recorded mtime could not be released.
-  timeout 10 sh -c 'mkdir "$1" 2>/dev/null && stat -c %Y "$1" >"$2"' take "$lock" "$mine"
-}}
-tries={_LOCK_TRIES}
-# First release a lock left behind by an earlier attempt that was killed.
-until release && take; do
-  tries=$((tries - 1))
-  [ "$tries" -gt 0 ] || refuse "corosync.conf is locked by another process"
-  # Request expiry of a stale lock, as Proxmox VE does.
-  timeout 5 touch -d @0 "$lock" 2>/dev/null
-  sleep 1
-done
-case " $1 " in
-*" $(timeout 5 sha256sum <"$record" | cut -d ' ' -f 1) "*) ;;
-*) refuse "$record has changed since the plan was made" ;;
-esac
-if [ "$2" -gt 0 ]; then
-  systemctl is-active --quiet {UNIT}.timer || refuse "the corosync.conf rollback timer is not armed"
-  [ "$(($(cat {FOLDER}/deadline) - $(date +%s)))" -ge "$2" ] ||
-    refuse "the rollback timer would fire before the corosync.conf change can be verified"
-fi
-timeout 5 cp "$content" "$record.new" && timeout 5 cmp -s "$content" "$record.new" || refuse "/etc/pve is not writable"
-timeout 30 mv -T "$record.new" "$record"
-"""
+_WRITE = shell_script(
+    __package__, "write_conf.sh", rollback_timer.LOCK_FUNCTIONS, FOLDER=FOLDER, UNIT=UNIT, REFUSED=REFUSED
+)
 
 
 @dataclass(frozen=True, slots=True)

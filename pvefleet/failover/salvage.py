@@ -44,40 +44,13 @@ from pvefleet.guests.unreplicated_data import (
     target_only_data_in_pools,
     unavailable_for_guest,
 )
+from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.replication.steps import REPLICA_READS
 
 _SECONDS = 30.0
 _TIMEOUT = 20.0
 
-# A guest that is owned by this node, or running on it, is using its disks. The arguments after the VMID are the old
-# name, the new name and the new reservation ("-" to keep it) of each volume. A guest's volumes belong together, so the
-# renames are reverted if one fails.
-_RENAME = f"""\
-set -u
-id=$1
-shift
-if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit {REFUSED}; fi
-exists() {{ zfs list -H -o name "$1" >/dev/null 2>&1; }}
-status={REFUSED}
-rename_all() {{
-  [ $# -ge 3 ] || return 0
-  local old="$1" new="$2" reservation="$3"
-  shift 3
-  if error=$(zfs rename "$old" "$new" 2>&1); then
-    rename_all "$@" || {{ zfs rename "$new" "$old" || status=1; return 1; }}
-  else
-    # An interrupted attempt may have renamed the volume.
-    ! exists "$old" && exists "$new" && status=1 && rename_all "$@" || return 1
-  fi
-  [ "$reservation" = - ] || zfs set "refreservation=$reservation" "$new" || :
-}}
-rename_all "$@" && exit
-case $error in
-*busy*) echo "$error; end the processes that use the volume (fuser -vm PATH), and run the command again" ;;
-*) echo "$error" ;;
-esac
-exit "$status"
-"""
+_RENAME = shell_script(__package__, "rename_volumes.sh", REFUSED=REFUSED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,7 @@ from pvefleet.guests import gates, replication_jobs
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
+from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 
 EVIDENCE_READS = frozenset({HA, EVIDENCE})
@@ -55,47 +56,15 @@ held() {
 }
 """
 
-# A node that has rejoined keeps its remaining guests. The membership is checked again before each move: a node needs
-# seconds between rejoining and starting its guests, while the move follows the check immediately.
-_MOVE = f"""\
-set -u
-{attempts.RECORD_FUNCTION}{_IS_HELD_BY_HA}
-cd /etc/pve/nodes || exit
-away=$1 moved=
-shift
-gone() {{
-  [ -z "$away" ] || timeout 5 grep -q "\\"$away\\": *{{ *\\"id\\": *[0-9]*, *\\"online\\": *0[ ,}}]" ../.members
-}}
-while [ $# -ge 5 ]; do
-  from=$1/$3 to=$2/$3 name=$4 sid=$5
-  shift 5
-  [ -e "$from" ] || continue
-  # Skip a guest whose disks were not rolled back successfully.
-  [ ! -e "{FOLDER}/back-$name" ] || continue
-  if ! gone; then
-    echo "$away has rejoined the cluster"
-    [ -n "$moved" ] || exit {REFUSED}
-    exit 1
-  fi
-  if held "$sid"; then
-    echo "HA still manages $sid, so $from was not moved"
-    [ -e "{FOLDER}/take-$name/exit" ] ||
-      {{ note "take-$name" && echo "HA still manages $sid" >"{FOLDER}/take-$name/log"; }}
-    echo 1 >"{FOLDER}/take-$name/exit"
-    failed=1
-    continue
-  fi
-  # mv -n also exits with 0 if it has moved nothing, so check the result.
-  said=$(timeout {_MOVE_SECONDS:.0f} mv -n "$from" "$to" 2>&1)
-  moved=yes
-  [ ! -e "$to" ] || continue
-  echo "could not move $from${{said:+: $said}}"
-  note "take-$name" && echo "could not move the configuration file${{said:+: $said}}" >"{FOLDER}/take-$name/log"
-  echo 1 >"{FOLDER}/take-$name/exit"
-  failed=1
-done
-exit "${{failed:-0}}"
-"""
+_MOVE = shell_script(
+    __package__,
+    "move_configs.sh",
+    attempts.RECORD_FUNCTION,
+    _IS_HELD_BY_HA,
+    FOLDER=FOLDER,
+    MOVE_SECONDS=round(_MOVE_SECONDS),
+    REFUSED=REFUSED,
+)
 
 _ROLLBACK = f"""\
 {attempts.RECORD_SUCCESS_FUNCTION}{_IS_HELD_BY_HA}

@@ -11,44 +11,16 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.node_runtime.scripts import shell_script
 
 _ATTEMPTS, _ACCEPT_SECONDS = 4, 25
-"""How often a command is sent, and the seconds that the CRM has to accept it each time: a little over two cycles."""
+"""Each attempt gives the CRM a little over two cycles to accept the command."""
 
-# The script reads the journal of the master. The CRM writes its new state to disk a moment after logging it.
-_MOVE = f"""\
-verb=$1 sid=$2 node=$3
-rejected="command '$verb $sid $node' error"
-for attempt in $(seq {_ATTEMPTS}); do
-  since=$(date +%s) tries={_ACCEPT_SECONDS}
-  ha-manager crm-command "$verb" "$sid" "$node"
-  while [ "$tries" -gt 0 ]; do
-    told=$(journalctl -q --no-pager -o cat -u pve-ha-crm --since "@$since" | grep -e "$sid[' ]")
-    case $told in
-    *" to 'migrate'"* | *" to 'relocate'"*) sleep 2; exit 0 ;;
-    *"command error"* | *"$rejected"* | *ignor*)
-      printf '%s\\n' "$told" | grep -F -e "command error" -e "$rejected" -e ignor | tail -n 1
-      exit {REFUSED}
-      ;;
-    esac
-    tries=$((tries - 1))
-    sleep 1
-  done
-done
-echo "the CRM did not move $sid although the command was sent {_ATTEMPTS} times"
-exit {REFUSED}
-"""
+_MOVE = shell_script(__package__, "crm_move.sh", ATTEMPTS=_ATTEMPTS, ACCEPT_SECONDS=_ACCEPT_SECONDS, REFUSED=REFUSED)
 
 
 def crm_move_command(through: str, verb: str, sid: str, pve_name: str) -> Command:
-    """Return the command that has HA move a guest. It resends a lost request, and quotes the CRM if that refuses.
-
-    Args:
-        through: the master node.
-        verb: ``migrate`` or ``relocate``.
-        sid: the resource ID.
-        pve_name: the target node's name in the cluster.
-    """
+    """Return the command that runs crm_move.sh on the master node *through*."""
     argv = ("/bin/sh", "-c", _MOVE, "pvefleet-move", verb, sid, pve_name)
     note = f"ha-manager crm-command {verb} {sid} {pve_name}"
     return Command(through, argv, 2.0 * _ATTEMPTS * _ACCEPT_SECONDS, note=note, may_refuse=True)

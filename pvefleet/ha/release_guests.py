@@ -23,6 +23,7 @@ from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import FOLDER
 from pvefleet.facts.ha import HA
+from pvefleet.node_runtime.scripts import shell_script
 
 IGNORED = "ignored"
 DISABLED = "disabled"
@@ -33,7 +34,7 @@ _STEP_TIMEOUT = 120.0
 _COMMAND_TIMEOUT = 30.0
 """The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
 _TRIES = 45
-"""The number of retries, one second apart, that all resources share. The CRM works in cycles of 10 s."""
+"""The retries of release_guests.sh. The CRM works in cycles of 10 s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,46 +112,7 @@ def is_released_by_crm(facts: ClusterFacts, *, sid: str) -> Verdict:
     return MET if service is None else unmet(f"the CRM still manages {sid} (state {service.state})")
 
 
-# Releases before 5.0.7 have no --purge option and never change the rules.
-_IGNORE = f"""\
-set -u
-{attempts.RECORD_FUNCTION}
-key=$1 tries={_TRIES} waiting='' failed=0
-shift
-fail() {{
-  echo "$1: $2"
-  failed=1
-  [ -n "$key" ] || return 0
-  name=take-${{1#*:}}-$key
-  note "$name" && echo "could not release $1 from HA: $2" >"{FOLDER}/$name/log" && echo 1 >"{FOLDER}/$name/exit"
-}}
-remove() {{
-  said=$(ha-manager remove "$1" --purge 0 2>&1) && return
-  case $said in *purge*) said=$(ha-manager remove "$1" 2>&1) && return ;; esac
-  fail "$1" "$said"
-}}
-while [ $# -ge 2 ]; do
-  how=$1 sid=$2
-  shift 2
-  said=$(ha-manager set "$sid" --state {IGNORED} 2>&1) && continue
-  case $said in
-  *"no such resource"*) continue ;;
-  *"in error state"*)
-    if [ "$how" = remove ]; then remove "$sid"; continue; fi
-    said=$(ha-manager set "$sid" --state disabled 2>&1) || {{ fail "$sid" "$said"; continue; }} ;;
-  esac
-  # Also retry if another process held the lock.
-  waiting="$waiting $sid"
-done
-for sid in $waiting; do
-  until said=$(ha-manager set "$sid" --state {IGNORED} 2>&1); do
-    if [ "$tries" -eq 0 ]; then fail "$sid" "$said"; break; fi
-    tries=$((tries - 1))
-    sleep 1
-  done
-done
-exit "$failed"
-"""
+_IGNORE = shell_script(__package__, "release_guests.sh", attempts.RECORD_FUNCTION, FOLDER=FOLDER, RETRIES=_TRIES)
 
 _RESTORE = """\
 sid=$1 state=$2

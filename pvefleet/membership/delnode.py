@@ -1,10 +1,4 @@
-"""The step that removes a node from the corosync nodelist, used by every removal and by the undo of a join.
-
-``pvecm delnode`` needs quorum, and its reload recalculates expected votes from the new nodelist. If more nodes are
-down, quorum is lost again immediately. Proxmox VE then cannot release its corosync.conf lock, which blocks the next
-delnode for two minutes. The script therefore lowers expected votes again right afterwards and releases the lock. It
-identifies the lock by its mtime; without quorum, no other process can have acquired it.
-"""
+"""The step that removes a node from the corosync nodelist, used by every removal and by the undo of a join."""
 
 from __future__ import annotations
 
@@ -22,47 +16,12 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.membership import join_checks as joining
+from pvefleet.node_runtime.scripts import shell_script
 
 _TIMEOUT = 240.0
 """Timeout of the script. A delnode takes up to 18 s, and another process's stale lock expires within two minutes."""
 
-_DELNODE = f"""\
-set -u
-umask 077
-{LOCK_FUNCTIONS}name=$1 votes=$2
-writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; }}
-read_only() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lr-xr-xr-x ]; }}
-locked() {{ timeout 5 test -d "$lock"; }}
-listed() {{ timeout 5 grep -q "^[[:space:]]*name:[[:space:]]*$name\\$" /etc/pve/corosync.conf; }}
-enough() {{
-  # If requested and the node is not quorate, lower expected votes to the votes that are present.
-  [ "$votes" -gt 0 ] || return 0
-  timeout 5 corosync-quorumtool -s >/dev/null 2>&1 || timeout 5 corosync-quorumtool -e "$votes"
-  tries=40
-  until writable; do
-    tries=$((tries - 1))
-    [ "$tries" -gt 0 ] || return 0
-    sleep 0.5
-  done
-}}
-enough
-# Release a lock left behind by an earlier delnode that was killed.
-release
-tries=130
-while locked && [ "$tries" -gt 0 ]; do
-  # Another process holds the lock. Request expiry of a stale lock, as Proxmox VE does.
-  timeout 5 touch -d @0 "$lock" 2>/dev/null
-  tries=$((tries - 1))
-  sleep 1
-done
-pvecm delnode "$name"
-said=$?
-if [ "$said" -ne 0 ] && [ "$votes" -eq 0 ] && listed; then exit {REFUSED}; fi
-if locked && read_only; then timeout 5 stat -c %Y "$lock" >"$mine"; fi
-enough
-release
-exit "$said"
-"""
+_DELNODE = shell_script(__package__, "delnode.sh", LOCK_FUNCTIONS, REFUSED=REFUSED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,32 +10,14 @@ from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.detached import UNIT
 from pvefleet.membership.join_checks import JOIN_TASK
+from pvefleet.node_runtime.scripts import shell_script
 
 JOIN_TIMEOUT = 150.0
 """Timeout of ``pvecm add``. A join takes 12 s; one that is still waiting for quorum after this long will not get it."""
 _KEYS_TIMEOUT = 20.0
 _FINISH_TIMEOUT = 180.0
 
-_AUTHORIZE_KEYS = f"""\
-set -u
-umask 077
-file=/etc/pve/priv/authorized_keys
-# Read the complete file, unless it does not exist: a key that is dropped is locked out of every node.
-whole() {{ timeout 5 {SINGLE_READ} if="$file" 2>/dev/null; }}
-before=$(whole) || timeout 5 test ! -e "$file" || exit 1
-# A newly created file can appear empty for up to a second.
-if [ -z "$before" ] && timeout 5 test -e "$file"; then sleep 1.1; before=$(whole) || exit 1; fi
-after=$before
-for line in "$@"; do
-  key=$(printf %s "$line" | cut -d ' ' -f 1-2)
-  case $after in *"$key"*) ;; *) after="${{after:+$after
-}}$line" ;; esac
-done
-[ "$after" != "$before" ] || exit 0
-printf '%s\\n' "$after" >"$file.pvefleet" && timeout 5 mv -T "$file.pvefleet" "$file" && exit
-rm -f "$file.pvefleet"
-exit 1
-"""
+_AUTHORIZE_KEYS = shell_script(__package__, "authorize_keys.sh", SINGLE_READ=SINGLE_READ)
 
 _REVOKE_KEY = f"""\
 set -u
@@ -61,79 +43,57 @@ refuse() {{ echo "$1"; exit {REFUSED}; }}
 """
 
 _PIN = """\
-address=$1
-shift
-mkdir -p /root/.ssh
-for pin in "$@"; do
-  grep -qsxF "$address $pin" /root/.ssh/known_hosts || printf '%s %s\\n' "$address" "$pin" >>/root/.ssh/known_hosts
-done
+pin_host_keys() {
+  local address="$1" pin
+  shift
+  mkdir -p /root/.ssh
+  for pin in "$@"; do
+    grep -qsxF "$address $pin" /root/.ssh/known_hosts || printf '%s %s\\n' "$address" "$pin" >>/root/.ssh/known_hosts
+  done
+}
 """
-"""Shell fragment that adds an address and its host keys to root's known_hosts."""
+"""Defines ``pin_host_keys ADDRESS KEY...``, which adds an address and its host keys to root's known_hosts."""
 
 _PIN_AND_TEST_LOGIN = f"""\
 set -u
 umask 077
-{_PIN}said=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=10 "root@$address" true 2>&1 </dev/null) || {{
-  echo "non-interactive SSH login from this node to root@$address failed: $said"
+{_PIN}pin_host_keys "$@"
+output=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=10 "root@$1" true 2>&1 </dev/null) || {{
+  echo "non-interactive SSH login from this node to root@$1 failed: $output"
   exit {REFUSED}
 }}
 """
 
 _FALLBACK_LOGIN = """\
-key=$1 spare=/root/.ssh/authorized_keys2
-shift
+spare=/root/.ssh/authorized_keys2
 open_spare() {
-  [ -z "$key" ] || grep -qsxF "$key pvefleet-join" "$spare" ||
-    (umask 077; mkdir -p /root/.ssh; printf '%s pvefleet-join\\n' "$key" >>"$spare")
+  [ -z "$1" ] || grep -qsxF "$1 pvefleet-join" "$spare" ||
+    (umask 077; mkdir -p /root/.ssh; printf '%s pvefleet-join\\n' "$1" >>"$spare")
 }
 close_spare() {
   # Remove the fallback key only after the regular authorized_keys accepts it again.
-  if [ -n "$key" ] && [ -e "$spare" ] && grep -qsF "$key" /root/.ssh/authorized_keys; then
-    (umask 077; grep -vxF "$key pvefleet-join" "$spare" >"$spare.new")
+  if [ -n "$1" ] && [ -e "$spare" ] && grep -qsF "$1" /root/.ssh/authorized_keys; then
+    (umask 077; grep -vxF "$1 pvefleet-join" "$spare" >"$spare.new")
     case $? in 0) mv "$spare.new" "$spare" ;; 1) rm -f "$spare" "$spare.new" ;; *) rm -f "$spare.new" ;; esac
   fi
 }
 """
-"""Shell functions for a fallback login through authorized_keys2 while /etc/pve, and so authorized_keys, is down."""
+"""Defines ``open_spare KEY`` and ``close_spare KEY``, for a login through authorized_keys2 while /etc/pve is down."""
 
 _ADD = f"""\
 set -u
-{_FALLBACK_LOGIN}open_spare
+{_FALLBACK_LOGIN}key=$1
+shift
+open_spare "$key"
 "$@"
-said=$?
-close_spare
-exit "$said"
+status=$?
+close_spare "$key"
+exit "$status"
 """
 
-_FINISH = f"""\
-set -u
-{_FALLBACK_LOGIN}{_PIN}own=/etc/corosync/corosync.conf
-open_spare
-if ! systemctl is-active --quiet corosync; then
-  # corosync.conf changed during the join, and corosync exits if its copy is older than that of the other nodes.
-  (umask 022; timeout 20 ssh -o BatchMode=yes "root@$address" \\
-    {SINGLE_READ} if=/etc/pve/corosync.conf >"$own.pvefleet" </dev/null) &&
-    corosync -t -c "$own.pvefleet" && sync "$own.pvefleet" && mv -T "$own.pvefleet" "$own"
-  rm -f "$own.pvefleet"
-  systemctl reset-failed corosync
-  systemctl restart corosync
-fi
-tries=60
-until [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; do
-  tries=$((tries - 1))
-  [ "$tries" -gt 0 ] || {{ echo "/etc/pve is not writable"; exit 1; }}
-  sleep 1
-done
-# A pvecm add that was waiting for quorum now continues. Give it time to finish.
-tries=30
-while [ "$tries" -gt 0 ] && systemctl is-active --quiet {UNIT}{JOIN_TASK}; do
-  tries=$((tries - 1))
-  sleep 1
-done
-pvecm updatecerts || exit 1
-systemctl try-restart pveproxy pvedaemon
-close_spare
-"""
+_FINISH = shell_script(
+    __package__, "finish_join.sh", _FALLBACK_LOGIN, _PIN, JOIN_UNIT=f"{UNIT}{JOIN_TASK}", SINGLE_READ=SINGLE_READ
+)
 
 
 def member_options(candidate: Candidate) -> tuple[str, ...]:
@@ -184,11 +144,7 @@ def start_join(node: str, native: Sequence[str], *, key: str, stdin_prompt: str 
 
 
 def finish_join(node: str, address: str, keys: Sequence[str], *, key: str) -> Command:
-    """Return the command that completes an interrupted join.
-
-    The node fetches corosync.conf from the member at *address*. The member's host *keys* are pinned first, because a
-    join through the API has not pinned them.
-    """
+    """Return the command that completes an interrupted join. For the arguments, see finish_join.sh."""
     note = "update corosync.conf if it is outdated; pvecm updatecerts; restart pveproxy and pvedaemon"
     argv = ("/bin/sh", "-c", _FINISH, "pvefleet-finish", key, address, *keys)
     return Command(node, argv, _FINISH_TIMEOUT, note=note)

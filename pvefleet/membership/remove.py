@@ -53,6 +53,7 @@ from pvefleet.membership.remove_drain import (
 )
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.migration.migrate import migration_row
+from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.replication.steps import REPLICA_READS
 
 _SHUTDOWN_TIMEOUT = 300.0
@@ -60,47 +61,7 @@ _SHUTDOWN_TIMEOUT = 300.0
 _POLL_TIMEOUT = 15.0
 _EVIDENCE_READS = frozenset({HA, EVIDENCE})
 
-_CLEAN_UP = f"""\
-set -u
-umask 077
-name=$1 folder=/etc/pve/nodes/$1
-if [ -d "$folder" ]; then
-  guests=$(find "$folder" -name '*.conf' '(' -path '*/qemu-server/*' -o -path '*/lxc/*' ')') || exit 1
-  if [ -z "$guests" ]; then
-    # rmdir fails on a non-empty directory, which protects a guest configuration that has appeared since the check.
-    for inner in "$folder/qemu-server" "$folder/lxc"; do
-      [ ! -d "$inner" ] || {{ find "$inner" -type f ! -name '*.conf' -delete; rmdir "$inner"; }} || exit 1
-    done
-    rm -r "$folder"
-  else
-    echo "$folder was kept because it contains guest configurations"
-  fi
-fi
-without() {{
-  # without FILE PROGRAM: filter FILE through an awk program. FILE is replaced atomically, or left unchanged.
-  [ -f "$1" ] || return 0
-  all=$(timeout 5 {SINGLE_READ} if="$1") && [ -n "$all" ] || return 1
-  printf '%s\\n' "$all" | awk -v name="$name" "$2" >"$1.pvefleet" && [ -s "$1.pvefleet" ] ||
-    {{ rm -f "$1.pvefleet"; return 1; }}
-  if cmp -s "$1" "$1.pvefleet"; then rm -f "$1.pvefleet"; else mv -T "$1.pvefleet" "$1"; fi
-}}
-without /etc/pve/priv/authorized_keys '$NF != "root@" name'
-# The IP address of the node has a separate line with the same key. Keep that line if a cloned node shares the key.
-without /etc/pve/priv/known_hosts '
-  function own(all,   names, i) {{
-    split(all, names, ",")
-    for (i in names) if (tolower(names[i]) == tolower(name)) return 1
-    return 0
-  }}
-  {{ line[NR] = $0; who[NR] = $1; key[NR] = $2 " " $3 }}
-  own($1) {{ gone[$2 " " $3] = 1; next }}
-  $1 !~ /^[0-9A-Fa-f]*[.:][0-9A-Fa-f.:]*$/ {{ shared[$2 " " $3] = 1 }}
-  END {{
-    for (i = 1; i <= NR; i++)
-      if (!own(who[i]) && !(gone[key[i]] && !shared[key[i]])) {{ print line[i]; left = 1 }}
-    if (!left) print ""
-  }}'
-"""
+_CLEAN_UP = shell_script(__package__, "clean_up_node.sh", SINGLE_READ=SINGLE_READ)
 
 
 @dataclass(frozen=True, slots=True)
