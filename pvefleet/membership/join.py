@@ -27,6 +27,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
+from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.detached import watch_task
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -376,6 +377,7 @@ class JoinCluster(Procedure[JoinPremise]):
         authorize_login = (commands.authorize_keys(premise.through, (self.login,)),) if self.login else ()
         return Step(
             id=f"finish/{node}",
+            cfs_locks=(COROSYNC_CONF,),
             title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
             # The node now uses the cluster's authorized_keys, so test the login again.
             reads=_READS | {Login(node)},

@@ -62,7 +62,7 @@ def outcome(verdict: Verdict) -> str:
     [
         (runs_on_a_member, "unmet", "final", "final"),
         (runs_on_its_own_node, "met", "met", "final"),
-        (runs_on_an_isolated_member, "unmet", "final", "met"),
+        (runs_on_an_isolated_member, "unmet", "final", "final"),
         (runs_on_an_unresponsive_member, "met", "met", "met"),
         (runs_outside_the_cluster, "unmet", "met", "met"),
         (container_with_its_vmid_runs, "met", "met", "final"),

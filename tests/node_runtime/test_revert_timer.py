@@ -60,3 +60,13 @@ def test_change_is_not_applied_unless_the_timer_is_active(tmp_path: Path, failin
 
     assert (tmp_path / _DROP_IN).read_text() == "previous"
     assert "reload ssh" not in (tmp_path / "calls").read_text()
+
+
+def test_revert_after_the_timer_has_fired_keeps_the_previous_setting(tmp_path: Path) -> None:
+    install_key(tmp_path)
+    arguments = (tmp_path / "timer").read_text().splitlines()
+    run(tmp_path, *arguments[arguments.index("/bin/sh") :])
+
+    assert run(tmp_path, "/bin/sh", "-c", local_key._REVERT.replace("/etc/ssh", str(tmp_path))) == 0
+
+    assert (tmp_path / _DROP_IN).read_text() == "previous"

@@ -26,7 +26,8 @@ REVERT_SECONDS = 120
 
 _TIMEOUT = 20.0
 
-_RESTORE = f"rm -f {DROP_IN}; [ ! -e {DROP_IN}.before ] || mv {DROP_IN}.before {DROP_IN}"
+_RESTORE = f"rm -f {DROP_IN}; [ ! -e {DROP_IN}.before ] || ln {DROP_IN}.before {DROP_IN}"
+"""The previous file is kept, because both the timer and pvefleet may restore it."""
 
 _INSPECT = """\
 set -u

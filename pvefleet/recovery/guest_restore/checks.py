@@ -12,6 +12,7 @@ from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.expected_votes import offline_nodes
 from pvefleet.cluster.membership import in_no_cluster, membership
+from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.failure_reason import is_archive_damage
 from pvefleet.engine.procedure import REFUSED
@@ -90,8 +91,12 @@ def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verd
 
 
 def runs_nowhere(facts: ClusterFacts, *, vmid: int) -> Verdict:
-    """Check that no responding quorate node runs a VM or container with this VMID."""
-    return gates.runs_on_none_of(cluster_nodes(facts), vmid)
+    """Check that no member runs a VM or container with this VMID. A member without quorum may be unread."""
+    outside = hosts_outside_cluster(facts)
+    running = (
+        node for node in facts.responding_nodes if node.name not in outside and gates.nodes_running([node], vmid)
+    )
+    return gates.runs_on_none_of((*running, *cluster_nodes(facts)), vmid)
 
 
 def is_not_replicating(facts: ClusterFacts, *, vmid: int, node: str) -> Verdict:
