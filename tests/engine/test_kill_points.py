@@ -70,7 +70,7 @@ def test_every_in_memory_kill_sweep_uses_the_shared_checks() -> None:
     loops = [path for path, text in texts.items() if re.search(r"kill_at=(moment|kill_point)", text)]
 
     assert len(loops) > 10
-    assert [path for path in loops if not re.search(r"KillPoints\(|branches\.sweep\(", texts[path])] == []
+    assert [path for path in loops if not re.search(r"KillPoints\(|kill_sweep\.sweep\(", texts[path])] == []
 
 
 def test_resuming_adds_nothing_to_the_sweep_count_when_no_run_is_open(tmp_path: Path) -> None:
