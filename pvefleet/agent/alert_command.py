@@ -20,7 +20,6 @@ from pvefleet.agent.report import AgentReport, AgentRow, AgentState
 from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError
-from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE, WAIVERS_FILE, Channel
@@ -52,8 +51,8 @@ class _Check:
         return side_of(self.facts, self.fleet.origin_node)
 
 
-def send_due_alerts(fleet: Fleet, *, raised: Sequence[Finding] = ()) -> AgentReport:
-    """Run the checks of ``cluster.check`` and serve all channels. *raised* are further findings to treat as alerts."""
+def send_due_alerts(fleet: Fleet) -> AgentReport:
+    """Run the checks of ``cluster.check`` and serve all channels."""
     settings = load_settings(Path(SETTINGS_FILE)) if fleet.origin_node else None
     if settings is None:
         raise Refused(
@@ -63,7 +62,7 @@ def send_due_alerts(fleet: Fleet, *, raised: Sequence[Finding] = ()) -> AgentRep
     outbox, problems = _outbox(fleet, settings), list[str]()
     try:
         check = _check_cluster(fleet, problems)
-        decision = _decide_and_share(check, raised)
+        decision = _decide_and_share(check)
         outbox.enqueue(decision.events if decision else ())
     finally:
         # Messages from earlier checks are retried even if this check has failed.
@@ -105,7 +104,7 @@ def _check_cluster(fleet: Fleet, problems: list[str]) -> _Check:
     return _Check(fleet, facts, report, began)
 
 
-def _decide_and_share(check: _Check, raised: Sequence[Finding]) -> Decision | None:
+def _decide_and_share(check: _Check) -> Decision | None:
     """Return the decision once the nodes have stored its state, or None if they have not."""
     fleet, responding = check.fleet, [node.name for node in check.facts.responding_nodes]
     for _ in range(_ATTEMPTS):
@@ -117,7 +116,6 @@ def _decide_and_share(check: _Check, raised: Sequence[Finding]) -> Decision | No
             at=fleet.environment.clock(),
             announcements=shared.announcements,
             runbooks=shared.runbooks,
-            raised=raised,
         )
         decision = decide(shared.state, snapshot, shared.outboxes)
         if decision.state is shared.state:

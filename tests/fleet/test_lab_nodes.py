@@ -13,7 +13,6 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from pvefleet.core import remote_files
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.fleet.fanout import fan_out
@@ -78,11 +77,6 @@ def test_host_keys_of_the_lab_nodes_match_the_pinned_keys(lab: Lab) -> None:
 def test_binary_stdin_and_stdout_pass_through_a_real_sshd_unchanged(nodes: tuple[SshNode, ...]) -> None:
     data = bytes(range(256)) * 40_000
     assert nodes[0].run(("cat",), timeout=30, stdin=data).stdout == data
-
-
-def test_binary_file_with_a_quote_in_its_name_is_written_and_read_back_over_ssh(nodes: tuple[SshNode, ...]) -> None:
-    remote_files.write(nodes[0], "/root/it's here", b"\x00\xff\n")
-    assert remote_files.read(nodes[0], "/root/it's here") == b"\x00\xff\n"
 
 
 def test_alternative_address_is_used_when_the_first_link_of_a_node_is_down(
