@@ -1,4 +1,4 @@
-"""Format durations, counts, sizes and lists for messages and tables."""
+"""Format durations, counts, sizes, lists and text for messages and tables."""
 
 from __future__ import annotations
 
@@ -52,9 +52,12 @@ def named(names: Sequence[object], thing: str) -> str:
     return str(names[0]) if len(names) == 1 else count(len(names), thing)
 
 
-def listed(things: Sequence[object]) -> str:
-    """Return a comma-separated list. A long list is shortened and ends with ``and N more``."""
-    shown = len(things) if len(things) <= _MAX_LISTED + 1 else _MAX_LISTED
+def listed(things: Sequence[object], limit: int = _MAX_LISTED) -> str:
+    """Return a comma-separated list. A long list is shortened to *limit* items and ends with ``and N more``.
+
+    A single remaining item is as short, so it is listed.
+    """
+    shown = len(things) if len(things) <= limit + 1 else limit
     more = f" and {len(things) - shown} more" if len(things) > shown else ""
     return f"{', '.join(map(str, things[:shown]))}{more}"
 
@@ -62,3 +65,8 @@ def listed(things: Sequence[object]) -> str:
 def in_parentheses(text: str) -> str:
     """Return `` (text)``, or an empty string for an empty text, such as the cluster name of a standalone host."""
     return f" ({text})" if text else ""
+
+
+def one_line(text: str) -> str:
+    """Return *text* on one line, with each unprintable character replaced by a space."""
+    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)

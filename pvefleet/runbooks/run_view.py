@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.run import RunEvent
-from pvefleet.core.formatting import duration
+from pvefleet.core.formatting import duration, one_line
 from pvefleet.engine.state_machine import Phase
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep
 from pvefleet.runbooks.plain_text import strip_markup
@@ -21,7 +21,7 @@ from pvefleet.views.present import print_event
 from pvefleet.views.prompt import ask_text, ask_yes
 from pvefleet.views.run import FAILED, phase_label
 from pvefleet.views.translation import _, translator
-from pvefleet.views.untrusted_text import one_line, sanitized
+from pvefleet.views.untrusted_text import sanitized
 
 _ANSWERS = dict.fromkeys(("y", "yes", "o", "oui"), True) | dict.fromkeys(("n", "no", "non"), False)
 

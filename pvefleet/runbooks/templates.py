@@ -11,6 +11,7 @@ from typing import Any
 
 from jinja2 import StrictUndefined, TemplateError, TemplateSyntaxError, nodes
 
+from pvefleet.core.formatting import one_line
 from pvefleet.runbooks import shell_quoting, template_limits
 from pvefleet.runbooks.runbook import Piece, RunbookError
 from pvefleet.runbooks.template_limits import Budget, LimitedEnvironment, charge, charged_to
@@ -22,12 +23,7 @@ _MARKUP = re.compile(r"[\\`*<>\[\]&|]|(?<!\w)_|_(?!\w)")
 def _as_strings(value: Any, name: Callable[[Any], str] = str) -> list[str]:
     """Return a value as a list of strings. Unprintable characters become spaces, so no string can start a new line."""
     several = isinstance(value, Iterable) and not isinstance(value, str)
-    texts = (shell_quoting.strip_marks(name(item)) for item in (value if several else [value]))
-    return [text if text.isprintable() else _printable(text) for text in texts]
-
-
-def _printable(text: str) -> str:
-    return "".join(character if character.isprintable() else " " for character in text)
+    return [one_line(shell_quoting.strip_marks(name(item))) for item in (value if several else [value])]
 
 
 def _pve_name(value: Any) -> str:

@@ -11,6 +11,7 @@ from functools import lru_cache
 
 from pvefleet.core.advice import Fix, remark
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.formatting import listed
 from pvefleet.findings.catalogue import kind_by_code
 
 MAX_EVIDENCE_LINES = 8
@@ -70,7 +71,7 @@ def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names
     if len(group) == 1:
         return FindingGroup(first, _name(first), 1)
     subjects = list(dict.fromkeys(finding.subject for finding in group))
-    names, title = _listed(subjects, max_names), translate(kind_by_code(first.code).name)
+    names, title = listed(subjects, max_names), translate(kind_by_code(first.code).name)
     messages = {_masked(finding.message, finding) for finding in group}
     evidence = _evidence(group, subjects)
     message = f"{names}: {title}"
@@ -86,7 +87,9 @@ def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names
     elif labeled := _with_all_names(masked, names):
         message = labeled
     else:
-        same = translate(_("{message} (same for {names})")).format(message=first.message, names=_listed(subjects[1:]))
+        same = translate(_("{message} (same for {names})")).format(
+            message=first.message, names=listed(subjects[1:], _MAX_NAMES)
+        )
         evidence = [same, *evidence]
     finding = _with_common_fix(group, translate, alike=len(set(map(_key, group))) == 1)
     return FindingGroup(replace(finding, message=message, evidence=tuple(evidence)), names, len(group))
@@ -109,12 +112,6 @@ def _masked(text: str, finding: Finding) -> str:
     return _token(name).sub(_NAME, text) if name in text and name else text
 
 
-def _listed(names: Sequence[str], max_names: int = _MAX_NAMES) -> str:
-    if len(names) <= max_names + 1:
-        return ", ".join(names)
-    return f"{', '.join(names[:max_names])} and {len(names) - max_names} more"
-
-
 def _with_all_names(text: str, names: str) -> str | None:
     """Return a masked *text* for all *names* if its name is only a label in front of it, else None.
 
@@ -132,7 +129,7 @@ def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
         for line in finding.evidence:
             masked = _masked(line, finding)
             if occurrences[masked] == len(group):
-                lines.append(_with_all_names(masked, _listed(names)) or line)
+                lines.append(_with_all_names(masked, listed(names, _MAX_NAMES)) or line)
             else:
                 lines.append(line if masked != line or len(names) == 1 else f"{finding.subject}: {line}")
     return list(dict.fromkeys(lines))
@@ -154,7 +151,7 @@ def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str], 
         return first.with_advice(fixes.pop())
     others = list(dict.fromkeys(finding.subject for finding in group if finding.subject != first.subject))
     if alike and others:
-        rest = translate(_("Do the same for {names}.")).format(names=_listed(others))
+        rest = translate(_("Do the same for {names}.")).format(names=listed(others, _MAX_NAMES))
     else:
         rest = translate(_("This fix is for the first finding; --json shows the fix for each."))
     return first.with_advice((*first.advice, remark(rest.removesuffix(".")))) if first.advice else first

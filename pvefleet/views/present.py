@@ -11,10 +11,11 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, TextIO
 
 from pvefleet.core.errors import Undelivered
+from pvefleet.core.formatting import one_line
 from pvefleet.views.json_output import document, event_line
 from pvefleet.views.local_time import with_local_times
 from pvefleet.views.output import Output
-from pvefleet.views.untrusted_text import one_line, sanitized
+from pvefleet.views.untrusted_text import sanitized
 
 if TYPE_CHECKING:
     from rich.console import Console

@@ -8,9 +8,9 @@ import sys
 import textwrap
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import one_line
 from pvefleet.views.live_line import note_prompt_answered
 from pvefleet.views.local_time import with_local_times
-from pvefleet.views.untrusted_text import one_line
 
 _DEFAULT_WIDTH = 80
 

@@ -14,6 +14,7 @@ from operator import is_
 from typing import Any, TypeVar, cast
 
 from pvefleet.core.advice import AdviceLine
+from pvefleet.core.formatting import one_line
 from pvefleet.views.local_time import with_local_times
 
 T = TypeVar("T")
@@ -29,11 +30,6 @@ _VERBATIM |= {"advice", "placeholders"}
 def sanitized(value: T) -> T:
     """Return a report, an event or a part of one ready for display: printable, and with times in the local zone."""
     return cast("T", _sanitized(value, verbatim=False))
-
-
-def one_line(text: str) -> str:
-    """Return *text* on one line, with each unprintable character replaced by a space."""
-    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
 
 
 def _lines(text: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import ceil
 
-from pvefleet.core.formatting import duration
+from pvefleet.core.formatting import duration, listed, named
 
 _NAME_ALL_UP_TO = 8
 """Up to this number of nodes, all nodes are named."""
@@ -54,10 +54,5 @@ def waiting_line(
 
 
 def _listed(names: Sequence[str], max_names: int) -> str:
-    """Return *max_names* names and the number of remaining names.
-
-    A single remaining name is as short, so it is listed.
-    """
-    if len(names) <= max_names + 1:
-        return ", ".join(names)
-    return f"{', '.join(names[:max_names])} and {len(names) - max_names} more" if max_names else f"{len(names)} nodes"
+    """Return *max_names* names and the number of remaining names. With 0, several nodes are only counted."""
+    return listed(names, max_names) if max_names else named(names, "node")

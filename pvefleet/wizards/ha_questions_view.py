@@ -9,9 +9,9 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import one_line
 from pvefleet.views.console import console
 from pvefleet.views.translation import _
-from pvefleet.views.untrusted_text import one_line
 from pvefleet.wizards.questions_view import Prompter, WrongAnswerError, one_of, parse_number, yes_or_no
 
 Check = Callable[[str], object]

@@ -18,6 +18,7 @@ from pvefleet.access.shell.report import ExecReport, Execution
 from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import one_line
 from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.status.check_report import CheckReport
@@ -25,7 +26,7 @@ from pvefleet.views.console import print_error
 from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 from pvefleet.views.prompt import ask_yes
-from pvefleet.views.untrusted_text import one_line, sanitized
+from pvefleet.views.untrusted_text import sanitized
 from tests.support.report_output import present
 
 UNSAFE = "a\x1b[2Jb\x1b]0;t\x07c\u2028d\u202ee\x9bf\rg\x85h\ni\ud800j\tk"

@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Any
 
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import one_line
 
 _MAX_TEXT = 1900
 """Discord rejects more than 2,000 characters."""
@@ -93,11 +94,6 @@ def abridged(evidence: Sequence[str], max_lines: int) -> tuple[str, ...]:
     if len(evidence) <= max_lines:
         return tuple(evidence)
     return (*evidence[: max_lines - 3], "(more in cluster.check)", *evidence[-2:])
-
-
-def one_line(text: str) -> str:
-    """Return *text* with a space in place of each line break or other control character."""
-    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def _message(event: AlertEvent, evidence_lines: int) -> str:

@@ -12,9 +12,10 @@ from email.message import EmailMessage
 from email.policy import default
 from typing import Any
 
-from pvefleet.agent.alerts.event import EventState, one_line
+from pvefleet.agent.alerts.event import EventState
 from pvefleet.agent.alerts.settings import Mail, WebhookFormat
 from pvefleet.core.finding import Severity
+from pvefleet.core.formatting import one_line
 
 _GOTIFY_PRIORITIES = {Severity.CRITICAL: 8, EventState.RESOLVED: 2}
 _GOTIFY_PRIORITY = 5

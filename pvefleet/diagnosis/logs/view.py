@@ -9,10 +9,9 @@ from rich.console import Console
 from rich.segment import Segment, Segments
 from rich.text import Text
 
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, one_line
 from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.views.local_time import local_time
-from pvefleet.views.untrusted_text import one_line
 
 _STYLE: dict[int | None, str] = {0: "bad", 1: "bad", 2: "bad", 3: "bad", 4: "warn"}
 """The style for each message priority."""
