@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import Protocol
 
 from paramiko import Transport
 
@@ -14,6 +13,7 @@ from pvefleet.fleet.addresses import addresses_from_peers, direct_addresses
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
+from pvefleet.fleet.ssh.jump_nodes import MAX_DETOURS, MAX_JUMP_NODES, JumpNodes, start_connecting
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 from pvefleet.fleet.ssh.route_race import Route, log_in
 
@@ -22,10 +22,6 @@ _MAX_GATEWAY_LOGINS = 8
 
 _GATEWAY_TIMEOUT_SHARE = 0.9
 """The gateway's share of a node's connection timeout, so that its failure is reported before the node times out."""
-
-_MAX_JUMP_NODES = 2
-_MAX_DETOURS = 4
-_MAX_PEERS_TO_CONNECT = 3
 
 
 class Gateway:
@@ -70,46 +66,12 @@ class Gateway:
         return log_in(self._entry, self._identity, self._known, routes, deadline, channel_seconds=deadline.remaining)[0]
 
 
-class JumpNode(Protocol):
-    """A node through which the other nodes of its cluster can be reached."""
-
-    name: str
-    entry: NodeEntry
-    connecting: bool
-
-    @property
-    def open_connection(self) -> NodeConnection | None: ...
-
-    @property
-    def untried(self) -> bool: ...
-
-    def connect_in_background(self) -> None: ...
-
-    def close(self) -> None: ...
-
-
-class RouteFinder:
+class RouteFinder(JumpNodes[NodeConnection]):
     """Provides the routes to all nodes of one command."""
 
     def __init__(self, gateways: Sequence[Gateway]) -> None:
+        super().__init__()
         self._gateways = {gateway.name: gateway for gateway in gateways}
-        self._jump_only: tuple[JumpNode, ...] = ()
-        self._peers: tuple[JumpNode, ...] = ()
-        self._in_use: set[str] = set()
-
-    def set_jump_nodes(self, nodes: tuple[JumpNode, ...], jump_only: tuple[JumpNode, ...]) -> None:
-        """Allow routes through *nodes* and through *jump_only*, which serve only as jump hosts."""
-        self._jump_only = jump_only
-        self._peers = (*nodes, *jump_only)
-        self._in_use = {node.name for node in nodes}
-
-    def release(self, node: JumpNode) -> None:
-        """Record that *node* is closed. After the last node, close the jump nodes and gateways."""
-        self._in_use.discard(node.name)
-        if not self._in_use and node not in self._jump_only:
-            for jump_node in self._jump_only:
-                jump_node.close()
-            self.close()
 
     def direct(self, entry: NodeEntry) -> tuple[Route, ...]:
         """Return the routes to the addresses of *entry*, through its gateway if it has one."""
@@ -127,26 +89,25 @@ class RouteFinder:
 
         Return an empty tuple while a possible jump node is still connecting, and None if no node can serve as one.
         """
-        peers = [peer for peer in self._peers if peer.entry.cluster == entry.cluster and peer.name != entry.name]
+        peers = self._peers_of(entry)
         usable = [(peer.name, connection) for peer in peers if (connection := peer.open_connection) is not None]
         if usable:
             routes = [
                 Route(address, f"{address} via {name}", _through(connection))
                 for address in addresses_from_peers(entry)
-                for name, connection in usable[:_MAX_JUMP_NODES]
+                for name, connection in usable[:MAX_JUMP_NODES]
             ]
-            return tuple(routes[:_MAX_DETOURS])
-        if any(peer.connecting for peer in peers):
-            return ()
-        untried = [peer for peer in peers if peer.untried][:_MAX_PEERS_TO_CONNECT]
-        for peer in untried:
-            peer.connect_in_background()
-        return () if untried else None
+            return tuple(routes[:MAX_DETOURS])
+        return () if start_connecting(peers) else None
 
     def close(self) -> None:
         """Close the connections to the gateways."""
         for gateway in self._gateways.values():
             gateway.close()
+
+    def _close_jump_hosts(self) -> None:
+        super()._close_jump_hosts()
+        self.close()
 
 
 def _is_connected(opening: Future[NodeConnection]) -> bool:

@@ -19,6 +19,7 @@ from pvefleet.fleet.child_process import ChildProcess
 from pvefleet.fleet.debug_log import call_logged, log_action, run_logged
 from pvefleet.fleet.local_failure import cannot_start
 from pvefleet.fleet.ssh.failures import CommandErrors
+from pvefleet.fleet.ssh.jump_nodes import MAX_DETOURS, MAX_JUMP_NODES, JumpNodes, start_connecting
 from pvefleet.fleet.ssh.known_hosts import KnownHosts, read
 from pvefleet.fleet.ssh.master import SshMaster, SshRoute
 from pvefleet.fleet.ssh.openssh import Hop, check_master_argv, via_master_argv
@@ -33,9 +34,6 @@ _SSH_FAILURE = 255
 _MARKED = 'mark=$1; shift; "$@"; printf "%s%s." "$mark" $?'
 _REFUSED = re.compile(r"session request failed: (.*\w)")
 _RETRY_SECONDS = 0.2
-_MAX_JUMP_NODES = 2
-_MAX_DETOURS = 4
-_MAX_PEERS_TO_CONNECT = 3
 
 
 class _SessionRefusedError(Exception):
@@ -266,46 +264,24 @@ class SystemSshNode:
         return command.lost(None if result.exit == _SSH_FAILURE else result.exit)
 
 
-class PeerGroup:
+class PeerGroup(JumpNodes[SshMaster]):
     """The nodes of one command, which serve each other as jump hosts."""
-
-    def __init__(self) -> None:
-        self._nodes: tuple[SystemSshNode, ...] = ()
-        self._jump_only: tuple[SystemSshNode, ...] = ()
-        self._in_use: set[str] = set()
-
-    def set_nodes(self, nodes: tuple[SystemSshNode, ...], jump_only: tuple[SystemSshNode, ...]) -> None:
-        """Allow routes through *nodes* and through *jump_only*, which serve only as jump hosts."""
-        self._nodes, self._jump_only = (*nodes, *jump_only), jump_only
-        self._in_use = {node.name for node in nodes}
-
-    def release(self, node: SystemSshNode) -> None:
-        """Record that *node* is closed. After the last node, close the jump nodes."""
-        self._in_use.discard(node.name)
-        if not self._in_use and node not in self._jump_only:
-            for jump_node in self._jump_only:
-                jump_node.close()
 
     def detours(self, entry: NodeEntry, target: Hop) -> tuple[SshRoute, ...] | None:
         """Return routes to *entry*, with the login settings of *target*, through connected nodes of its cluster.
 
         Return an empty tuple while a possible jump node is still connecting, and None if no node can serve as one.
         """
-        peers = [peer for peer in self._nodes if peer.entry.cluster == entry.cluster and peer.name != entry.name]
+        peers = self._peers_of(entry)
         if masters := [master for peer in peers if (master := peer.open_connection)]:
             config = target.config and replace(target.config, keeps_address=False, proxy="")
             routes = [
                 SshRoute((*master.route.hops, replace(target, endpoint=address, config=config)), master.socket)
                 for address in addresses_from_peers(entry)
-                for master in masters[:_MAX_JUMP_NODES]
+                for master in masters[:MAX_JUMP_NODES]
             ]
-            return tuple(routes[:_MAX_DETOURS]) or None
-        if any(peer.connecting for peer in peers):
-            return ()
-        untried = [peer for peer in peers if peer.untried][:_MAX_PEERS_TO_CONNECT]
-        for peer in untried:
-            peer.connect_in_background()
-        return () if untried else None
+            return tuple(routes[:MAX_DETOURS]) or None
+        return () if start_connecting(peers) else None
 
 
 def system_nodes(
@@ -324,7 +300,7 @@ def system_nodes(
         return SystemSshNode(entry, inventory, seconds, sudo=sudo, known=known, peers=group)
 
     nodes = tuple(map(node, entries))
-    group.set_nodes(nodes, tuple(node(peer) for peer in peers if peer.openssh and peer.name not in wanted))
+    group.set_jump_nodes(nodes, tuple(node(peer) for peer in peers if peer.openssh and peer.name not in wanted))
     return nodes
 
 
