@@ -417,5 +417,5 @@ def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(
         node.name
         for node in facts.responding_nodes
-        if node.pmxcfs.value and node.pmxcfs.value.writable and node.quorum.value and node.quorum.value.quorate
+        if node.pmxcfs.value and node.pmxcfs.value.writable and node.is_known_quorate
     )

@@ -29,7 +29,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.config import NOT_IN_NODELIST
@@ -84,7 +84,7 @@ def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
     record, last = cluster_conf(facts), _last_change(known, entry.name)
     removal = last if last and last.header.procedure == "cluster.remove" else None
     listed = record is not None and any(member.name == entry.pve_name for member in record.conf.nodes)
-    if listed and (removal is None or any(map(_quorate, facts.responding_nodes))):
+    if listed and (removal is None or any(node.is_known_quorate for node in facts.responding_nodes)):
         return
     if last and last.header.procedure == "cluster.reset":
         return  # A reset node has no cluster configuration left.
@@ -293,10 +293,6 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
             ),
             node=entry.name,
         )
-
-
-def _quorate(node: NodeFacts) -> bool:
-    return bool(node.quorum.value and node.quorum.value.quorate)
 
 
 def _options(run: KnownRun) -> Any:

@@ -212,6 +212,11 @@ class NodeFacts(Composite):
         return self.error is None
 
     @property
+    def is_known_quorate(self) -> bool:
+        """Whether the node reports that it has quorum. False if its quorum state is unknown."""
+        return bool(self.quorum.value and self.quorum.value.quorate)
+
+    @property
     def expected_name(self) -> str:
         """The hostname that hosts.toml expects, without a domain."""
         return self.misnamed_as or self.pve_name
@@ -289,9 +294,7 @@ class ClusterFacts:
     @property
     def fingerprint(self) -> ClusterFingerprint:
         """The cluster's identity according to most nodes. If the nodes disagree, quorate nodes take precedence."""
-        quorate_first = sorted(
-            self.responding_nodes, key=lambda node: not (node.quorum.value and node.quorum.value.quorate)
-        )
+        quorate_first = sorted(self.responding_nodes, key=lambda node: not node.is_known_quorate)
         return majority_fingerprint([node.fingerprint for node in quorate_first])
 
 

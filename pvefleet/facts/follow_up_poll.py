@@ -121,7 +121,7 @@ def _node_to_poll(facts: ClusterFacts) -> NodeFacts | None:
         return sum(guest.vmid not in read for guest in node.guests_owned.value.guests)
 
     def rank(node: NodeFacts) -> tuple[bool, int]:
-        return bool(node.quorum.value and node.quorum.value.quorate), missing(node)
+        return node.is_known_quorate, missing(node)
 
     candidates = [node for node in facts.responding_nodes if missing(node)]
     return max(candidates, key=rank) if candidates else None

@@ -60,7 +60,7 @@ def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
                 yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
             continue
         yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
-        if node.quorum.value and node.quorum.value.quorate:
+        if node.is_known_quorate:
             pools = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
             room = (node.room.machinery, node.room.storages, node.room.mappings) if node.room else ()
             yield from _failed(node, (*pools, *room))
