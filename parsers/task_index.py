@@ -18,15 +18,46 @@ from typing import Any
 
 from parsers._shape import Info, shape
 from parsers._source import Source
-from parsers._upid import PATTERN, Upid, build
-
-__all__ = ["Task", "Upid", "parse", "read", "read_upid"]
 
 NAME = "task_index"
 info = Info("task index file parser", ("file",), ("cat /var/log/pve/tasks/active", "cat /var/log/pve/tasks/index"))
 
 _END = re.compile(r" (?:[0-9] )?(?P<end>[0-9A-Fa-f]{8}) (?P<status>\S.*)")
 _RUNNING = re.compile(r"(?: [01])?")
+_UPID = re.compile(
+    r"UPID:(?P<node>[A-Za-z0-9][A-Za-z0-9.-]*):(?P<pid>[0-9A-Fa-f]{8}):(?P<pstart>[0-9A-Fa-f]{8,9})"
+    r":(?P<start>[0-9A-Fa-f]{8}):(?P<type>[^:\s/]+):(?P<id>[^:\s/]*):(?P<user>[^:\s/]+):"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Upid:
+    """The ID of one task.
+
+    Attributes:
+        text: the complete UPID, ``UPID:node:…:``.
+        node: the node on which the task runs.
+        pid: the task's process ID.
+        pstart: the start time of that process, in clock ticks since boot.
+        starttime: the task's start time, in seconds since the epoch.
+        type: the task type, such as ``qmstart`` or ``clusterjoin``.
+        id: the object of the task, such as a VMID; may be empty.
+        user: the user who started the task.
+    """
+
+    text: str
+    node: str
+    pid: int
+    pstart: int
+    starttime: int
+    type: str
+    id: str
+    user: str
+
+    @property
+    def log_path(self) -> str:
+        """Return the path of the task's log on its node."""
+        return f"/var/log/pve/tasks/{self.text.split(':')[4][-1].upper()}/{self.text}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +98,10 @@ def read_upid(text: str) -> Upid:
     Raises:
         ParseError: the text is not a UPID.
     """
-    match = PATTERN.fullmatch(text.strip())
+    match = _UPID.fullmatch(text.strip())
     if match is None:
         raise Source(NAME, text).error("invalid task ID (UPID)")
-    return build(match)
+    return _upid(match)
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
@@ -80,13 +111,27 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 
 
 def _task(source: Source, number: int, line: str) -> Task:
-    match = PATTERN.match(line)
+    match = _UPID.match(line)
     if match is None:
         raise source.error("unrecognized line in the task list", number)
     rest = line[match.end() :]
     if _RUNNING.fullmatch(rest):
-        return Task(build(match), None, None)
+        return Task(_upid(match), None, None)
     end = _END.fullmatch(rest)
     if end is None:
         raise source.error("the line describes neither a running nor a finished task", number)
-    return Task(build(match), int(end["end"], 16), end["status"].rstrip())
+    return Task(_upid(match), int(end["end"], 16), end["status"].rstrip())
+
+
+def _upid(match: re.Match[str]) -> Upid:
+    """Return the record of a match of :data:`_UPID`."""
+    return Upid(
+        text=match[0],
+        node=match["node"],
+        pid=int(match["pid"], 16),
+        pstart=int(match["pstart"], 16),
+        starttime=int(match["start"], 16),
+        type=match["type"],
+        id=match["id"],
+        user=match["user"],
+    )

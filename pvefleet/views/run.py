@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.cluster.package_report import NodePackages
 from pvefleet.cluster.run import (
     CLOSED,
     PASSED,
@@ -29,7 +30,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import requires_subject_to_accept
 from pvefleet.views.console import print_advice, print_command, print_labeled, print_steps
 from pvefleet.views.findings import print_findings
-from pvefleet.views.packages import print_packages
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _PHASES = {
@@ -91,7 +91,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
             print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
     for line in report.diff:
         console.print(Text(f"      {line}", {"+": "good", "-": "bad"}.get(line[:1], "unseen")))
-    print_packages(report.packages, console, pending=True)
+    _print_packages(report.packages, console, pending=True)
     _print_risks(report.accepted, console)
     _print_findings(report, console)
     if report.refusals:
@@ -304,7 +304,7 @@ def print_run(report: RunReport, console: Console) -> None:
         _print_steps(report.steps, console)
     if report.guests:
         print_moves(report.guests, console)
-    print_packages(report.packages, console, pending=False)
+    _print_packages(report.packages, console, pending=False)
     if in_full:
         _print_risks(report.accepted, console)
     for line in report.notes:
@@ -397,3 +397,39 @@ def print_note(report: RunNoteReport, console: Console) -> None:
 
 def _style(state: RunState) -> str:
     return _STATE_STYLE.get(state, "warn")
+
+
+def _print_packages(nodes: Sequence[NodePackages], console: Console, *, pending: bool) -> None:
+    """Print one row for each distinct change, and then a summary for each node."""
+    changes: dict[tuple[str, str, str], list[str]] = {}
+    for node in nodes:
+        for change in node.changes or ():
+            changes.setdefault((change.name, change.old or "-", change.new or "removed"), []).append(node.node)
+    if changes:
+        columns = [Column("PACKAGE"), Column("FROM", shrink_order=2), Column("TO"), Column("NODES", shrink_order=1)]
+        rows = [
+            [*change, "all" if len(names) == len(nodes) > 1 else ",".join(names)]
+            for change, names in sorted(changes.items())
+        ]
+        print_rows(columns, rows, console)
+    for node in nodes:
+        print_labeled(f"{node.node}: ", "title", Text("; ".join(_package_summary(node, pending=pending))), console)
+
+
+def _package_summary(node: NodePackages, *, pending: bool) -> list[str]:
+    if node.changes is None:
+        parts = ["package changes unknown"]
+    else:
+        parts = [f"{count(len(node.changes), 'package')} {'pending' if pending else 'changed'}"]
+    if pending:
+        age = node.lists_age
+        parts.append("age of the package lists unknown" if age is None else f"package lists are {span(age)} old")
+    elif node.pending:
+        parts.append(f"{node.pending} still pending")
+    if node.held_back != ():
+        parts.append(f"held back: {', '.join(node.held_back or ('unknown',))}")
+    if node.needs_reboot:
+        parts.append(f"{'will need' if pending else 'needs'} a reboot for kernel {node.kernel}")
+    else:
+        parts.append("unknown whether a reboot is needed" if node.needs_reboot is None else "no pending kernel")
+    return parts

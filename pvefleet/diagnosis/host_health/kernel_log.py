@@ -11,8 +11,7 @@ from operator import or_
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
-from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, on_block_device
-from pvefleet.diagnosis.host_health.running_guests import guest_label, running_guests
+from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, guest_label, on_block_device, running_guests
 from pvefleet.facts.block_devices import BLOCK_DEVICES
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.kernel_log import KERNEL_LOG, MAX_MESSAGES, MAX_REPEATS, KernelEvent

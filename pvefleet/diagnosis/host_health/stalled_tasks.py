@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pvefleet.core.advice import pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
+from pvefleet.diagnosis.host_health.guests_at_risk import guest_label
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage
-from pvefleet.diagnosis.host_health.running_guests import guest_label
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.silent_tasks import SILENT_TASKS, SilentTask
 from pvefleet.findings.kernel import TASK_STALLED
