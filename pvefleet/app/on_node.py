@@ -1,4 +1,7 @@
-"""Fleets that need no SSH library: the local node alone, a recording, or no nodes at all."""
+"""Fleets that need no SSH library: the local node alone, a recording, or no nodes at all.
+
+Every command imports this module before it connects, so facts and parsers are imported only where they are used.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.app.scope import LOCAL_SETTING, Targets
 from pvefleet.app.task_definition import TaskDefinition
 from pvefleet.core.advice import pvefleet_step
@@ -21,7 +23,6 @@ from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.fleet.environment import Environment, current_environment, expand_path, with_node_state
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import SkippedNode
 
 if TYPE_CHECKING:
     from pvefleet.facts.recording import RecordedOptions
@@ -153,6 +154,8 @@ def single_node_fleet(environment: Environment, node: Node, *, named: bool) -> F
     The other nodes count as unreachable, so a gate that depends on them is not met. The target is *node* alone if
     *named* is true, otherwise the whole cluster.
     """
+    from pvefleet.app.node_inventory import read_local_cluster
+
     local_cluster = read_local_cluster(node)
     cluster, entries = local_cluster.name, sorted(local_cluster.nodes, key=lambda entry: entry.name != node.name)
     connections = {entry.name: _uncontacted_node(entry.name, node.name) for entry in entries[1:]} | {node.name: node}
@@ -173,5 +176,7 @@ def single_node_fleet(environment: Environment, node: Node, *, named: bool) -> F
 
 
 def _uncontacted_node(name: str, local_name: str) -> Node:
+    from pvefleet.fleet.skipped_node import SkippedNode
+
     message = f"{name} was not contacted: this command only uses the local node, {local_name}"
     return SkippedNode(name, Unreachable(name, message, reason=UnreachableReason.NOT_TRIED))

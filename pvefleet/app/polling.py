@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts import qnetd
 from pvefleet.facts.memberships import EVIDENCE

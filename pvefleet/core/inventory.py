@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.node_name import same_host
 from pvefleet.core.objectives import GuestObjectives
 

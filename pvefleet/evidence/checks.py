@@ -10,16 +10,8 @@ from collections.abc import Iterator
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.bmc import Power, PowerReading
-from pvefleet.core.evidence import (
-    Evidence,
-    FencingState,
-    Level,
-    LevelAssessment,
-    ProbeMethod,
-    ProbeSign,
-    Proof,
-    Vantage,
-)
+from pvefleet.core.evidence import Evidence, FencingState, LevelAssessment, ProbeMethod, ProbeSign, Proof, Vantage
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import same_host
 from pvefleet.findings.evidence import EVIDENCE_TOO_WEAK, NOT_CONFIRMED_UNRESPONSIVE, OFF_BUT_ALIVE, SIGN_OF_LIFE

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.evidence import Evidence, EvidenceReport, Level, OperatorStatement
+from pvefleet.core.evidence import Evidence, EvidenceReport, OperatorStatement
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.evidence.checks import default_minimum, evaluate_evidence

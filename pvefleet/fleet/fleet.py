@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pvefleet.core.inventory import Inventory, NodeEntry, Policy, Standby
 from pvefleet.core.node import Node, Outcome, close_all
-from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.waiting import WaitTracker
 
 if TYPE_CHECKING:
     from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
+    from pvefleet.facts.cluster_facts import ClusterFacts
+    from pvefleet.facts.section import Section
 
 T = TypeVar("T")
 
@@ -115,15 +115,19 @@ class Fleet:
 
     def facts(self, *sections: Section) -> ClusterFacts:
         """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
-        from pvefleet.facts import cluster, recording
+        from pvefleet.facts import cluster
         from pvefleet.facts.base import BASE
 
         if self.offline is not None:
             return cluster.assemble(replace(self.offline, sections=frozenset({BASE, *sections})))
         if self.replay is not None:
+            from pvefleet.facts import recording
+
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
         raw, facts = self.poll(*sections)
         if self.record is not None:
+            from pvefleet.facts import recording
+
             named = [entry.name for entry in self.targets] if self.named else []
             recording.save(
                 raw,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from difflib import SequenceMatcher, get_close_matches
 from typing import Any
 
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import Policy
 from pvefleet.fleet.addresses import is_ip
 from pvefleet.fleet.hosts_schema import SchemaError

@@ -12,7 +12,7 @@ from dataclasses import MISSING, dataclass, field, fields
 from functools import partial
 from typing import Any, Literal, TypeVar
 
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.addresses import check_host, parse_endpoint
 from pvefleet.fleet.toml_file import unquote_number

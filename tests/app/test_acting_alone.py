@@ -15,7 +15,8 @@ from pvefleet.app.on_node import single_node_fleet
 from pvefleet.app.runs import list_runs, resume_run
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
-from pvefleet.core.evidence import WORKSTATION, Level, OperatorStatement, ProbeResult, ProbeSign, Proof
+from pvefleet.core.evidence import WORKSTATION, OperatorStatement, ProbeResult, ProbeSign, Proof
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.node import VIA_LOCAL, CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs

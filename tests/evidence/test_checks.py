@@ -13,13 +13,13 @@ from pvefleet.core.evidence import (
     WORKSTATION,
     Evidence,
     FencingState,
-    Level,
     OperatorStatement,
     ProbeMethod,
     ProbeSign,
     Proof,
     Vantage,
 )
+from pvefleet.core.evidence_level import Level
 from pvefleet.evidence.checks import checked_reading, default_minimum, evaluate_evidence
 from tests.support.scenarios.evidence_checks import PATHS, WORD, look, silent
 

@@ -9,7 +9,8 @@ import pytest
 from parsers.lrm_status import LrmStatus
 from pvefleet.core.bmc import BmcMachine, Power, PowerReading
 from pvefleet.core.errors import TimedOut, UnreachableReason
-from pvefleet.core.evidence import WORKSTATION, Evidence, Level, ProbeMethod, ProbeResult, ProbeSign
+from pvefleet.core.evidence import WORKSTATION, Evidence, ProbeMethod, ProbeResult, ProbeSign
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import Endpoint, NodeEntry, SshDestination
 from pvefleet.evidence.checks import evaluate_evidence, signs_of_life
 from pvefleet.evidence.evidence_record import build_evidence, probe_targets

@@ -15,13 +15,13 @@ from pvefleet.core.evidence import (
     WORKSTATION,
     Evidence,
     EvidenceReport,
-    Level,
     OperatorStatement,
     ProbeMethod,
     ProbeResult,
     ProbeSign,
     Vantage,
 )
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.evidence.power import PowerOutcome, PowerReport, power_off_findings

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import InventoryError, UsageError
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import BmcEntry, Endpoint, Inventory, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.inventory import load_inventory, select_nodes
 from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written

@@ -13,7 +13,8 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.core.evidence import Level, Proof
+from pvefleet.core.evidence import Proof
+from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.facts.ha import HA

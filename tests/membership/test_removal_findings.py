@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from pvefleet.core.evidence import Level, Proof
+from pvefleet.core.evidence import Proof
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.cluster.run import TakenRisk
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.bmc import Power, PowerReading
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
 from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.evidence.power import PowerOutcome, PowerReport

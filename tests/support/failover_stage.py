@@ -14,7 +14,8 @@ from functools import partial
 from pathlib import Path
 
 from lab.pve.replication import config
-from pvefleet.core.evidence import Level, Proof
+from pvefleet.core.evidence import Proof
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import detached
 from pvefleet.findings.catalogue import kind_by_code

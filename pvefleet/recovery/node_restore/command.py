@@ -13,7 +13,7 @@ from pvefleet.app.change import ChangeOptions, RepeatedChange, run_change
 from pvefleet.app.polling import read_without_evidence
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import OutcomeUnknown, Refused, UsageError
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import SINGLE_READ, run_script

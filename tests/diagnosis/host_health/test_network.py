@@ -11,7 +11,7 @@ from pvefleet.cluster.status_report import NodeState, StatusReport
 from pvefleet.core.advice import fix_text
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.core.evidence import Level
+from pvefleet.core.evidence_level import Level
 from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.facts import network
 from pvefleet.facts.firewall import FIREWALL

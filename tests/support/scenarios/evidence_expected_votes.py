@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.cluster.run import RunReport
-from pvefleet.core.evidence import Level, Proof
+from pvefleet.core.evidence import Proof
+from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
