@@ -21,14 +21,9 @@ from pvefleet.core.advice import Fix, manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.certificates import (
-    CA_CERTIFICATE,
-    CUSTOM_CERTIFICATE,
-    NODE_CERTIFICATE,
-    Certificate,
-    CertificateFacts,
-)
+from pvefleet.facts.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, Certificate, CertificateFacts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.key_pairs import CA_KEY, KeyRole
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.certificates import (

@@ -19,8 +19,9 @@ from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.facts.certificates import CA_CERTIFICATE, CERTIFICATES, NODE_CERTIFICATE
+from pvefleet.facts.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.key_pairs import CA_KEY
 from pvefleet.facts.section import Section
 

@@ -72,8 +72,28 @@ _GO_TO_A_CONSOLE = (
     ),
 )
 
+SSH_RESPONDED_REASONS = frozenset(
+    {
+        UnreachableReason.HOST_KEY_UNKNOWN,
+        UnreachableReason.HOST_KEY_CHANGED,
+        UnreachableReason.AUTH_REJECTED,
+        UnreachableReason.AUTH_TIMEOUT,
+        UnreachableReason.NO_SESSION,
+        UnreachableReason.NOT_ROOT,
+    }
+)
 HOST_RESPONDED_REASONS = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
 """Failures which show that a kernel responded. Behind a port forwarder, that may be only the forwarder's kernel."""
+
+
+def is_unpinned(node: NodeFacts) -> bool:
+    """Return whether *node* was not read because its SSH host key is not pinned."""
+    return isinstance(node.error, Unreachable) and node.error.reason is UnreachableReason.HOST_KEY_UNKNOWN
+
+
+def has_answered_login(node: NodeFacts) -> bool:
+    """Return whether an SSH server has answered for *node*, or may have, even if the node could not be read."""
+    return not isinstance(node.error, Unreachable) or node.error.reason in SSH_RESPONDED_REASONS
 
 
 def unreachable_node_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:

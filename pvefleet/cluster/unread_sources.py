@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.cluster import ceph_faults
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.overload import FROM_COROSYNC
 from pvefleet.core.advice import pvefleet_step
@@ -28,14 +27,21 @@ _GUEST_LIST = "guests_owned"
 def timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield a finding for each source that timed out, unless *findings* already report it or its cause."""
     reported, causes = set(findings), {(finding.code, finding.subject) for finding in findings}
-    reports_silence = any(code == CEPH_STATUS_UNKNOWN for code, _ in causes) and ceph_faults.describe_silence(facts)
+    ceph_queries = _unanswered_ceph_queries(facts) if any(code == CEPH_STATUS_UNKNOWN for code, _ in causes) else ()
     for node in facts.responding_nodes:
         explained = list(observations_at(node, FROM_COROSYNC)) if (COROSYNC_UNRESPONSIVE, node.name) in causes else []
         explained += [node.pmxcfs] if (PMXCFS_HANGS, node.name) in causes else []
-        explained += observations_at(node, ceph_faults.QUERIES) if reports_silence else []
+        explained += observations_at(node, ceph_queries)
         timed_out = (seen for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
         unexplained = unread_source_findings(node, (seen for seen in timed_out if seen not in explained))
         yield from (finding for finding in unexplained if finding not in reported)
+
+
+def _unanswered_ceph_queries(facts: ClusterFacts) -> tuple[str, ...]:
+    # Every report calls timeout_findings, but few read Ceph.
+    from pvefleet.cluster import ceph_faults
+
+    return ceph_faults.QUERIES if ceph_faults.describe_silence(facts) else ()
 
 
 def require_read(facts: ClusterFacts, *paths: str) -> None:

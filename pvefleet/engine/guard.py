@@ -20,7 +20,7 @@ from pvefleet.engine import queued_tasks
 from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.alerts import SETTINGS_FILE
-from pvefleet.facts.certificates import CA_CERTIFICATE
+from pvefleet.facts.fingerprint import CA_CERTIFICATE
 
 _EXIT_LINE = re.compile(r"exit (\d+)")
 _IDLE_TIMES = re.compile(r"([\d.]+) ([\d.]+)")

@@ -8,7 +8,7 @@ from dataclasses import replace
 from parsers.lrm_status import LrmStatus
 from pvefleet.cluster.departure import seconds_without_quorum
 from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
-from pvefleet.cluster.unreachable_nodes import HOST_RESPONDED_REASONS
+from pvefleet.cluster.unreachable_nodes import HOST_RESPONDED_REASONS, SSH_RESPONDED_REASONS, is_unpinned
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.evidence import (
     WORKSTATION,
@@ -37,17 +37,6 @@ _MAJORITY_FLAGS = frozenset({"Quorate", "Qdevice", "WaitForAll"})
 """The votequorum flags under which quorum still requires a majority."""
 _MINORITY_OPTIONS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow_downscale")
 """The options of corosync.conf that allow quorum without a majority."""
-
-_SSH_RESPONDED = frozenset(
-    {
-        UnreachableReason.HOST_KEY_UNKNOWN,
-        UnreachableReason.HOST_KEY_CHANGED,
-        UnreachableReason.AUTH_REJECTED,
-        UnreachableReason.AUTH_TIMEOUT,
-        UnreachableReason.NO_SESSION,
-        UnreachableReason.NOT_ROOT,
-    }
-)
 """Login failures which show that an SSH server responded at the node's address."""
 
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
@@ -139,16 +128,6 @@ def build_site_evidence(
     )
 
 
-def is_unpinned(node: NodeFacts) -> bool:
-    """Return whether *node* was not read because its SSH host key is not pinned."""
-    return isinstance(node.error, Unreachable) and node.error.reason is UnreachableReason.HOST_KEY_UNKNOWN
-
-
-def has_answered_login(node: NodeFacts) -> bool:
-    """Return whether an SSH server has answered for *node*, or may have, even if the node could not be read."""
-    return not isinstance(node.error, Unreachable) or node.error.reason in _SSH_RESPONDED
-
-
 def _survivor(facts: ClusterFacts) -> str:
     """Return the local node if it is the only corosync member and no other node's sshd has responded; else empty."""
     here = next((node for node in facts.responding_nodes if node.via == VIA_LOCAL), None)
@@ -156,7 +135,7 @@ def _survivor(facts: ClusterFacts) -> str:
         return ""
     errors = [node.error for node in facts.nodes if node is not here]
     all_silent = all(
-        isinstance(error, Unreachable) and error.reason not in _SSH_RESPONDED | HOST_RESPONDED_REASONS
+        isinstance(error, Unreachable) and error.reason not in SSH_RESPONDED_REASONS | HOST_RESPONDED_REASONS
         for error in errors
     )
     return here.name if all_silent else ""
@@ -208,7 +187,7 @@ def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[ProbeResult]:
         yield ProbeResult(
             vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"the SSH login succeeded: {node.error.message}"
         )
-    elif node.error.reason in _SSH_RESPONDED:
+    elif node.error.reason in SSH_RESPONDED_REASONS:
         yield ProbeResult(
             vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"an SSH server responded: {node.error.message}"
         )

@@ -8,12 +8,12 @@ from time import strptime
 
 from parsers.errors import ParseError
 from pvefleet.facts import key_pairs
+from pvefleet.facts.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.key_pairs import KeyPair, KeyRole, KeyState
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-CA_CERTIFICATE = "/etc/pve/pve-root-ca.pem"
 NODE_CERTIFICATE = "/etc/pve/local/pve-ssl.pem"
 CUSTOM_CERTIFICATE = "/etc/pve/local/pveproxy-ssl.pem"
 """A custom or ACME certificate. If it exists, pveproxy serves it instead of the node certificate."""

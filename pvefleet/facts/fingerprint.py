@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.facts import health
-from pvefleet.facts.certificates import CA_CERTIFICATE
 from pvefleet.facts.sources import Answers, Source
 
+CA_CERTIFICATE = "/etc/pve/pve-root-ca.pem"
 SOURCES = (health.AUTHKEY, Source("authority", f"sha256sum {CA_CERTIFICATE}", 2, needs_pmxcfs=True, quick=True))
 
 

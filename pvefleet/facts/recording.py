@@ -30,6 +30,7 @@ from pvefleet.core.node_name import names_in_cluster
 from pvefleet.core.objectives import NO_OBJECTIVES, GuestObjectives
 from pvefleet.facts import file_limits as limits
 from pvefleet.facts import guest_configs
+from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.fingerprint import fingerprint
 from pvefleet.facts.observation import NOT_KEPT
@@ -217,8 +218,8 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
 
 
 def _section_named(name: str, wanted: frozenset[Section]) -> Section:
-    """Return the section called *name*, from *wanted* or else from this package."""
-    section = next((section for section in wanted if section.name == name), None) or all_sections().get(name)
+    """Return the section called *name*, from BASE and *wanted*, or else by importing this whole package."""
+    section = next((section for section in (BASE, *wanted) if section.name == name), None) or all_sections().get(name)
     if section is None:
         raise ValueError(f"{name!r} is not a known section")
     return section

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.ha_model import build_ha_model
@@ -43,15 +44,16 @@ from pvefleet.findings.replication import (
     REPLICATION_STATE_UNKNOWN,
     REPLICATION_TARGET_OFFLINE,
 )
-from pvefleet.guests.listing import match_guests
 from pvefleet.guests.replication_coverage import coverage_findings
 from pvefleet.guests.replication_view import ReplicationView, replication_view, schedule_of
-from pvefleet.guests.selector import ALL_GUESTS, Selector
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
 from pvefleet.replication.log import ended_with_error
 from pvefleet.replication.rows import job_rows, try_parse_schedule
 from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls
+
+if TYPE_CHECKING:
+    from pvefleet.guests.selector import Selector
 
 _SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK})
 """Findings that ``replication.list`` omits because its table already shows the same information."""
@@ -99,6 +101,10 @@ def replication_report(
     *facts* must include REPLICATION; GUEST_CONFIGS and HA enable further findings. *problems* omits the rows of healthy
     jobs, without changing the findings or the exit code.
     """
+    # cluster.status imports this module, and selects no guests.
+    from pvefleet.guests.listing import match_guests
+    from pvefleet.guests.selector import ALL_GUESTS
+
     members = membership(facts)
     view = replication_view(facts, members)
     rows = job_rows(view)

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.app import other_clusters
 from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
@@ -62,6 +61,8 @@ def _other_site_findings(fleet: Fleet, facts: ClusterFacts) -> Iterator[Finding]
     """Yield the findings about the cluster's standby or source. Another cluster is read only for linked guests."""
     yield from standby_findings(facts, fleet.inventory.standbys_of(fleet.cluster) if fleet.inventory else ())
     if fleet.nodes and (sites := linked_sites(facts)):
+        from pvefleet.app import other_clusters
+
         own = replace(fleet, record=None).facts(*other_clusters.SECTIONS, TAKEOVERS)
         yield from other_site_findings(replace(own, other_clusters=other_clusters.read_other_clusters(fleet, sites)))
 

@@ -13,7 +13,6 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.findings import running_twice_finding
 from pvefleet.guests.inventory import RunningTasks, running_tasks
 
 Duplicate = tuple[int, tuple[str, ...]]
@@ -38,6 +37,8 @@ def suspected_duplicates(facts: ClusterFacts) -> frozenset[Duplicate]:
 
 def duplicate_findings(facts: ClusterFacts, duplicates: Iterable[Duplicate]) -> Iterator[Finding]:
     """Yield a finding for each of the *duplicates*. The main partition's guest list names the owner."""
+    from pvefleet.guests.findings import running_twice_finding
+
     main = membership(facts).main
     lists = [node.guests_owned.value for node in facts.responding_nodes if main and node.name in main.viewers]
     names = {node.pve_name: node.name for node in facts.nodes}

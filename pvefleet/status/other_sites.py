@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from pvefleet.cluster.unreachable_nodes import has_answered_login, is_unpinned
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.evidence.evidence_record import has_answered_login, is_unpinned
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.standby import (
