@@ -82,6 +82,7 @@ SSH_RESPONDED_REASONS = frozenset(
         UnreachableReason.NOT_ROOT,
     }
 )
+"""Login failures which show that an SSH server responded at the node's address."""
 HOST_RESPONDED_REASONS = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
 """Failures which show that a kernel responded. Behind a port forwarder, that may be only the forwarder's kernel."""
 

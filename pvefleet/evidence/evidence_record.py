@@ -37,7 +37,6 @@ _MAJORITY_FLAGS = frozenset({"Quorate", "Qdevice", "WaitForAll"})
 """The votequorum flags under which quorum still requires a majority."""
 _MINORITY_OPTIONS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow_downscale")
 """The options of corosync.conf that allow quorum without a majority."""
-"""Login failures which show that an SSH server responded at the node's address."""
 
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
 _BEHIND_PROXY = "connects through a ProxyJump or ProxyCommand, which may itself have failed, so its probes do not count"

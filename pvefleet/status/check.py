@@ -45,7 +45,8 @@ from pvefleet.status.guest_objectives import IsWaived
 from pvefleet.status.health_check import HealthCheck
 from pvefleet.status.host_checks import health_findings, unread_health_findings
 from pvefleet.status.link_checks import shared_bridge_findings, with_link_interfaces
-from pvefleet.status.reports import STATUS_SECTIONS, status_findings
+from pvefleet.status.reports import status_findings
+from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import stale_lock_findings
 
 

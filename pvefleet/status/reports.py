@@ -40,30 +40,14 @@ from pvefleet.diagnosis.host_health.hung_mounts import (
     suspected_storage_findings,
     suspected_storages,
 )
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS, daemon_findings, stalled_daemon_findings
+from pvefleet.diagnosis.host_health.services import daemon_findings, stalled_daemon_findings
 from pvefleet.diagnosis.host_health.stalled_tasks import stalled_task_findings
 from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings, with_thin_pool_as_cause
 from pvefleet.diagnosis.host_health.zfs_pools import pool_state_findings
-from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.corosync import REACH
-from pvefleet.facts.device_mapper import POOLS_OF_PAUSED_VMS
-from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS
-from pvefleet.facts.held_run import RUNS
-from pvefleet.facts.isolation import ISOLATION
-from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
-from pvefleet.facts.machine_states import MACHINE_STATES
-from pvefleet.facts.mounts import MOUNTS
-from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.silent_tasks import SILENT_TASKS
-from pvefleet.facts.takeovers import TAKEOVERS
-from pvefleet.facts.zfs_pools import POOL_STATES
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
@@ -80,14 +64,7 @@ from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
 from pvefleet.status.stale_locks import stale_lock_findings
-from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
-
-STATUS_SECTIONS = (
-    *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
-    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, POOLS_OF_PAUSED_VMS),
-    *(ACTIVE_RESTORE_TEST, TAKEOVERS),
-)
-"""The sections that ``cluster.status`` always reads."""
+from pvefleet.status.usage_rows import usage_rows
 
 _KINDS = {
     EXPECTED_VOTES_SET_MANUALLY: OverrideKind.EXPECTED_VOTES,

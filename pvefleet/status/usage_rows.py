@@ -6,8 +6,7 @@ from pvefleet.cluster.status_report import StorageUsage, UsageRow
 from pvefleet.diagnosis.host_health.disk_space import storage_usage
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
-
-USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
+from pvefleet.status.sections import USAGE_SECTIONS
 
 
 def usage_rows(facts: ClusterFacts) -> tuple[UsageRow, ...]:

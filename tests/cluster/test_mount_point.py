@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.status.reports import status_report
+from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support.world import NOW, World
 
 JOURNAL = f"""\

@@ -23,7 +23,8 @@ from pvefleet.facts.black_box import LastGuest, LastSeen
 from pvefleet.facts.last_shutdown import MARKER_FILE, MAX_WAIT_HOURS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.disarm import ArmHa
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.alerting import Watcher
 from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import CONF, DrainWorld

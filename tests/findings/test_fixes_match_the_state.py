@@ -16,7 +16,8 @@ from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.status_and_list import replication_report
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
-from pvefleet.status.reports import STATUS_SECTIONS, links_report, status_report
+from pvefleet.status.reports import links_report, status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.device import Device
 from tests.support.drain_stage import DrainWorld, inhabited
 from tests.support.fixes import objection

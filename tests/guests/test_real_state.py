@@ -11,7 +11,8 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.machine_states import failed_start, machine_states_answer

@@ -14,7 +14,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.html_view import status_page
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.host_storage import mount_share, with_share
 from tests.support.presented import present
 from tests.support.usual_usage import GIB, root_disk, statistics

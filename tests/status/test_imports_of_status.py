@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-LIST_MODULES = "import sys, pvefleet.status.command, pvefleet.status.view; print(*sys.modules)"
+LIST_MODULES = "import sys, pvefleet.status.follow_up_command, pvefleet.status.view; print(*sys.modules)"
 
 
 @pytest.mark.slow

@@ -12,7 +12,8 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.section import OtherCluster
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.status.check import check_report, checked_sections
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.fixes import objection
 from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.pools import DATA

@@ -14,7 +14,8 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
 from tests.support.world import World
 

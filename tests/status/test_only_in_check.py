@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.status.check import checked_sections
-from pvefleet.status.reports import STATUS_SECTIONS
+from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.view import ONLY_IN_CHECK
 
 SUBJECTS = {

@@ -12,7 +12,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST, ActiveTrial
 from pvefleet.status.check import check_report, checked_sections
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import suspected_locks
 from tests.support.fixes import objection
 from tests.support.machine_states import failed_start, machine_states_answer

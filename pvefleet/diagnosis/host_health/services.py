@@ -14,7 +14,6 @@ from pvefleet.facts.services import STOPPED_DAEMONS, UNIT_JOURNALS
 from pvefleet.facts.usage import STATISTICS
 from pvefleet.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
 
-SERVICE_SECTIONS = (STOPPED_DAEMONS, UNIT_JOURNALS)
 _BOOT_SECONDS = 300
 """For so long after a boot, a daemon may still wait for the units before it."""
 _STALLED_SECONDS = 120

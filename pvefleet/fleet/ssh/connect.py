@@ -1,20 +1,20 @@
-"""Create SSH nodes from the entries of hosts.toml."""
+"""Create SSH nodes from the entries of hosts.toml. The OpenSSH transport is imported only if a node uses it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from pvefleet.core.inventory import Inventory, NodeEntry, Policy
 from pvefleet.fleet.ssh.hostkeys import fetch_host_key
 from pvefleet.fleet.ssh.identity import Keyring
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts, read
-from pvefleet.fleet.ssh.login_prompts import with_prompts
 from pvefleet.fleet.ssh.node import SshNode
 from pvefleet.fleet.ssh.routes import Gateway, RouteFinder
-from pvefleet.fleet.ssh.system_login import fetch_key_with_ssh
-from pvefleet.fleet.ssh.system_node import SystemSshNode, system_nodes
-from pvefleet.fleet.ssh.user_keys import unlock_key_if_needed
+
+if TYPE_CHECKING:
+    from pvefleet.fleet.ssh.system_node import SystemSshNode
 
 
 def ssh_nodes(
@@ -44,6 +44,10 @@ def ssh_nodes(
     policies = {cluster.name: cluster.policy for cluster in inventory.clusters}
     nodes: dict[str, SshNode | SystemSshNode] = {}
     if by_openssh := [entry for entry in entries if entry.openssh]:
+        from pvefleet.fleet.ssh.login_prompts import with_prompts
+        from pvefleet.fleet.ssh.system_node import system_nodes
+        from pvefleet.fleet.ssh.user_keys import unlock_key_if_needed
+
         seconds = policies.get(by_openssh[0].cluster, Policy()).connect_seconds
         unlock_key_if_needed(by_openssh[0], inventory, known_hosts, seconds)
         opened = system_nodes(by_openssh, inventory, seconds, peers=peers, sudo=sudo, known=known_hosts)
@@ -79,6 +83,8 @@ def fetch_node_host_key(
     """
     known_hosts = known_hosts or read(inventory.known_hosts)
     if entry.openssh:
+        from pvefleet.fleet.ssh.system_login import fetch_key_with_ssh
+
         return fetch_key_with_ssh(entry, inventory, known_hosts, seconds)
     finder = _route_finder((entry,), inventory, Keyring(passphrase), known_hosts)
     try:

@@ -10,7 +10,8 @@ import pytest
 from pvefleet.core.finding import Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.list_show_print_command import list_runbooks
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support import disk_faults as faults
 from tests.support.disk_faults import FAULTS, TARGET, check, host_with_disks
 from tests.support.fixes import objection

@@ -10,12 +10,12 @@ import pytest
 
 from pvefleet.cluster.unit_failures import failure_lines
 from pvefleet.core.finding import Finding
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import nodes_report, status_report
+from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support import sources
 from tests.support.fixes import objection
 from tests.support.world import NOW, World

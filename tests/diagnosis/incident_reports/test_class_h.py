@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.guest_world import GuestWorld
 from tests.support.usual_usage import GIB, root_disk, statistics
 

@@ -13,7 +13,8 @@ from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.selector import parse
-from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from pvefleet.status.reports import status_report
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import (
     add_guest,

@@ -10,7 +10,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
-from pvefleet.status.reports import STATUS_SECTIONS
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import (
     check_findings,

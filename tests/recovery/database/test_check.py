@@ -15,12 +15,12 @@ import pytest
 
 from lab.database_faults import FAULTS
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.facts.database_check import DATABASE_CHECK, program_source
 from pvefleet.facts.database_check_program import DatabaseFiles, check_files, node_report, read_files
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.report import database_report
 from pvefleet.status.reports import status_report
+from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support.database_stage import FILES, NODE, STANDALONE_FILES, Host, load, plain_files, staged
 from tests.support.fixes import objection
 from tests.support.world import NOW, World

@@ -26,7 +26,8 @@ from pvefleet.recovery.guest_restore.trial_command import restore_test
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from pvefleet.runbooks.drill_view import drill_page
-from pvefleet.status.reports import STATUS_SECTIONS, status_findings
+from pvefleet.status.reports import status_findings
+from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.fixes import objection
 from tests.support.fleets import fleet_of
 from tests.support.kill_points import KillPoints
