@@ -10,7 +10,6 @@ import pytest
 
 from pvefleet.cluster.unit_failures import failure_lines
 from pvefleet.core.finding import Finding
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.services import JournalEntry, parse_stopped_daemons, parse_unit_journals

@@ -15,13 +15,13 @@ import pytest
 
 from lab.database_faults import FAULTS
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.facts.database_check import DATABASE_CHECK
 from pvefleet.facts.database_check_program import DatabaseFiles, check_files, node_report, read_files
 from pvefleet.node_runtime.programs import python_program
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.report import database_report
 from pvefleet.status.reports import status_report
+from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support.database_stage import (
     FILES,
     NODE,
