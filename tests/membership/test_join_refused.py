@@ -219,7 +219,7 @@ def delay_probe(network: Network) -> None:
 NETWORK_FAULTS: dict[str, Callable[[Network], object]] = {
     "PFL-E-0025:pve03": lambda network: network.closed.add(("pve03", 22)),
     "PFL-E-0026:pve03/link0": link_fault("lost"),
-    "PFL-W-0028:pve03/link0": link_fault("narrow"),
+    "PFL-W-0028:pve03/link0": link_fault("small_mtu"),
     "PFL-W-0029:pve03/link0": add_latency,
     "PFL-W-0041:pve03/link0": link_fault("lossy"),
     "PFL-W-0033:pve03": lambda network: network.gone.add("pve03"),

@@ -127,9 +127,9 @@ def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> N
     world.vm(103, "pve01", f"meta: creation-qemu=10.1.2,ctime={POLLED_AT - HOUR}\n")
 
     assert reported(world) == {}
-    assert "cache=/run/" in script_for_sections(*checked_sections(), CACHED_BACKUP_LIST).script
+    assert "CACHE=/run/" in script_for_sections(*checked_sections(), CACHED_BACKUP_LIST).script
     assert BACKUP_LIST.sources[0] not in script_for_sections(*checked_sections(), CACHED_BACKUP_LIST).sources
-    assert "cache=/run/" not in script_for_sections(*checked_sections()).script
+    assert "CACHE=/run/" not in script_for_sections(*checked_sections()).script
 
 
 def test_only_a_later_backup_to_the_jobs_storage_clears_a_backup_failure() -> None:

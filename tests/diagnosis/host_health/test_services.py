@@ -15,6 +15,7 @@ from pvefleet.facts.health import HEALTH
 from pvefleet.facts.services import JournalEntry, parse_stopped_daemons, parse_unit_journals
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import nodes_report, status_report
+from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support import local_sources
 from tests.support.fixes import fix_problem
 from tests.support.world import NOW, World
