@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.cluster import cluster_health
@@ -10,7 +9,7 @@ from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
-from pvefleet.core.versions import node_with_oldest_version
+from pvefleet.core.versions import node_with_oldest_version, version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.fallback import FallbackFacts
 from pvefleet.findings.changes import OTHER_ROLLBACK_PENDING
@@ -47,11 +46,7 @@ def corosync_versions(facts: ClusterFacts) -> dict[str, str]:
 
 def needs_second_reload(by_node: Mapping[str, str]) -> bool:
     """Return whether any node's corosync version adjusts the link timers one reload late. True if none is known."""
-    return not by_node or any(_version_tuple(version) < _LINK_TIMER_FIX_VERSION for version in by_node.values())
-
-
-def _version_tuple(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in re.findall(r"[0-9]+", version)[:3])
+    return not by_node or any(version_numbers(version) < _LINK_TIMER_FIX_VERSION for version in by_node.values())
 
 
 def version_findings(cluster: str, by_node: Mapping[str, str]) -> Iterator[Finding]:

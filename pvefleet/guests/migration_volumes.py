@@ -17,7 +17,7 @@ from parsers.storage_cfg import Storage
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.fit import Doubt, Need, Obstacle
 from pvefleet.guests.replicas import bytes_of
-from pvefleet.guests.replication_coverage import REPLICABLE, dataset_of, is_shared, split_properties
+from pvefleet.guests.replication_coverage import FALSE_VALUES, REPLICABLE, dataset_of, is_shared, split_properties
 from pvefleet.guests.target_node import TargetNode
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
@@ -27,7 +27,6 @@ _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
 _MIGRATABLE_TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
 """The types of local storage whose volumes can be migrated."""
-_OFF = frozenset({"0", "no", "off", "false"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +128,8 @@ def _add(found: dict[str, _Volume], options: Options, *, attached: bool = False,
         name = first.removeprefix("volume=").removeprefix("file=")
         volume = found.setdefault(name, _Volume(name, f"{key} of snapshot {snapshot}" if snapshot else key))
         volume.is_cdrom &= properties.get("media") == "cdrom"
-        volume.shared |= properties.get("shared", "0").lower() not in _OFF
-        volume.replicated |= properties.get("replicate", "1").lower() not in _OFF
+        volume.shared |= properties.get("shared", "0").lower() not in FALSE_VALUES
+        volume.replicated |= properties.get("replicate", "1").lower() not in FALSE_VALUES
         volume.attached |= attached
         volume.is_ram_state |= key == "vmstate"
         if snapshot:
@@ -199,7 +198,7 @@ def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage,
             f", or replicate it: {PROGRAM} replication.create {guest.vmid} {target}" if kind == REPLICABLE else ""
         )
         return f"local disk {key} has snapshots, which blocks live migration; shut down the VM first{alternative}"
-    chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in _OFF
+    chain = (storage.get("snapshot-as-volume-chain") or "0").lower() not in FALSE_VALUES
     kept = kind in (REPLICABLE, "btrfs") or (guest.type == "qemu" and qcow2 and not chain)
     if volume.snapshots and not kept:
         return f"disk {key} has snapshots, which cannot be migrated from storage {storage.id}"

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
 
 
 def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:
     """Return QEMU's state of a VM on *node*; None if the VM has no process there or MACHINE_STATES was not read."""
-    seen = next((other.get(MACHINE_STATES) for other in facts.nodes if other.name == node), None)
-    return seen.value.vms.get(vmid) if seen and seen.value else None
+    states = node_value(facts, node, MACHINE_STATES)
+    return states.vms.get(vmid) if states else None
 
 
 def displayed_state(facts: ClusterFacts, node: str, vmid: int, state: GuestState) -> tuple[GuestState, str]:

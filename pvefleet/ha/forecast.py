@@ -20,7 +20,6 @@ from pvefleet.ha.node_selection import (
 )
 
 _MAX_ROUNDS = 20
-_ALIVE = frozenset({"online", "maintenance"})
 
 
 class OutcomeKind(StrEnum):

@@ -95,7 +95,7 @@ class _ManageGuests(Procedure[Premise]):
                 yield HA_GUEST_IN_ERROR.finding(pending.sid, message, guest=pending.sid[3:])
         stopping = {change.sid for change in changes if change.after and change.after.state in (STOPPED, DISABLED)}
         running = [guest for guest in self._selected_guests(facts) if guest.state is GuestState.RUNNING]
-        if shut_down := [guest for guest in running if f"{_resource_type(guest)}:{guest.vmid}" in stopping]:
+        if shut_down := [guest for guest in running if sid_of(guest) in stopping]:
             yield shutdown_finding(facts.cluster or "cluster", shut_down)
 
     def premise(self, facts: ClusterFacts) -> Premise:
@@ -125,7 +125,7 @@ class _ManageGuests(Procedure[Premise]):
         """
         states = {change.sid: change.after.state for change in changes if change.after}
         for guest in self._selected_guests(facts):
-            state = states.get(f"{_resource_type(guest)}:{guest.vmid}")
+            state = states.get(sid_of(guest))
             if state == IGNORED:
                 yield from guest_state.promise_unchanged([guest])
             elif state == STARTED or (state and guest.state in _RUN_STATE):
@@ -162,7 +162,7 @@ class _ManageGuests(Procedure[Premise]):
             raise Refused("the HA resource configuration could not be read")
         changes = []
         for guest in self._selected_guests(facts):
-            sid = f"{_resource_type(guest)}:{guest.vmid}"
+            sid = sid_of(guest)
             before = resource_steps.settings_of(ha.resources[sid]) if sid in ha.resources else None
             after = self.new_settings(guest, before)
             if after and after.state == STARTED and not (before and before.state == STARTED):
@@ -179,10 +179,6 @@ class _ManageGuests(Procedure[Premise]):
 
 def _failback(settings: HaSettings | None) -> str:
     return dict(settings.options).get("failback", "") if settings else ""
-
-
-def _resource_type(guest: Guest) -> str:
-    return "vm" if guest.type == "qemu" else "ct"
 
 
 def _run_state(guest: Guest) -> str:
@@ -231,7 +227,7 @@ class AddGuests(_ManageGuests):
         new = {change.sid for change in self._changes(facts)[1]}
         storages = cached_replication_view(facts).storages
         for guest in self._selected_guests(facts):
-            if f"{_resource_type(guest)}:{guest.vmid}" not in new or guest.conf is None or storages is None:
+            if sid_of(guest) not in new or guest.conf is None or storages is None:
                 continue
             requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
             blockers = [*requirements.node_bound, *requirements.devices]
@@ -269,7 +265,7 @@ class SetGuests(_ManageGuests):
         ha, changes = self._changes(facts)
         changing = {change.sid for change in changes}
         for guest in self._selected_guests(facts):
-            sid = f"{_resource_type(guest)}:{guest.vmid}"
+            sid = sid_of(guest)
             if sid not in changing and sid in ha.services and ha.services[sid].state == "error":
                 message = f"HA resource {sid} is in error state, although its requested state is already {self.state}"
                 yield HA_GUEST_IN_ERROR.finding(sid, message, guest=guest.vmid)

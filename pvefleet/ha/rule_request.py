@@ -19,6 +19,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import Selector, TermKind, parse
@@ -53,7 +54,7 @@ class RuleRequest:
     failback: bool | None = None
 
 
-def sid_of(guest: Guest) -> str:
+def sid_of(guest: Guest | PlacedGuest) -> str:
     """Return the guest's HA resource ID, such as ``vm:100``."""
     return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
 

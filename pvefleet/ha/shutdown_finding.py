@@ -9,6 +9,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.startup import shutdown_timeout, startup_of
+from pvefleet.ha.rule_request import sid_of
 
 HA_SHUTDOWN_TIMEOUT = 60
 """Seconds. HA passes this timeout for every guest, and so overrides ``startup: down=``."""
@@ -16,15 +17,14 @@ HA_SHUTDOWN_TIMEOUT = 60
 
 def shutdown_finding(cluster: str, guests: Sequence[Guest]) -> Finding:
     """Return the finding for running *guests* whose requested state becomes ``stopped`` or ``disabled``."""
-    sids = {guest.vmid: f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}" for guest in guests}
-    parts = ["HA will shut down " + ", ".join(f"{sids[guest.vmid]} {guest.name or ''}".rstrip() for guest in guests)]
+    parts = ["HA will shut down " + ", ".join(f"{sid_of(guest)} {guest.name or ''}".rstrip() for guest in guests)]
     if any(guest.type == "qemu" for guest in guests):
         parts.append(f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s")
     if any(guest.type != "qemu" for guest in guests):
         parts.append(f"a container that has not stopped after {HA_SHUTDOWN_TIMEOUT} s keeps running, in HA state error")
     for guest in guests:
         if (down := startup_of(guest.conf).down or 0) > HA_SHUTDOWN_TIMEOUT:
-            parts.append(f"HA ignores the shutdown timeout (down={down}) of {sids[guest.vmid]}")
+            parts.append(f"HA ignores the shutdown timeout (down={down}) of {sid_of(guest)}")
     first = guests[0]
     shutdown = (
         f"{'qm' if first.type == 'qemu' else 'pct'} shutdown {first.vmid} --timeout {shutdown_timeout(first.conf)}"

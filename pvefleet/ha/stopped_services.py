@@ -9,7 +9,7 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import HaModel, HaNode
 from pvefleet.cluster.unit_failures import failure_lines
 from pvefleet.core.advice import Fix, manual_step, native_step, remark
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.services import UNIT_JOURNALS
 
 WATCHDOG_MUX, CRM, LRM = "watchdog-mux", "pve-ha-crm", "pve-ha-lrm"
@@ -69,6 +69,5 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
 
 
 def _is_watchdog_busy(facts: ClusterFacts, name: str) -> bool:
-    seen = next((node.get(UNIT_JOURNALS) for node in facts.responding_nodes if node.name == name), None)
-    journal = (seen.value or {}).get(WATCHDOG_MUX, ()) if seen else ()
+    journal = (node_value(facts, name, UNIT_JOURNALS) or {}).get(WATCHDOG_MUX, ())
     return any(_BUSY in line for line in failure_lines(journal))

@@ -9,7 +9,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests import gates
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
@@ -87,11 +87,11 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[GuestTask], float]:
     """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
-    seen = next((node.get(GUEST_TASKS) for node in facts.responding_nodes if node.name == service.node), None)
-    if seen is None or seen.value is None:
+    recent = node_value(facts, service.node, GUEST_TASKS)
+    if recent is None:
         return [], 0.0
     vmid = int(service.sid.partition(":")[2])
-    return [task for task in seen.value.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], seen.value.clock
+    return [task for task in recent.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], recent.clock
 
 
 def repeated_migration_failure(facts: ClusterFacts, service: ServiceStatus) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import version_numbers
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts, node_value
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guest_tasks import GUEST_TASKS
@@ -91,14 +91,14 @@ over
 
 def apt_update_count(facts: ClusterFacts, node: str) -> int | None:
     """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
-    state = _state(facts, node)
+    state = node_value(facts, node, PACKAGES)
     return state.lists_read if state else None
 
 
 def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Yield what blocks the upgrades according to the current package lists, and the packages that would be removed."""
     for node in (member for member in facts.responding_nodes if member.name in nodes):
-        state, upgrade = _state(facts, node.name), node.upgrade.value if node.upgrade else None
+        state, upgrade = node_value(facts, node.name, PACKAGES), node.upgrade.value if node.upgrade else None
         if state and state.half_done:
             yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
         elif upgrade is None:
@@ -114,7 +114,10 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
 
 def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
-    seen, state = next((member for member in facts.responding_nodes if member.name == node), None), _state(facts, node)
+    seen, state = (
+        next((member for member in facts.responding_nodes if member.name == node), None),
+        node_value(facts, node, PACKAGES),
+    )
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
@@ -146,7 +149,7 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
 
 def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
-    state = _state(facts, node)
+    state = node_value(facts, node, PACKAGES)
     if state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.upgraded >= number and not state.half_done:
@@ -171,7 +174,7 @@ def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) ->
 def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
     ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
-    state = _state(facts, node)
+    state = node_value(facts, node, PACKAGES)
     return (
         failed_permanently(f"{ended.why}; {_repair_message(node, state)}")
         if ended.final and state and state.half_done
@@ -182,7 +185,7 @@ def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdic
 def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
     """Yield a line for each node on which locally modified configuration files were kept."""
     for node in nodes:
-        state = _state(facts, node)
+        state = node_value(facts, node, PACKAGES)
         if state is None:
             yield f"could not check which modified configuration files were kept on {node}; look for *.dpkg-dist files"
         elif state.kept:
@@ -292,11 +295,6 @@ def _read_lists(node: str, number: int) -> Command:
 
 def _log(task: str) -> str:
     return f"{FOLDER}/{task}/log"
-
-
-def _state(facts: ClusterFacts, node: str) -> PackageState | None:
-    seen = next((member.packages for member in facts.responding_nodes if member.name == node), None)
-    return seen.value if seen else None
 
 
 def _removes_proxmox(upgrade: Upgrade) -> bool:

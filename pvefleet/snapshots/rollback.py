@@ -66,6 +66,7 @@ from pvefleet.guests.snapshot_disks import (
 from pvefleet.guests.storages import uses_volume_chain, volumes_of
 from pvefleet.ha import crm_commands, release_guests
 from pvefleet.ha.release_guests import ResourceInError
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.snapshots import references, volume_orphans
 from pvefleet.snapshots.delete_and_prune import (
     GuestDeletions,
@@ -80,7 +81,6 @@ from pvefleet.snapshots.external_tools import tools_of_snapshots
 from pvefleet.snapshots.listing import taken_at
 from pvefleet.snapshots.unread_storages import unread_volume_findings
 
-_SIDS = {"qemu": "vm", "lxc": "ct"}
 _PROBE_SECONDS = 15.0
 _LOCK = "rollback"
 _BUSY_DATASET = re.compile(r"'([\w.:/-]+)(?:@[^']*)?': dataset is busy")
@@ -200,7 +200,7 @@ class RollbackGuest(Procedure[Premise]):
         wanted = _requested_ha_state(facts, guest) or ""
         jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not why_job_cannot_run(facts, place)]
         newer_deletions = plan_deletions(facts, guest, newer.configured, self.accepted)
-        given_up = release_guests.resources_in_error(facts, sids=(_sid(guest),))
+        given_up = release_guests.resources_in_error(facts, sids=(sid_of(guest),))
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
         points = references.rollback_points(facts, guest.node, _datasets(facts, snapshot), self.snapshot)
@@ -220,7 +220,7 @@ class RollbackGuest(Procedure[Premise]):
             *(replication_step(job) for job in premise.jobs),
         ]
         first, *others = release_guests.with_resource_ignored(
-            steps, sid=_sid(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
+            steps, sid=sid_of(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
         free = self._is_free(premise)
@@ -290,15 +290,10 @@ def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state
     return (by_ha,) if crm_commands.crm_accepts_commands(facts).met or by_ha.running == after_rollback.running else ()
 
 
-def _sid(guest: Guest | PlacedGuest) -> str:
-    """Return the guest's HA resource ID."""
-    return f"{_SIDS[guest.type]}:{guest.vmid}"
-
-
 def _requested_ha_state(facts: ClusterFacts, guest: Guest) -> str | None:
     """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
     try:
-        return release_guests.requested_state(facts, sid=_sid(guest))
+        return release_guests.requested_state(facts, sid=sid_of(guest))
     except ValueError:
         return None
 

@@ -8,6 +8,7 @@ from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.hold import HeldFor
 from pvefleet.guests.other_site import SiteLink
+from pvefleet.ha.rule_request import sid_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +105,7 @@ class RestoredGuest:
     @property
     def sid(self) -> str:
         """The guest's HA service ID."""
-        return f"{'vm' if self.type == 'qemu' else 'ct'}:{self.vmid}"
+        return sid_of(self.place)
 
     @property
     def needs_release(self) -> bool:

@@ -10,7 +10,7 @@ from pvefleet.cluster.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.detached import UNIT as TASK_UNIT
 from pvefleet.facts.restore_tests import (
@@ -21,7 +21,6 @@ from pvefleet.facts.restore_tests import (
     UNIT,
     ActiveTrial,
     TrialOutcome,
-    TrialRecords,
     TrialResult,
 )
 from pvefleet.guest_power.checks import can_start_guests
@@ -105,14 +104,9 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
 
 def result_of(facts: ClusterFacts, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
-    records = _records(facts, plan)
+    records = node_value(facts, plan.node, RESTORE_TESTS)
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
-
-
-def _records(facts: ClusterFacts, plan: TrialPlan) -> TrialRecords | None:
-    seen = next((node.get(RESTORE_TESTS) for node in facts.nodes if node.name == plan.node), None)
-    return seen.value if seen else None
 
 
 def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
@@ -124,13 +118,8 @@ def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
     return MET
 
 
-def _active_test(facts: ClusterFacts, node_name: str) -> ActiveTrial | None:
-    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == node_name), None)
-    return seen.value if seen else None
-
-
 def _own_test(facts: ClusterFacts, plan: TrialPlan) -> ActiveTrial | None:
-    test = _active_test(facts, plan.node)
+    test = node_value(facts, plan.node, ACTIVE_RESTORE_TEST)
     return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
 
 
@@ -147,7 +136,7 @@ def node_is_idle(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
     if not (read := _was_read(facts, plan)).met:
         return read
-    test = _active_test(facts, plan.node)
+    test = node_value(facts, plan.node, ACTIVE_RESTORE_TEST)
     if test is None or (_own_test(facts, plan) and not test.started):
         return MET
     if test.problem:
@@ -195,7 +184,7 @@ def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
         return MET
     if not (read := _was_read(facts, plan)).met:
         return read
-    if _records(facts, plan) is None:
+    if node_value(facts, plan.node, RESTORE_TESTS) is None:
         return unmet(f"the results of restore tests could not be read on {plan.node}")
     test = _own_test(facts, plan)
     if not is_not_running(facts, node=plan.node, task=TASK).met:
