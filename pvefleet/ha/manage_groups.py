@@ -19,7 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import estimate, impact, resource_steps, rule_moves, rule_steps
+from pvefleet.ha import estimate, impact, resource_steps, rule_steps
 from pvefleet.ha.manage_rules import READS
 from pvefleet.ha.resource_steps import HaSettings, ResourceChange, settings_of
 from pvefleet.ha.rule_request import RuleRequest, requested_group, requested_members
@@ -75,7 +75,7 @@ class _ManageGroup(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the group's current and new settings, and the resources that the change affects."""
-        return replace(self._change(facts)[1], promises=rule_moves.promises_for_moves(facts, self.guest_moves(facts)))
+        return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self.guest_moves(facts)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
@@ -96,7 +96,7 @@ class _ManageGroup(Procedure[Premise]):
             # A single step that fails leaves nothing half done, so the run releases its lease.
             steps = [replace(steps[0], atomic=True)]
         if steps:
-            yield Lane(rule_moves.with_move_verification(steps if premise.after else steps[::-1], premise.promises))
+            yield Lane(rule_steps.with_move_verification(steps if premise.after else steps[::-1], premise.promises))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""

@@ -37,10 +37,10 @@ from pvefleet.guests.selector import parse
 from pvefleet.guests.snapshot_disks import cached_replication_view, jobs_of
 from pvefleet.guests.state_deviations import GuestPromise
 from pvefleet.ha import impact, resource_steps, rule_steps
+from pvefleet.ha.forced_stop import shutdown_finding
 from pvefleet.ha.resource_steps import DEFAULTS, DISABLED, IGNORED, STARTED, STOPPED, HaSettings, ResourceChange
 from pvefleet.ha.rule_request import not_an_ha_resource, sid_of
 from pvefleet.ha.rule_steps import RuleChange
-from pvefleet.ha.shutdown_finding import shutdown_finding
 
 _RUN_STATE = {GuestState.RUNNING: STARTED, GuestState.STOPPED: STOPPED}
 

@@ -25,7 +25,7 @@ from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import estimate, impact, rule_moves, rule_steps
+from pvefleet.ha import estimate, impact, rule_steps
 from pvefleet.ha.resource_steps import ha_manager_node
 from pvefleet.ha.rule_compliance import evaluate_rules, resolve_rules
 from pvefleet.ha.rule_conflicts import abbreviate_names
@@ -89,7 +89,7 @@ class _ManageRule(Procedure[Premise]):
             before,
             after,
             unmanaged,
-            rule_moves.promises_for_moves(facts, self.guest_moves(facts)),
+            rule_steps.promises_for_moves(facts, self.guest_moves(facts)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -103,7 +103,7 @@ class _ManageRule(Procedure[Premise]):
                 unmanaged=premise.unmanaged,
                 atomic=True,
             )
-            yield Lane(rule_moves.with_move_verification((step,), premise.promises))
+            yield Lane(rule_steps.with_move_verification((step,), premise.promises))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -10,6 +10,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.perl_text import escape_rule_comment
@@ -17,6 +18,8 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
+from pvefleet.guests.guest_state import GuestPromise, verification_step
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.rule_compliance import resolve_rules
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, configured_groups, configured_rules, with_rules
 
@@ -26,6 +29,8 @@ _COMMAND_TIMEOUT = 30.0
 _STEP_TIMEOUT = 30.0
 _MIN_RESOURCES: Mapping[str, int] = {RuleKind.RESOURCE_AFFINITY: 2, RuleKind.NODE_AFFINITY: 1}
 """The minimum number of resources that ``ha-manager`` accepts for each type of rule."""
+_CRM_REACTION_SECONDS = 15.0
+"""Seconds until the CRM has requested the first moves. It reads its configuration once per 10 s cycle."""
 
 
 def has_rule_settings(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
@@ -170,3 +175,19 @@ def _describe_nodes(settings: RuleSettings) -> str:
     for node, priority in settings.nodes:
         classes.setdefault(priority, []).append(node)
     return ", then ".join(" or ".join(classes[priority]) for priority in sorted(classes, reverse=True))
+
+
+def promises_for_moves(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[GuestPromise, ...]:
+    """Promise that the guests which the plan moves are running afterwards. HA chooses the node."""
+    moving = {move.guest for move in moves if move.target and move.starts}
+    guests = guest_inventory(facts).guests
+    return tuple(GuestPromise(guest.vmid, guest.type, running=True) for guest in guests if guest.vmid in moving)
+
+
+def with_move_verification(steps: Sequence[Step], promises: Sequence[GuestPromise]) -> tuple[Step, ...]:
+    """Return *steps* and the verification. Without a pause it would pass before HA has touched any guest."""
+    if not promises:
+        return tuple(steps)
+    *before, last = steps
+    paused = replace(last, stable_for=_CRM_REACTION_SECONDS, timeout=last.timeout + _CRM_REACTION_SECONDS)
+    return (*before, paused, *verification_step(promises))

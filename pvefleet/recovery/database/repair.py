@@ -10,7 +10,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import detached_tasks
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -20,7 +20,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.evidence.checks import off_statement
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database_check_program import REPAIRS
 from pvefleet.facts.database_tree_program import replacement_version
@@ -30,10 +30,10 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.node_runtime.programs import python_program
-from pvefleet.recovery.database import gates, sources, swap_program
+from pvefleet.recovery.database import sources, swap_program
 from pvefleet.recovery.database.backup_file_command import read_planned_database
-from pvefleet.recovery.database.decision import Decision, Method, SourceRequest, decide
-from pvefleet.recovery.database.swap_program import SwapOrder
+from pvefleet.recovery.database.decision import Decision, Method, SourceRequest, decide, node_blockers, peer_blockers
+from pvefleet.recovery.database.swap_program import DONE, EXIT_UNCHANGED, ROLLED_BACK, SwapOrder
 
 _STEP_READS = frozenset({DATABASE_CHECK, TASKS})
 _TASK_SECONDS = 2 * swap_program.HA_STOP_SECONDS + swap_program.START_SECONDS + 210.0
@@ -48,6 +48,8 @@ mv -T "$1/$2.new" "$1/$2"
 """
 _MAX_LINES = 200
 _STATUS_FILE = re.compile(r"(?:lrm_status|manager_status|crm_commands|\.tmp\.\d+)$")
+TASK = "repair-db"
+"""The name of the detached task on the node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,13 +123,13 @@ class RepairDatabase(Procedure[RepairPremise]):
         return ", ".join(off_statement(node) for node, _ in self.off) or f"repair {self.node}"
 
     def _decide(self, facts: ClusterFacts) -> Decision:
-        return decide(facts, gates.node_named(facts, self.node), self.source)
+        return decide(facts, node_named(facts, self.node), self.source)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from self._decide(facts).findings
 
     def premise(self, facts: ClusterFacts) -> RepairPremise:
-        node, decision = gates.node_named(facts, self.node), self._decide(facts)
+        node, decision = node_named(facts, self.node), self._decide(facts)
         check, backup = node[DATABASE_CHECK].value, decision.backup
         if decision == Decision():
             raise NothingToDo(f"the database of {self.node} is intact")
@@ -157,7 +159,7 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
-        node = gates.node_named(facts, self.node)
+        node = node_named(facts, self.node)
         check, backup, quorum = node[DATABASE_CHECK].value, self._decide(facts).backup, node.quorum.value
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
@@ -221,9 +223,9 @@ class RepairDatabase(Procedure[RepairPremise]):
                     gate_reads=frozenset({HA} if premise.method is Method.PEERS else {HA, EVIDENCE}),
                     gate=self._gate(premise),
                     act=(*uploads, *self._commands(order, note)),
-                    done=(partial(gates.is_repaired, node=self.node, repair=self.repair_id),),
-                    settled=(partial(gates.is_intact, node=self.node),),
-                    watch=(detached.watch_task(self.node, gates.TASK),),
+                    done=(partial(is_repaired, node=self.node, repair=self.repair_id),),
+                    settled=(partial(is_intact, node=self.node),),
+                    watch=(detached.watch_task(self.node, TASK),),
                     timeout=_TASK_SECONDS,
                     expects=expected_findings.service_restarts(self.node),
                     undo=self._undo_step(premise) if can_undo else None,
@@ -232,10 +234,10 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
     def _gate(self, premise: RepairPremise) -> tuple[Check, ...]:
-        source = gates.has_supplying_peer if premise.method is Method.PEERS else gates.has_no_other_source
+        source = has_supplying_peer if premise.method is Method.PEERS else has_no_other_source
         return (
-            partial(detached_tasks.is_not_running, node=self.node, task=gates.TASK),
-            partial(gates.can_stop_pmxcfs, node=self.node),
+            partial(detached_tasks.is_not_running, node=self.node, task=TASK),
+            partial(can_stop_pmxcfs, node=self.node),
             partial(source, node=self.node),
         )
 
@@ -248,8 +250,8 @@ class RepairDatabase(Procedure[RepairPremise]):
             gate_reads=frozenset({HA, EVIDENCE}),
             gate=self._gate(premise),
             act=self._commands(order, "stop the HA services and pve-cluster; put the old config.db back"),
-            done=(partial(gates.has_old_database, node=self.node, repair=self.repair_id),),
-            watch=(detached.watch_task(self.node, gates.TASK),),
+            done=(partial(has_old_database, node=self.node, repair=self.repair_id),),
+            watch=(detached.watch_task(self.node, TASK),),
             timeout=_TASK_SECONDS,
             expects=expected_findings.service_restarts(self.node),
         )
@@ -259,7 +261,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         argv = ("python3", "-I", "-S", f"{self._directory}/repair.py", json.dumps(order).replace("$", "\\u0024"))
         return (
             self._upload("repair.py", content=program.encode()),
-            detached.start(self.node, gates.TASK, argv, seconds=_TASK_SECONDS, note=note),
+            detached.start(self.node, TASK, argv, seconds=_TASK_SECONDS, note=note),
         )
 
     def _upload(self, name: str, *, content: bytes = b"", secret: str = "") -> Command:
@@ -294,3 +296,63 @@ def _file_changes(damaged: DatabaseCopy, backup: DatabaseCopy) -> Iterator[str]:
 def _limited(lines: list[str]) -> tuple[str, ...]:
     rest = [f"  and {len(lines) - _MAX_LINES} more"] if len(lines) > _MAX_LINES else []
     return (*lines[:_MAX_LINES], *rest)
+
+
+def node_named(facts: ClusterFacts, name: str) -> NodeFacts:
+    """Return the facts of the node that has this name in hosts.toml."""
+    return next(node for node in facts.nodes if node.name == name)
+
+
+def can_stop_pmxcfs(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that the HA watchdog of *node* can be released, and that corosync is running if it is a cluster member."""
+    blocker = next(node_blockers(facts, node_named(facts, node)), None)
+    return unmet(blocker.message) if blocker else MET
+
+
+def has_supplying_peer(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that another node would fill an empty database on *node*."""
+    peers = sources.supplying_peers(facts, node_named(facts, node))
+    return MET if peers else unmet(f"no other node can supply a database to {node}")
+
+
+def has_no_other_source(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that every other member is still confirmed down, or still unable to load its own database."""
+    blocker = next(peer_blockers(facts, node_named(facts, node)), None)
+    return unmet(blocker.message) if blocker else MET
+
+
+def is_repaired(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
+    """Check that pmxcfs has started on the new database, and that the repair has nothing left to do."""
+    return _has_ended_in(facts, node, repair, (DONE,), f"the database of {node} has not been replaced")
+
+
+def has_old_database(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
+    """Check that the repair has not replaced the database, or has put the old one back, and is no longer running."""
+    return _has_ended_in(facts, node, repair, ("", ROLLED_BACK), f"{node} still has the new database")
+
+
+def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
+    """Check the state that the task has left. A failure after which the node is unchanged counts as a refusal."""
+    node_facts, task = node_named(facts, node), detached_tasks.task_on(facts, node=node, task=TASK)
+    check = node_facts[DATABASE_CHECK].value
+    if task and task.running:
+        return unmet(f"{node}: {task.last_line or 'the repair has started'}")
+    if check is None or node_facts[TASKS].value is None:
+        return unmet(f"the state of the repair on {node} could not be read")
+    is_half_done = repair in check.repairs and sources.has_defect(check.copy, "interrupted")
+    if check.repairs.get(repair, "") in states and not is_half_done:
+        return MET
+    if task and task.failure:
+        return failed_permanently(f"{node}: {task.failure}", undone=task.exit == EXIT_UNCHANGED)
+    return Verdict(False, otherwise, final=True, needs_second_poll=True)
+
+
+def is_intact(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that pmxcfs is running on *node*, and that its database has no defects."""
+    node_facts = node_named(facts, node)
+    check = node_facts[DATABASE_CHECK].value
+    if check is None:
+        return unmet(f"the database of {node} could not be checked")
+    if check.copy.defects:
+        return unmet(f"the database of {node} is damaged: {check.copy.defects[0]}")
+    return MET if sources.is_mounted(node_facts) else unmet(f"/etc/pve is not mounted on {node}")
