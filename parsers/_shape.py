@@ -25,6 +25,16 @@ class Info:
     compatible: tuple[str, ...] = ("linux",)
 
 
+def as_object(record: Any, raw: bool) -> dict[str, Any]:
+    """Return one record as the result of a parser's ``parse``."""
+    return dict(shape(record, raw))
+
+
+def as_rows(records: Any, raw: bool) -> list[dict[str, Any]]:
+    """Return a sequence of records as the result of a parser's ``parse``."""
+    return list(shape(records, raw))
+
+
 def shape(record: Any, raw: bool = False) -> Any:
     """Return *record* as lists, dictionaries and scalars.
 

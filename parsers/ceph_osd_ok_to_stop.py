@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "ceph_osd_ok_to_stop"
 info = Info("`ceph osd ok-to-stop` command parser", magic_commands=("ceph osd ok-to-stop",))
@@ -56,5 +56,4 @@ def read(text: str) -> OkToStop:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "ceph_osd_tree"
 info = Info("`ceph osd tree` command parser", magic_commands=("ceph osd tree",))
@@ -40,8 +40,7 @@ def read(text: str) -> tuple[CrushHost, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _host(document: Document, bucket: dict[str, Value]) -> CrushHost:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "ceph_status"
 info = Info("`ceph status` command parser", magic_commands=("ceph status", "ceph -s"))
@@ -101,8 +101,7 @@ def read(text: str) -> CephStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _monitors(document: Document, monmap: dict[str, Value]) -> int:

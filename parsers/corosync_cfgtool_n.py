@@ -17,7 +17,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 from parsers._source import Source
 
 NAME = "corosync_cfgtool_n"
@@ -129,8 +129,7 @@ def read(text: str) -> Reachability:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _link(source: Source, match: re.Match[str], line: int) -> PeerLink:

@@ -17,7 +17,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 from parsers._source import Source
 
 NAME = "corosync_cfgtool_s"
@@ -118,8 +118,7 @@ def read(text: str) -> LinkStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _heading(source: Source) -> tuple[tuple[int | None, str | None], list[tuple[int, str]]]:

@@ -20,7 +20,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 from parsers._source import Source
 
 NAME = "firewall_conf"
@@ -139,8 +139,7 @@ def read(text: str) -> FirewallConf:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def has_section(text: str) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "ha_groups_cfg"
 info = Info("`/etc/pve/ha/groups.cfg` file parser", ("file",), ("cat /etc/pve/ha/groups.cfg", "ha-manager groupconfig"))
@@ -53,8 +53,7 @@ def read(text: str) -> tuple[HaGroup, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _group(sections: Sections, section: ConfigSection) -> HaGroup:

@@ -23,7 +23,7 @@ from typing import Any
 
 from parsers import lrm_status, manager_status
 from parsers._json import Document
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 from parsers._source import Source
 from parsers.lrm_status import LrmStatus
 from parsers.manager_status import ManagerStatus
@@ -169,8 +169,7 @@ def read(text: str) -> HaStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _full(text: str) -> FullState:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "ha_resources_cfg"
 info = Info(
@@ -70,8 +70,7 @@ def read(text: str) -> tuple[HaResource, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _resource(sections: Sections, section: ConfigSection) -> HaResource:

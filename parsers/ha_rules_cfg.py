@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import percent_decoded
 
 NAME = "ha_rules_cfg"
@@ -61,8 +61,7 @@ def read(text: str) -> tuple[HaRule, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _rule(sections: Sections, section: ConfigSection) -> HaRule:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "ha_status_json"
 info = Info("`pvesh get /cluster/ha/status/current` command parser", magic_commands=("pvesh get",))
@@ -134,8 +134,7 @@ def read(text: str) -> CurrentStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _only(document: Document, entries: dict[str, list[dict[str, Value]]], kind: str) -> dict[str, Value] | None:

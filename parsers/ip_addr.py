@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "ip_addr"
 info = Info("`ip -json -details addr show` command parser", ("command",), ("ip -json -details addr show",))
@@ -83,8 +83,7 @@ def read(text: str) -> tuple[Interface, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _interface(document: Document, value: Value) -> Interface:

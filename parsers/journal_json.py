@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import Source
 from parsers.errors import ParseError
 
@@ -102,5 +102,4 @@ def _text(document: Document, value: Any) -> str:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)

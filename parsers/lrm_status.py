@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "lrm_status"
 info = Info("`/etc/pve/nodes/NODE/lrm_status` file parser", ("file",), ("cat /etc/pve/nodes/pve01/lrm_status",))
@@ -72,8 +72,7 @@ def read(text: str) -> LrmStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def build(document: Document, value: Value) -> LrmStatus:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "manager_status"
 info = Info("`/etc/pve/ha/manager_status` file parser", ("file",), ("cat /etc/pve/ha/manager_status",))
@@ -100,8 +100,7 @@ def read(text: str) -> ManagerStatus:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def build(document: Document, value: Value) -> ManagerStatus:

@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import Source
 
 NAME = "pct_list"
@@ -68,8 +68,7 @@ def read(text: str) -> tuple[PctGuest, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _guest(source: Source, columns: list[str], number: int, line: str) -> PctGuest:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "pmxcfs_clusterlog"
 info = Info("`/etc/pve/.clusterlog` file parser", ("file",), ("cat /etc/pve/.clusterlog",))
@@ -78,8 +78,7 @@ def read(text: str) -> ClusterLog:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _entry(document: Document, value: Value) -> ClusterLogEntry:

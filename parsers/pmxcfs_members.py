@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "pmxcfs_members"
 info = Info("`/etc/pve/.members` file parser", ("file",), ("cat /etc/pve/.members",))
@@ -112,8 +112,7 @@ def read(text: str) -> Members:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _cluster(document: Document, value: Value) -> MembersCluster:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 
 NAME = "pmxcfs_version"
 info = Info("`/etc/pve/.version` file parser", ("file",), ("cat /etc/pve/.version",))
@@ -70,5 +70,4 @@ def read(text: str) -> PmxcfsVersion:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)

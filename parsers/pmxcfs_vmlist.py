@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_object
 from parsers._source import Source
 
 NAME = "pmxcfs_vmlist"
@@ -75,8 +75,7 @@ def read(text: str) -> VmList:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001
     """Return the result of :func:`read` as a dictionary, in jc's format."""
-    result: dict[str, Any] = shape(read(data), raw)
-    return result
+    return as_object(read(data), raw)
 
 
 def _guest(document: Document, vmid: int, value: Value) -> VmListEntry:

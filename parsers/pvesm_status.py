@@ -11,7 +11,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import Source
 
 NAME = "pvesm_status"
@@ -60,8 +60,7 @@ def read(text: str) -> tuple[StorageStatus, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _storage(source: Source, number: int, line: str) -> StorageStatus:

@@ -15,7 +15,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import Source
 
 NAME = "pvesr_status"
@@ -83,8 +83,7 @@ def read(text: str) -> tuple[JobStatus, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _job(source: Source, number: int, line: str) -> JobStatus:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._section_config import ConfigSection, Sections
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import percent_decoded
 
 NAME = "replication_cfg"
@@ -69,8 +69,7 @@ def read(text: str) -> tuple[ReplicationJob, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _job(sections: Sections, section: ConfigSection) -> ReplicationJob:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._json import Document, Value
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "replication_state"
 info = Info("replication state file parser", ("file",), ("cat /var/lib/pve-manager/pve-replication-state.json",))
@@ -93,8 +93,7 @@ def read(text: str) -> tuple[ReplicationState, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)
 
 
 def _state(document: Document, guest: str, target: str, value: Value) -> ReplicationState:

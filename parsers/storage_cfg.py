@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers._section_config import Sections
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 
 NAME = "storage_cfg"
 info = Info("`/etc/pve/storage.cfg` file parser", ("file",), ("cat /etc/pve/storage.cfg",))
@@ -77,5 +77,4 @@ def read(text: str) -> tuple[Storage, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return the result of :func:`read` as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)

@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from parsers._shape import Info, shape
+from parsers._shape import Info, as_rows
 from parsers._source import Source
 from parsers.errors import ParseError
 
@@ -104,5 +104,4 @@ def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, Any]]:  # noqa: ARG001
     """Return :func:`read` with the default columns as a list of dictionaries, in jc's format."""
-    result: list[dict[str, Any]] = shape(read(data), raw)
-    return result
+    return as_rows(read(data), raw)

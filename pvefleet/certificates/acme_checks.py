@@ -79,7 +79,7 @@ def untested_order_findings(
     """
     config, node_facts = (
         acme_config(facts, node),
-        next((candidate for candidate in facts.nodes if candidate.name == node), None),
+        facts.find_node(node),
     )
     if config is None or config.accounts.get(account) != PRODUCTION:
         return

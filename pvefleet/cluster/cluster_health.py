@@ -9,7 +9,7 @@ from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import is_standalone_host, membership
 from pvefleet.cluster.status_report import LinkRow, LinkState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 
 HA_FRESH_SECONDS = 15.0
@@ -123,7 +123,7 @@ def all_configs_valid(facts: ClusterFacts) -> Verdict:
 
 def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
-    node_facts = _find_node(facts, node)
+    node_facts = facts.find_node(node)
     seen = node_facts.corosync_start.conf_test if node_facts and node_facts.corosync_start else None
     test = seen.value if seen else None
     if test is None:
@@ -138,7 +138,7 @@ def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:
     Corosync exits if it cannot write the ID of a new ring, and pmxcfs then refuses writes. If ``/dev/shm`` is full,
     corosync starts and joins the cluster, but no local client can connect: neither its tools, nor pmxcfs, nor the LRM.
     """
-    node_facts = _find_node(facts, node)
+    node_facts = facts.find_node(node)
     start = node_facts.corosync_start if node_facts else None
     if start is None or start.free_disk.value is None or start.free_shm.value is None:
         return unmet(f"the free space on the disk or in /dev/shm of {node} is unknown")
@@ -183,7 +183,7 @@ def has_corosync_restarted(facts: ClusterFacts, *, node: str, since: str) -> Ver
 
 def corosync_start_id(facts: ClusterFacts, node: str) -> str | None:
     """Return an ID of the corosync process on *node*, made of boot ID and start tick, or None if it is unknown."""
-    node_facts = _find_node(facts, node)
+    node_facts = facts.find_node(node)
     machine = node_facts.machine.value if node_facts else None
     start = node_facts.corosync.started.value if node_facts and node_facts.corosync else None
     return f"{machine.boot_id} {start}" if machine and start is not None else None
@@ -191,7 +191,7 @@ def corosync_start_id(facts: ClusterFacts, node: str) -> str | None:
 
 def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
     """Explain why :func:`corosync_start_id` returns None for *node*."""
-    node_facts = _find_node(facts, node)
+    node_facts = facts.find_node(node)
     observations = (node_facts.machine, node_facts.corosync.started) if node_facts and node_facts.corosync else ()
     problem = next((seen.problem for seen in observations if seen.problem), None)
     return f"the start time of corosync on {node} is unknown: {problem.message if problem else 'it could not be read'}"
@@ -201,7 +201,7 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that /etc/pve on *node* is mounted and writable."""
     if not node:
         return unmet("no reachable node is quorate, so /etc/pve is read-only")
-    node_facts = _find_node(facts, node)
+    node_facts = facts.find_node(node)
     state = node_facts.pmxcfs.value if node_facts else None
     if node_facts and node_facts.pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A busy node may respond at the next poll.
@@ -272,7 +272,7 @@ def armed_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 
 def describe_watchdog(facts: ClusterFacts, name: str) -> str:
     """Describe the watchdog state of a node that :func:`armed_nodes` returned."""
-    node = _find_node(facts, name)
+    node = facts.find_node(name)
     watchdog = node.ha.watchdog.value if node and node.ha else None
     return f"the HA watchdog on {name} is armed" if watchdog else f"the state of the HA watchdog on {name} is unknown"
 
@@ -282,7 +282,3 @@ def nodes_with_released_watchdog(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(
         node.name for node in facts.nodes if node.ha and node.ha.watchdog.value and not node.ha.watchdog.value.armed
     )
-
-
-def _find_node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((node for node in facts.nodes if node.name == name), None)

@@ -30,6 +30,6 @@ def with_mount_point_as_cause(facts: ClusterFacts, finding: Finding) -> Finding:
 
 
 def _has_refused_mount_point(facts: ClusterFacts, name: str) -> bool:
-    seen = next(node.get(UNIT_JOURNALS) for node in facts.nodes if node.name == name)
+    seen = facts.node(name).get(UNIT_JOURNALS)
     journal = (seen.value or {}).get("pve-cluster", ()) if seen else ()
     return any("mountpoint is not empty" in line for line in failure_lines(journal))

@@ -72,7 +72,7 @@ def check_cluster_nodes(facts: ClusterFacts, *, check: Check) -> Verdict:
 
 def node_standing(facts: ClusterFacts, name: str) -> Standing:
     """Return the relation to the cluster of the node that is called *name* in hosts.toml."""
-    node = next(candidate for candidate in facts.nodes if candidate.name == name)
+    node = facts.node(name)
     record = cluster_conf(facts)
     listed = record is not None and any(entry.name == node.pve_name for entry in record.conf.nodes)
     if not node.responded:

@@ -92,7 +92,7 @@ def has_no_guests(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     owned = guests_owned_by(facts, pve_name)
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
-    node_facts = next((candidate for candidate in facts.nodes if candidate.name == node), None)
+    node_facts = facts.find_node(node)
     running = node_facts.guest_processes.value if node_facts and node_facts.guest_processes else None
     vmids = sorted(running.vms | running.containers) if running else []
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET

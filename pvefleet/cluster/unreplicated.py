@@ -62,7 +62,7 @@ class DisplacedGuest:
 def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
     """Yield the guests that may have unreplicated data on *node*. Requires the REPLICATION and HA sections."""
     nodes = {other.pve_name: other for other in facts.nodes}
-    target = next(other.pve_name for other in facts.nodes if other.name == node)
+    target = facts.node(node).pve_name
     jobs, owners = _jobs_and_owners(facts)
     leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
     if not leading:

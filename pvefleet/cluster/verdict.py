@@ -68,3 +68,8 @@ def first_unmet(checks: tuple[Check, ...], facts: ClusterFacts) -> Verdict:
         if first.final:
             break
     return first
+
+
+def is_blocked(_facts: ClusterFacts, *, reason: str) -> Verdict:
+    """Fail permanently, for a guest that the plan had to skip. The run continues, but does not report success."""
+    return failed_permanently(reason)

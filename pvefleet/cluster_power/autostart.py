@@ -21,11 +21,11 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.failover.decide import ha_sid
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.ha.resource_steps import DISABLED, STOPPED
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance.guest_verdicts import OFF
 
 _COMMAND_TIMEOUT = 30.0
@@ -70,7 +70,7 @@ def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
 def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
     resources = build_ha_model(facts, membership(facts)).resources or {}
     for guest in guest_inventory(facts).guests:
-        resource = resources.get(ha_sid(guest))
+        resource = resources.get(sid_of(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
             yield guest
 

@@ -15,7 +15,7 @@ from pvefleet.cluster.membership import is_standalone_host, membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import count, listed
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.maintenance import checks
 
@@ -26,7 +26,7 @@ BootIds = Mapping[str, str]
 def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: BootIds) -> Verdict:
     """Check that these nodes are off, or have been off since the shutdown began."""
     for name in nodes:
-        node = _node(facts, name)
+        node = facts.responding_node(name)
         if node is None:
             viewers = membership(facts).seen_by(name)
             if viewers:
@@ -45,7 +45,7 @@ def passes_or_powered_off(
 
 def all_nodes_respond(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
     """Check that all of these nodes respond. It is unknown what is running on a node that does not."""
-    unreachable = next((name for name in nodes if _node(facts, name) is None), "")
+    unreachable = next((name for name in nodes if facts.responding_node(name) is None), "")
     return unmet(f"{unreachable} is unreachable") if unreachable else MET
 
 
@@ -137,7 +137,7 @@ def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = (
     for peer in members.peers:
         if peer.name in except_nodes:
             continue
-        node = _node(facts, peer.name)
+        node = facts.responding_node(peer.name)
         if node is None:
             return unmet(f"{peer.name} is not reachable yet")
         status = node.quorum.value
@@ -155,12 +155,8 @@ def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = (
     return cluster_health.are_links_connected(rows)
 
 
-def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((node for node in facts.responding_nodes if node.name == name), None)
-
-
 def _runs(facts: ClusterFacts, guest: ClusterGuest) -> bool | None:
     """Return whether the guest is running on its node, or None if that is unknown."""
-    node = _node(facts, guest.node)
+    node = facts.responding_node(guest.node)
     found = node.guest_processes.value if node and node.guest_processes else None
     return None if found is None else guest.vmid in found.of_type(guest.type)

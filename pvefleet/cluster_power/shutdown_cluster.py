@@ -34,7 +34,6 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Section
-from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import (
     SITE_CEPH_UNHEALTHY,
     SITE_GUEST_LOCKED,
@@ -52,6 +51,7 @@ from pvefleet.guests.startup import startup_of
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.maintenance.guest_verdicts import SHUT_DOWN
@@ -318,7 +318,7 @@ def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     resources = build_ha_model(facts, membership(facts)).resources or {}
     found = []
     for guest in _running(facts):
-        resource = resources.get(ha_sid(guest))
+        resource = resources.get(sid_of(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
         found.append(ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
     return tuple(found)

@@ -33,7 +33,6 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
-from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
 from pvefleet.guests import gates, guest_marks, guest_state, pending_imports, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
@@ -45,6 +44,7 @@ from pvefleet.guests.startup import startup_of
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.ceph_steps import CephBefore
 
@@ -268,7 +268,7 @@ class StartCluster(Procedure[Premise]):
             return {}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
         resources = build_ha_model(facts, membership(facts)).resources or {}
-        found = {guest.vmid: resources.get(ha_sid(guest)) for guest in guest_inventory(facts).guests}
+        found = {guest.vmid: resources.get(sid_of(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED}

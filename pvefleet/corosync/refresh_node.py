@@ -25,7 +25,7 @@ from pvefleet.corosync import change_checks
 from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START, ConfFile
 from pvefleet.facts.fallback import FALLBACK
 from pvefleet.facts.health import HEALTH
@@ -80,7 +80,7 @@ def reference_conf_unchanged(facts: ClusterFacts, *, node: str, digest: str) -> 
 
 def has_local_conf(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
-    node_facts = _node(facts, node)
+    node_facts = facts.find_node(node)
     copy = node_facts.conf_running_file.value if node_facts else None
     if copy is None:
         return unmet(f"/etc/corosync/corosync.conf on {node} could not be read")
@@ -94,7 +94,7 @@ def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     file = has_local_conf(facts, node=node, digest=digest)
     if not file.met:
         return file
-    node_facts = _node(facts, node)
+    node_facts = facts.find_node(node)
     if (
         node_facts is None
         or node_facts.quorum.value is None
@@ -122,10 +122,6 @@ def _edited_peer_fix(facts: ClusterFacts, node: str) -> Fix:
         if is_edited and reference_conf(facts, node=peer.name):
             return CONF_COPIES_DIFFER.finding(peer.name, "").advice
     return ()
-
-
-def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    return next((node for node in facts.nodes if node.name == name), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +167,7 @@ class RefreshNode(Procedure[RefreshPremise]):
         """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""
         yield from change_checks.leftover_findings(facts)
         node = self.node
-        reference, node_facts = reference_conf(facts, node=node), _node(facts, node)
+        reference, node_facts = reference_conf(facts, node=node), facts.find_node(node)
         if reference is None:
             yield NO_CONF_SOURCE.finding(node, _NO_SOURCE, fix=_edited_peer_fix(facts, node))
             return

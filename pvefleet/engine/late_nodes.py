@@ -21,7 +21,7 @@ _WRITE_TIMEOUT = 10.0
 
 def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, context: RunContext) -> None:
     """Take the run's lease on the node *name*. Raise Refused if the node is unreachable, foreign or leased."""
-    node = next((node for node in facts.responding_nodes if node.name == name), None)
+    node = facts.responding_node(name)
     if node is None:
         raise Refused(f"{name} is unreachable and does not hold the lease of this run")
     if (mismatch := next(identity_findings(facts), None)) is not None:

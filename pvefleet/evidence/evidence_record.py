@@ -176,7 +176,7 @@ def _from_peer(target: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], kno
 
 def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[ProbeResult]:
     """Yield the result of the SSH login with which every command starts."""
-    node = next((candidate for candidate in facts.nodes if candidate.name == entry.name), None)
+    node = facts.find_node(entry.name)
     vantage = entry.gateway or WORKSTATION
     if node is None:
         return

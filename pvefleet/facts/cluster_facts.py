@@ -286,6 +286,18 @@ class ClusterFacts:
         """The nodes that responded to the poll."""
         return tuple(node for node in self.nodes if node.responded)
 
+    def node(self, name: str) -> NodeFacts:
+        """Return the node *name*, which must be among the polled nodes."""
+        return next(node for node in self.nodes if node.name == name)
+
+    def find_node(self, name: str) -> NodeFacts | None:
+        """Return the node *name*, or None if it was not polled."""
+        return next((node for node in self.nodes if node.name == name), None)
+
+    def responding_node(self, name: str) -> NodeFacts | None:
+        """Return the node *name*, or None if it did not respond."""
+        return next((node for node in self.nodes if node.name == name and node.responded), None)
+
     def declaring(self, sections: Iterable[Section]) -> ClusterFacts:
         """Return a copy in which an attribute such as ``node.zfs`` raises unless its section is in *sections*."""
         names = frozenset(section.name for section in sections)

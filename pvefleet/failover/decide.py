@@ -28,6 +28,7 @@ from pvefleet.guests.replication_jobs import effective_target, quorate_jobs, quo
 from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.target_node import TargetNode, target_node
+from pvefleet.ha.rule_request import sid_of
 
 _NOT_RECOVERED = {
     "error": "the HA resource is in the error state, so HA does not recover it",
@@ -104,10 +105,10 @@ def decide_failover(
         why, risk = why_left_to_ha(guest, ha)
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None
-            released[guest.vmid] = ha_sid(guest)
-            wanted = replace(wanted, onboot=_wanted_by_ha((ha.resources or {})[ha_sid(guest)]))
+            released[guest.vmid] = sid_of(guest)
+            wanted = replace(wanted, onboot=_wanted_by_ha((ha.resources or {})[sid_of(guest)]))
         recovered_by_ha = bool(why) and risk is None and ha.resources is not None
-        if recovered_by_ha and _wanted_by_ha((ha.resources or {})[ha_sid(guest)]):
+        if recovered_by_ha and _wanted_by_ha((ha.resources or {})[sid_of(guest)]):
             ha_memory += wanted.memory
         why = untouchable.get(guest.vmid, why)
         if why:
@@ -192,21 +193,16 @@ def _unmovable_guests(facts: ClusterFacts, inventory: GuestInventory, lost: str)
     return found
 
 
-def ha_sid(guest: Guest) -> str:
-    """Return the guest's HA service ID, such as ``vm:100``."""
-    return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
-
-
 def why_left_to_ha(guest: Guest, ha: HaModel) -> tuple[str, Risk | None]:
     """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
     if ha.resources is None:
         return "the HA configuration could not be read, so the guest may be an HA resource", None
-    resource = ha.resources.get(ha_sid(guest))
+    resource = ha.resources.get(sid_of(guest))
     disarm = ha.manager.disarm if ha.manager else None
     if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
         return "", None
     if ha.has_active_master and disarm is None:
-        why = _why_not_recovered(resource, ha.services.get(ha_sid(guest)))
+        why = _why_not_recovered(resource, ha.services.get(sid_of(guest)))
         return (why, Risk(HA_NOT_RECOVERING, why)) if why else (_RECOVERED, None)
     why = f"the guest is an HA resource, but {'HA is disarmed' if disarm else 'no CRM is active'}"
     return why, Risk(HA_NOT_RECOVERING, why)

@@ -14,7 +14,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.unreplicated import displaced_guests
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Verdict, is_blocked, unmet
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -174,11 +174,6 @@ def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[t
                 yield vmid, f"{reason}; {advice}"
 
 
-def is_not_salvaged(_facts: ClusterFacts, *, reason: str) -> Verdict:
-    """Fail permanently, so that a run that had to skip a guest does not report success."""
-    return failed_permanently(reason)
-
-
 def volumes_are_renamed(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes exist under their new names."""
     pool = pool_of(facts, node)
@@ -318,7 +313,7 @@ class Salvage(Procedure[Premise]):
                 reads=frozenset(),
                 gate=(),
                 act=(),
-                done=(partial(is_not_salvaged, reason=reason),),
+                done=(partial(is_blocked, reason=reason),),
                 timeout=_TIMEOUT,
                 atomic=True,
             )

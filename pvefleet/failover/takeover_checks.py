@@ -116,7 +116,7 @@ def starts_have_ended(facts: ClusterFacts, *, guests: Sequence[TargetedGuest], k
     held: dict[str, list[int]] = {}
     missing: list[int] = []
     for guest in guests:
-        node = next((member for member in facts.responding_nodes if member.name == guest.target), None)
+        node = facts.responding_node(guest.target)
         if not (node and node.detached and node.detached.value is not None):
             return unmet(f"the background tasks on {guest.target} could not be read")
         task = task_on(facts, node=guest.target, task=task_name("start", guest, key))

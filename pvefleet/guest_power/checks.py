@@ -12,7 +12,7 @@ from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_instances import GUEST_INSTANCES
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
 from pvefleet.facts.machine_states import FROZEN, MACHINE_STATES, RUNNING
@@ -25,20 +25,15 @@ QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
 
 
-def responding_node(facts: ClusterFacts, name: str) -> NodeFacts | None:
-    """Return the facts of a node, or None if it did not respond."""
-    return next((node for node in facts.responding_nodes if node.name == name), None)
-
-
 def was_read(facts: ClusterFacts, name: str) -> bool:
     """Return whether it is known which guests a node is running."""
-    node = responding_node(facts, name)
+    node = facts.responding_node(name)
     return bool(node and node.guest_processes and node.guest_processes.value)
 
 
 def can_overrule_shutdown(facts: ClusterFacts, name: str) -> bool:
     """Return whether ``qm stop`` and ``pct stop`` on the node have ``--overrule-shutdown``. Assume so if unknown."""
-    node = responding_node(facts, name)
+    node = facts.responding_node(name)
     return node is None or not () < pve_release(node) < OVERRULE_SHUTDOWN_SINCE
 
 
@@ -50,14 +45,14 @@ def qemu_state(facts: ClusterFacts, guest: PowerGuest) -> str:
 
 def instance_of(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     """Return the identifier of the guest's process: empty if it has none, None if that is unknown."""
-    node = responding_node(facts, guest.node)
+    node = facts.responding_node(guest.node)
     seen = node.get(GUEST_INSTANCES) if node else None
     return None if seen is None or seen.value is None else seen.value.get(guest.vmid, "")
 
 
 def managed_state(facts: ClusterFacts, guest: PowerGuest) -> str | None:
     """Return the requested HA state if ``qm`` and ``pct`` leave the guest to HA, else empty; None if it is unknown."""
-    node = responding_node(facts, guest.node)
+    node = facts.responding_node(guest.node)
     if node and in_no_cluster(node) and guest.node in hosts_outside_cluster(facts):
         return ""
     ha = build_ha_model(facts, membership(facts))
@@ -95,7 +90,7 @@ def can_start_guests(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def _is_standalone(facts: ClusterFacts, name: str) -> bool:
-    node = responding_node(facts, name)
+    node = facts.responding_node(name)
     return node is not None and in_no_cluster(node)
 
 
@@ -124,11 +119,6 @@ def is_managed_as_planned(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     if bool(state) == bool(guest.ha_state):
         return MET
     return failed_permanently(f"{guest.short_label} is {'now' if state else 'no longer'} managed by HA")
-
-
-def is_blocked(_facts: ClusterFacts, *, reason: str) -> Verdict:
-    """Fail permanently, for a guest that the plan has found blocked."""
-    return failed_permanently(reason)
 
 
 def task_had_effect(facts: ClusterFacts, *, guest: PowerGuest, task: str, effect: Check) -> Verdict:

@@ -167,7 +167,7 @@ class _Judge:
 
     def unknown_state(self, guest: Guest, planned: PowerGuest) -> Obstacle | None:
         node = guest.node
-        if checks.responding_node(self._facts, node) is None:
+        if self._facts.responding_node(node) is None:
             return Obstacle(
                 GUEST_STATE_UNKNOWN,
                 node,
@@ -294,7 +294,7 @@ class _Judge:
         verdict = checks.can_start_guests(self._facts, node=node)
         if verdict.met or (action.powers_off and not planned.ha_state):
             return None
-        facts = checks.responding_node(self._facts, node)
+        facts = self._facts.responding_node(node)
         if facts is None or facts.quorum.value is None or gates.has_quorum(self._facts, node=node).met:
             return Obstacle(GUEST_NEEDS_QUORUM, node, verdict.why, GUEST_STATE_UNKNOWN.fix)
         subject, cause = self._cluster, "the cluster has no quorum"

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health, detached_tasks
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.formatting import duration
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Step, Use
@@ -100,7 +100,7 @@ def _uses(guest: PowerGuest, action: Action) -> tuple[Use, ...]:
 
 
 def _blocked_step(blocked: BlockedGuest, action: Action) -> Step:
-    never = (partial(checks.is_blocked, reason=f"{blocked.reason} ({blocked.code})"),)
+    never = (partial(is_blocked, reason=f"{blocked.reason} ({blocked.code})"),)
     title = f"{action.verb} {blocked.guest.label} (blocked)"
     return Step(
         id=f"{action}/{blocked.guest.vmid}",

@@ -45,7 +45,7 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
 
 def _state_from_processes(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
     """Return a guest's state from its node's processes, for a node whose /etc/pve does not respond."""
-    node = next((node for node in facts.responding_nodes if node.name == owner), None)
+    node = facts.responding_node(owner)
     running = node.guest_processes.value if node and node.guest_processes else None
     if running is None:
         return GuestState.UNKNOWN, ""

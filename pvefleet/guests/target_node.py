@@ -145,7 +145,7 @@ def _known(_facts: ClusterFacts) -> dict[str, TargetNode]:
 
 
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
-    node = next((node for node in facts.responding_nodes if node.name == name), None)
+    node = facts.responding_node(name)
     if node is None or node.room is None:
         return TargetNode(name, pool_of(facts, name), None, None)
     room = node.room

@@ -126,7 +126,7 @@ def _view(facts: ClusterFacts) -> ReplicationView:
 
 
 def _pool(facts: ClusterFacts, node: str) -> Pool | None:
-    member = next((member for member in facts.responding_nodes if member.name == node), None)
+    member = facts.responding_node(node)
     seen = member.get(ZFS) if member else None
     if member is None or seen is None or seen.datasets.value is None or seen.snapshots.value is None:
         return None
@@ -163,7 +163,7 @@ def unavailable_for_guest(
     used = (
         {name.partition(":")[0] for name in replicated_datasets(vmid, conf, view.storages)} if conf else view.storages
     )
-    pve_name = next(member.pve_name for member in facts.nodes if member.name == node)
+    pve_name = facts.node(node).pve_name
     roots = (
         storage.get("pool") or ""
         for storage in view.storages.values()

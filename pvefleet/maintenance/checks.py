@@ -164,7 +164,7 @@ def passes_or_guest_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node
 
 def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no guest and no task is running on *node*."""
-    seen = next((member for member in facts.responding_nodes if member.name == node), None)
+    seen = facts.responding_node(node)
     running = seen.guest_processes.value if seen and seen.guest_processes else None
     tasks = seen.marks.tasks.value if seen and seen.marks else None
     if running is None or tasks is None:

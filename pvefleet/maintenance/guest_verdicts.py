@@ -22,7 +22,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.decide import cluster_storages, ha_sid
+from pvefleet.failover.decide import cluster_storages
 from pvefleet.failover.decision import NotMoved
 from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
@@ -33,6 +33,7 @@ from pvefleet.guests.replication_coverage import first_volume, is_shared, split_
 from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.suspended_rules import SuspendedRule, with_suspended
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.maintenance.rule_choice import choose_rules
@@ -197,22 +198,22 @@ def _judge(
     for guest in moved:
         sorter.shift_memory(guest, relocated[guest.vmid])
     services = {
-        ha_sid(guest): replace(ha.services[ha_sid(guest)], node=relocated[guest.vmid])
+        sid_of(guest): replace(ha.services[sid_of(guest)], node=relocated[guest.vmid])
         for guest in moved
-        if ha_sid(guest) in ha.services
+        if sid_of(guest) in ha.services
     }
-    managed = {guest.vmid: ha.resources[ha_sid(guest)] for guest in own if ha_sid(guest) in ha.resources}
+    managed = {guest.vmid: ha.resources[sid_of(guest)] for guest in own if sid_of(guest) in ha.resources}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
-    outcomes = forecast_drain(facts, node, projected, {ha_sid(guest) for guest in own if guest.vmid in sorter.stopped})
+    outcomes = forecast_drain(facts, node, projected, {sid_of(guest) for guest in own if guest.vmid in sorter.stopped})
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in running:
         if guest.vmid in managed:
-            service = ha.services.get(ha_sid(guest))
+            service = ha.services.get(sid_of(guest))
             unknown = PredictedOutcome(OutcomeKind.LEFT, node, node, runs=True)
             given_up = service is not None and service.state == "error"
-            sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(ha_sid(guest), unknown))
+            sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(sid_of(guest), unknown))
     stops = {guest.vmid: why for guest, why in sorter.stops}
     if stops.keys() != sorter.stopped.keys():
         return _judge(facts, node, options, ha, relocated, stops)

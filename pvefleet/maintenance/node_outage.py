@@ -85,7 +85,7 @@ def cluster_can_spare(facts: ClusterFacts, *, node: str, accepted: Sequence[str]
 
 def has_rebooted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
     """Check that the node's boot ID is no longer *since*."""
-    seen = next((candidate for candidate in facts.nodes if candidate.name == node), None)
+    seen = facts.find_node(node)
     machine = seen.machine.value if seen else None
     if machine is None:
         return unmet(f"{node} is unreachable")

@@ -14,7 +14,7 @@ from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -22,7 +22,6 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.section import Section
-from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests import gates, guest_state, pending_imports
 from pvefleet.guests.downtime import impact_line, migration_impact
@@ -35,6 +34,7 @@ from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.rule_compliance import all_constraints
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.maintenance import ceph_steps, checks, node_steps, rule_steps, stop_steps
 from pvefleet.maintenance.drain_plan import READS, fails_back
@@ -241,10 +241,10 @@ class Undrain(Procedure[UndrainPlan]):
             guest = elsewhere.get(vmid)
             if guest is None or vmid in decided or vmid in blocked:
                 continue
-            order = MoveRequest(MIGRATE, ha_sid(guest), self.node)
+            order = MoveRequest(MIGRATE, sid_of(guest), self.node)
             if guest.node != taker:
                 staying[vmid] = f"the guest was moved to {guest.node} after the drain"
-            elif in_service and ha_sid(guest) in view.services and (objection := order.rejection_reason(facts, {})):
+            elif in_service and sid_of(guest) in view.services and (objection := order.rejection_reason(facts, {})):
                 staying[vmid] = objection
             else:
                 wanted.append(str(vmid))
@@ -271,15 +271,15 @@ class Undrain(Procedure[UndrainPlan]):
         suspended = {rule.name for rule, _ in marked_rules(view)}
         unruled = {sid for rule in all_constraints(view) if rule.name in suspended for sid in rule.resources}
         for guest in elsewhere.values():
-            service, outcome = view.services.get(ha_sid(guest)), outcomes.get(ha_sid(guest))
+            service, outcome = view.services.get(sid_of(guest)), outcomes.get(sid_of(guest))
             if service is None or outcome is None or self.node not in (service.maintenance_node, service.target):
                 continue
             if outcome.runs and outcome.target == self.node:
                 returning.append(guest)
             elif outcome.runs:
-                cause = "its HA rules prefer that node" if ha_sid(guest) in failback else "failback is disabled"
+                cause = "its HA rules prefer that node" if sid_of(guest) in failback else "failback is disabled"
                 staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
-                if ha_sid(guest) in unruled:
+                if sid_of(guest) in unruled:
                     staying[guest.vmid] += "; the restored HA rule may still move it or another guest"
         return tuple(returning), staying
 
@@ -309,13 +309,9 @@ def _blocked_step(vmid: int, node: str, why: str) -> Step:
     return Step(
         id=f"return/{vmid}",
         title=f"migrate guest {vmid} back to {node}",
-        gate=(partial(_is_blocked, why=why),),
+        gate=(partial(is_blocked, reason=why),),
         act=(),
         done=(partial(gates.still_owns, node=node, vmids=(vmid,)),),
         timeout=0.0,
         atomic=True,
     )
-
-
-def _is_blocked(_facts: ClusterFacts, *, why: str) -> Verdict:
-    return failed_permanently(why)

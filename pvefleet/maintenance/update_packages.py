@@ -114,7 +114,7 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
 
 def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
-    seen = next((member for member in facts.responding_nodes if member.name == node), None)
+    seen = facts.responding_node(node)
     state = node_value(facts, node, PACKAGES)
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")

@@ -17,7 +17,7 @@ from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
 from pvefleet.membership import preflight, preflight_network, preflight_node
 
@@ -136,7 +136,7 @@ def has_stale_entry(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_admitted(facts: ClusterFacts, *, node: str, task: str = JOIN_TASK) -> Verdict:
     """Check that *node* is in the nodelist and has the cluster configuration; fail permanently if *task* failed."""
-    node_facts = _node(facts, node)
+    node_facts = facts.node(node)
     if not node_facts.responded:
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     if node_standing(facts, node) in (Standing.MEMBER, Standing.AWAY):
@@ -162,7 +162,7 @@ def join_has_settled(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def has_outdated_conf(facts: ClusterFacts, *, node: str) -> bool:
     """Return whether corosync refuses to run on *node* because corosync.conf changed during the join."""
-    node_facts = _node(facts, node)
+    node_facts = facts.node(node)
     own_conf = node_facts.conf_running_file.value
     newest = max(
         (
@@ -194,7 +194,7 @@ def is_full_member(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def has_node_certificate(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* has a node certificate. The join discards the old one along with the node's /etc/pve."""
-    preflight_facts = _node(facts, node).preflight
+    preflight_facts = facts.node(node).preflight
     return (
         MET if preflight_facts and preflight_facts.fingerprint.value else unmet(f"{node} has no node certificate yet")
     )
@@ -233,7 +233,7 @@ def is_working_member(facts: ClusterFacts, *, node: str) -> Verdict:
 
     Such a node is not a leftover of a failed join, whatever other problems the cluster has.
     """
-    node_facts, peer = _node(facts, node), membership(facts).by_name(node)
+    node_facts, peer = facts.node(node), membership(facts).by_name(node)
     if peer is None or node_facts.quorum.value is None or not node_facts.quorum.value.quorate:
         return unmet(f"{node} is not a quorate cluster member")
     missing_from = [
@@ -264,7 +264,7 @@ def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> V
     """Check that the previous members, *others*, all see each other, so that no other partition can be quorate."""
     ids = {peer.name: peer.nodeid for peer in membership(facts).peers}
     for name in others:
-        view = _node(facts, name).quorum.value
+        view = facts.node(name).quorum.value
         if view is None:
             return unmet(f"corosync on {name} is not responding")
         missing = [other for other in others if ids.get(other) not in {member.nodeid for member in view.members}]
@@ -274,9 +274,5 @@ def members_see_each_other(facts: ClusterFacts, *, others: Collection[str]) -> V
 
 
 def _authorized_keys(facts: ClusterFacts, name: str) -> frozenset[str] | None:
-    preflight_facts = _node(facts, name).preflight
+    preflight_facts = facts.node(name).preflight
     return preflight_facts.keys.value.accepted if preflight_facts and preflight_facts.keys.value else None
-
-
-def _node(facts: ClusterFacts, name: str) -> NodeFacts:
-    return next(node for node in facts.nodes if node.name == name)

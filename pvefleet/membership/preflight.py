@@ -100,7 +100,7 @@ def _stale_entry_finding(facts: ClusterFacts, name: str) -> Finding:
         return JOIN_INCOMPLETE.finding(name, message)
     message = f"{name} was reinstalled: it is in the nodelist of cluster {facts.cluster}, but must join again"
     # A plain join is refused until the finding about the node's guests is accepted, so both give the same advice.
-    node = next(node for node in facts.nodes if node.name == name)
+    node = facts.node(name)
     guests = next(former_guest_findings(facts, node, restrict_to_nodelist(facts).responding_nodes), None)
     finding = JOIN_INCOMPLETE.finding(name, message)
     return finding.with_advice(guests.advice) if guests else finding

@@ -49,7 +49,7 @@ def candidate_findings(
 
     Set *may_have_guests* for a founder or a returning member, both of which keep their guests.
     """
-    node = next(other for other in facts.nodes if other.name == candidate.name)
+    node = facts.node(candidate.name)
     if node.error is not None or node.preflight is None:
         yield NODE_FACTS_UNREAD.finding(
             node.name, f"{node.name} could not be read", [node.error.message] if node.error else []
@@ -85,7 +85,7 @@ def compatibility_findings(
     facts: ClusterFacts, joiner: Candidate, members: Sequence[NodeFacts], links: Links
 ) -> Iterator[Finding]:
     """Compare *joiner* with *members*: yield link problems, differences, and settings that it would lose."""
-    node = next(other for other in facts.nodes if other.name == joiner.name)
+    node = facts.node(joiner.name)
     yield from _link_findings(node, joiner, links)
     yield from former_guest_findings(facts, node, members)
     yield from overwritten_data_findings(facts, node)

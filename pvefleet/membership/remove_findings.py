@@ -158,7 +158,7 @@ def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> I
 
 def _migration_commands(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[str]:
     """Yield the commands that migrate a node's guests: one per HA resource, and one loop per kind of non-HA guest."""
-    target = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
+    target = facts.node(staying[0]).pve_name
     managed = build_ha_model(facts, membership(facts)).resources or {}
     running = node.guest_processes.value if node.guest_processes else None
     others: dict[tuple[str, bool], list[str]] = {}
@@ -206,7 +206,7 @@ def _reference_findings(
         lines = tuple(
             line for line in lines if line.file != node_references.REPLICATION_CFG or line.text.startswith("source ")
         )
-    other = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
+    other = facts.node(staying[0]).pve_name
     settings = [
         node_references.removal_advice(line, node.pve_name, other, dead=dead)
         for line in lines

@@ -53,7 +53,7 @@ def reset_findings(facts: ClusterFacts, name: str) -> Iterator[Finding]:
 
     *facts* must include GUESTS, GUEST_CONFIGS, HA, PREFLIGHT and TASKS.
     """
-    node = _node(facts, name)
+    node = facts.node(name)
     if (
         not node.responded
         or node.preflight is None
@@ -121,7 +121,7 @@ def guests_found_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
 
     A matching VMID is not sufficient, because the node may come from another cluster.
     """
-    node = _node(facts, name)
+    node = facts.node(name)
     own_confs, cluster_confs = _guest_confs(node), dict[tuple[int, str], GuestConf | None]()
     for other in facts.responding_nodes:
         if other.name != name and is_node_quorate(other) and not in_no_cluster(other):
@@ -138,7 +138,7 @@ def guests_found_elsewhere(facts: ClusterFacts, name: str) -> frozenset[int]:
 def deletable_guests(facts: ClusterFacts, name: str, accepted: Collection[str]) -> tuple[int, ...]:
     """Return other nodes' guests whose configuration the reset may delete. *accepted* entries are ``CODE:SUBJECT``."""
     if f"{RESET_DELETES_LAST_CONFIGS}:{name}" in accepted:
-        return tuple(sorted({guest.vmid for guest in _foreign_guests(_node(facts, name))}))
+        return tuple(sorted({guest.vmid for guest in _foreign_guests(facts.node(name))}))
     return tuple(sorted(guests_found_elsewhere(facts, name)))
 
 
@@ -162,7 +162,7 @@ def _duplicate_guest_findings(node: NodeFacts) -> Iterator[Finding]:
 
 def is_last_node(facts: ClusterFacts, name: str) -> bool:
     """Return whether the node is alone in its nodelist, so that no other node can share its guests or storages."""
-    node = _node(facts, name)
+    node = facts.node(name)
     file = node.conf_cluster_file.value or node.conf_running_file.value
     record = cluster_conf(facts)
     return file is not None and len(file.conf.nodes) == 1 and (record is None or len(record.conf.nodes) == 1)
@@ -170,7 +170,7 @@ def is_last_node(facts: ClusterFacts, name: str) -> bool:
 
 def shared_storages(facts: ClusterFacts, name: str) -> tuple[str, ...]:
     """Return the node's enabled storages that the rest of the cluster also uses."""
-    preflight_facts = _node(facts, name).preflight
+    preflight_facts = facts.node(name).preflight
     storages = preflight_facts.storages.value if preflight_facts and preflight_facts.storages.value else ()
     return (
         ()
@@ -192,7 +192,7 @@ def is_isolated_local_node(facts: ClusterFacts, name: str) -> bool:
     """Return whether pvefleet runs on the node, reaches no other node, and the node has neither quorum nor peers."""
     if [(node.name, node.via) for node in facts.responding_nodes] != [(name, VIA_LOCAL)]:
         return False
-    quorum = _node(facts, name).quorum
+    quorum = facts.node(name).quorum
     if quorum.value is None:
         return quorum.kind is ProblemKind.FAILED
     return not quorum.value.quorate and len(quorum.value.members) == 1
@@ -202,7 +202,7 @@ def is_safe_to_reset(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no node sees *node* as a member, and that it runs no guest that the cluster could also run."""
     if is_member(facts, node):
         return unmet(f"{node} is still a member of cluster {facts.cluster}")
-    return MET if is_last_node(facts, node) else no_guest_running(_node(facts, node))
+    return MET if is_last_node(facts, node) else no_guest_running(facts.node(node))
 
 
 def no_guest_running(node: NodeFacts) -> Verdict:
@@ -216,7 +216,7 @@ def no_guest_running(node: NodeFacts) -> Verdict:
 
 def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the LRM can be stopped. With an armed watchdog and no quorum, stopping it would fence the node."""
-    node_facts = _node(facts, node)
+    node_facts = facts.node(node)
     watchdog = node_facts.ha.watchdog.value if node_facts.ha else None
     if watchdog is None:
         return unmet(f"could not determine whether the HA watchdog of {node} is armed")
@@ -228,7 +228,7 @@ def watchdog_released(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_standalone(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is in no cluster, has no leftovers that would block a join, and has a writable /etc/pve."""
-    node_facts = _node(facts, node)
+    node_facts = facts.node(node)
     if not node_facts.responded or node_facts.preflight is None:
         return unmet(f"{node} could not be read: {node_facts.error.message if node_facts.error else 'no response'}")
     for label, file in (
@@ -259,7 +259,3 @@ def reset_has_finished(facts: ClusterFacts, *, node: str, storages: Collection[s
     if enabled:
         return unmet(f"shared storage {enabled[0]} is still enabled on {node}")
     return login_works(facts, node=node)
-
-
-def _node(facts: ClusterFacts, name: str) -> NodeFacts:
-    return next(node for node in facts.nodes if node.name == name)

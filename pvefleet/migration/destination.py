@@ -22,7 +22,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.room import ROOM
-from pvefleet.failover.decide import cluster_storages, ha_sid, why_left_to_ha
+from pvefleet.failover.decide import cluster_storages, why_left_to_ha
 from pvefleet.failover.from_replica import ReplicaRecovery, plan_replica_recovery
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
@@ -40,6 +40,7 @@ from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.target_node import TargetNode, target_node
 from pvefleet.guests.unavailable_pools import UnavailablePool
 from pvefleet.guests.unreplicated_data import Pool, pool_of, unavailable_for_guest
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import REPLICA_READS
 
@@ -334,7 +335,7 @@ def _recovery_obstacles(
     if why_left_to_ha(guest, planned.ha)[0]:
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
-            f"{ha_sid(guest)}"
+            f"{sid_of(guest)}"
         )
     if guest.state is GuestState.RUNNING:
         yield f"the guest is still running on {guest.node}; stop it before you start its replica; {cause}"

@@ -16,7 +16,6 @@ from pvefleet.core.advice import AdviceLine, Fix, NextStep, manual_step, native_
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.decide import ha_sid
 from pvefleet.guests.cpu_models import required_cpu_flags
 from pvefleet.guests.fit import Fit, Need, Obstacle
 from pvefleet.guests.gates import format_vmids
@@ -29,6 +28,7 @@ from pvefleet.guests.node_fit import can_migrate, can_recover
 from pvefleet.guests.target_node import target_node
 from pvefleet.ha.crm_commands import resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
+from pvefleet.ha.rule_request import sid_of
 
 _MAX_REMEDIES = 12
 _MAX_GUESTS = 100
@@ -156,14 +156,14 @@ def migration_hint(facts: ClusterFacts, vmid: int, target: str) -> str:
 
 def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:
     """Yield a remedy for each obstacle on the node that has the fewest."""
-    service = build_ha_model(facts, membership(facts)).services.get(ha_sid(guest))
+    service = build_ha_model(facts, membership(facts)).services.get(sid_of(guest))
     if service is not None and service.state == "error":
         yield (pvefleet_step("Recover {guests} from the HA error state", f"pvefleet ha.recover {guest.vmid}"),)
     elif fits and all(fit.obstacles for fit in fits.values()):
         target = min(fits, key=lambda node: len(fits[node].obstacles))
         for obstacle in fits[target].obstacles:
             yield from _obstacle_remedies(facts, guest, target, obstacle)
-    elif service is not None and not resource_accepts_commands(facts, sid=ha_sid(guest)).met:
+    elif service is not None and not resource_accepts_commands(facts, sid=sid_of(guest)).met:
         yield (
             manual_step("Wait until HA has finished starting, stopping or moving {guests}"),
             pvefleet_step("Show its state", "pvefleet ha.status"),
@@ -239,7 +239,7 @@ def _lock_remedy(facts: ClusterFacts, guest: Guest) -> Fix:
 def _placement_remedy(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Fix:
     """Return the remedy for an HA guest that fits another node, although HA would not move it there."""
     for node, fit in fits.items():
-        if fit.may_try and not MoveRequest(MIGRATE, ha_sid(guest), node).rejection_reason(facts, {}):
+        if fit.may_try and not MoveRequest(MIGRATE, sid_of(guest), node).rejection_reason(facts, {}):
             return (
                 pvefleet_step("Move {guests} to a node that can take it", f"pvefleet ha.migrate {guest.vmid} {node}"),
             )

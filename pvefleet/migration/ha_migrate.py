@@ -12,12 +12,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.migration.destination import READS, MigrationMode, destination
 from pvefleet.migration.guest_remedies import obstacle_fix
 
@@ -55,7 +55,7 @@ class _MoveGuest(Procedure[Premise]):
         yield from ssh_trust.target_host_key_findings(facts, {self.node})
         target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.moving_sids(facts)
         for guest in guest_inventory(facts).guests:
-            if ha_sid(guest) not in movers or guest.node == self.node:
+            if sid_of(guest) not in movers or guest.node == self.node:
                 continue
             fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:
@@ -66,10 +66,10 @@ class _MoveGuest(Procedure[Premise]):
             fix = fix or obstacle_fix(facts, guest, self.node, fit)
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
             message, names = (
-                f"{ha_sid(guest)} {verdict} to {self.node}: {fit.why}",
+                f"{sid_of(guest)} {verdict} to {self.node}: {fit.why}",
                 {"node": guest.node, "to": self.node},
             )
-            yield MIGRATION_WOULD_FAIL.finding(ha_sid(guest), message, (), fix=fix, guest=self.guest, **names)
+            yield MIGRATION_WOULD_FAIL.finding(sid_of(guest), message, (), fix=fix, guest=self.guest, **names)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         return self._order.premise(facts)

@@ -13,7 +13,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.decide import ha_sid, why_left_to_ha
+from pvefleet.failover.decide import why_left_to_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
@@ -23,6 +23,7 @@ from pvefleet.guests.listing import memory_mib, selector_scope
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
 
 
@@ -99,7 +100,7 @@ def migration_plan(
     ):
         if only_off and not any(guest.vmid in node.jobs for node in nodes):
             continue
-        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=ha_sid(guest))), facts)
+        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=sid_of(guest))), facts)
         by_ha = with_ha and ha_accepts.met
         if with_ha and not by_ha and _is_managed_by_ha(facts, guest):
             settled = Placement(f"HA cannot migrate the guest: {ha_accepts.why}; check HA: {PROGRAM} ha.status")
@@ -118,7 +119,7 @@ def migration_plan(
         if isinstance(settled.result, ReplicaRecovery):
             from_copies.append(settled.result)
         else:
-            migrations.append(replace(settled.result, ha=ha_sid(guest)) if by_ha else settled.result)
+            migrations.append(replace(settled.result, ha=sid_of(guest)) if by_ha else settled.result)
     return MigrationPlan(
         tuple(sorted(migrations, key=lambda migration: migration.vmid)),
         tuple(sorted(staying, key=lambda guest: guest.vmid)),
@@ -166,7 +167,7 @@ def _place_by_ha_rules(
     """Place an HA guest on a node that its rules allow, taking the already *planned* migrations into account."""
     orders = {migration.ha: migration.target for migration in planned if migration.ha}
     others = [node for node in nodes if node.to != guest.node]
-    objections = [MoveRequest(MIGRATE, ha_sid(guest), node.to).rejection_reason(facts, orders) for node in others]
+    objections = [MoveRequest(MIGRATE, sid_of(guest), node.to).rejection_reason(facts, orders) for node in others]
     allowed = [node for node, why in zip(others, objections, strict=True) if not why]
     return Placement(objections[0]) if others and not allowed else place_guest(guest, allowed, by_ha=True)
 

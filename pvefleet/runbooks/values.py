@@ -20,7 +20,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.archive_configs import excluded_disks
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.failover.decide import FailoverOptions, decide_failover, ha_sid
+from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests import import_commands
 from pvefleet.guests.inventory import guest_inventory
@@ -28,6 +28,7 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startup_of
+from pvefleet.ha.rule_request import sid_of
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
@@ -372,7 +373,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     storages = cached_replication_view(facts).storages or {}
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
-        resource, conf = resources.get(ha_sid(guest)), guest.conf
+        resource, conf = resources.get(sid_of(guest)), guest.conf
         last = remembered.get(guest.node, {}).get(guest.vmid)
         group = failback_group(ha, resource) if resource else None
         value = GuestValue(

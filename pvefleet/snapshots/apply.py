@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
+from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure
@@ -28,7 +29,7 @@ from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.naming import label_of
 from pvefleet.snapshots.saved_ram import ram_replication_blockers, saved_memory
-from pvefleet.snapshots.snapshot_guests import blocked_by_risk, why_snapshots_unknown
+from pvefleet.snapshots.snapshot_guests import why_snapshots_unknown
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +126,7 @@ class ApplySnapshots(Procedure[Premise]):
         for place, lane in zip(premise.taken.guests, self.create.lanes(premise.taken), strict=True):
             take, *others = lane.steps
             if reason := blocked.get(place.vmid):
-                take = replace(take, gate=(partial(blocked_by_risk, why=reason),))
+                take = replace(take, gate=(partial(is_blocked, reason=reason),))
             prune_lane = pruning.pop(place.vmid, None)
             yield Lane((take, *others, *(prune_lane.steps if prune_lane else ())), lane.uses)
         yield from pruning.values()

@@ -8,6 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -154,7 +155,7 @@ class CreateSnapshots(Procedure[Premise]):
         for place in premise.guests:
             step = self._snapshot_step(place, premise)
             if reason := obstacles.get(place.vmid, group_blocker):
-                step = replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=reason),))
+                step = replace(step, gate=(partial(is_blocked, reason=reason),))
             yield place.lane((step,), limits)
 
     def measure_result(

@@ -10,7 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.cluster.verdict import Check
+from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -315,14 +315,14 @@ def deletion_steps(planned: GuestDeletions, *, wait: float, max_parallel: int) -
             planned.place, name, force=name in planned.forced, jobs=planned.ready, wait=wait, max_parallel=max_parallel
         )
         if planned.unchecked:
-            step = replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=planned.unchecked),))
+            step = replace(step, gate=(partial(is_blocked, reason=planned.unchecked),))
         elif snapshots := tuple(snapshot for deleted, snapshot in planned.recheck if deleted == name):
             released = partial(references.snapshots_are_unreferenced, node=planned.place.node, snapshots=snapshots)
             step = replace(step, gate=(*step.gate, released), gate_reads=frozenset({ZFS_REFERENCES}))
         yield step
     for name, reason in planned.held:
         step = deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel)
-        yield replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=reason),))
+        yield replace(step, gate=(partial(is_blocked, reason=reason),))
 
 
 def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:

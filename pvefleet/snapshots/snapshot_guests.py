@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.verdict import Verdict, failed_permanently
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -27,11 +26,6 @@ from pvefleet.guests.selection import SelectedGuests
 from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
 from pvefleet.guests.storages import volumes_of
 from pvefleet.snapshots.listing import taken_at
-
-
-def blocked_by_risk(_facts: ClusterFacts, *, why: str) -> Verdict:
-    """Fail permanently. This is the gate of a guest with a risk that was not accepted; the other guests proceed."""
-    return failed_permanently(why)
 
 
 def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[Finding]:

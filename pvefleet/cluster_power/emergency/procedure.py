@@ -283,7 +283,7 @@ def _off_title(node: str, premise: Premise) -> str:
 
 
 def _runs_ceph(facts: ClusterFacts, name: str) -> bool:
-    node = next(node for node in facts.nodes if node.name == name)
+    node = facts.node(name)
     return bool(node.ceph and node.ceph.daemons.value) and ceph_health.runs_ceph_daemons(facts, name)
 
 

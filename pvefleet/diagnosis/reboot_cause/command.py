@@ -51,7 +51,7 @@ def node_why(fleet: Fleet, *, last: str, boot: str) -> RebootCauseReport:
     recorded = recording.load_inquiry(fleet.replay) if fleet.replay else None
     facts = fleet.facts(*was_running.SECTIONS)
     name = recorded.node if recorded else fleet.targets[0].name
-    node = next(node for node in facts.nodes if node.name == name)
+    node = facts.node(name)
     inquiry = recorded or _inquire(fleet, node, limit)
     investigation = _Investigator(fleet, facts, node, inquiry).investigate(min(limit, inquiry.boots))
     if selected > max(1, len(investigation.outages)):

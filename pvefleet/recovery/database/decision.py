@@ -159,7 +159,7 @@ def _damaged_peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseC
 
 def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
     """Return the risks of replacing *damaged* with the database of the *peers*."""
-    peer = next((peer for peer in facts.responding_nodes if peer.name == peers[0]), None)
+    peer = facts.responding_node(peers[0])
     if peer is None:
         message = f"could not determine whether {node.name} has changes that the other nodes lack"
         return [kinds.REPAIR_LOSES_DATA.finding(node.name, message, [f"online, but not readable: {listed(peers)}"])]

@@ -20,7 +20,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.evidence.checks import off_statement
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database_check_program import REPAIRS
 from pvefleet.facts.database_tree_program import replacement_version
@@ -123,13 +123,13 @@ class RepairDatabase(Procedure[RepairPremise]):
         return ", ".join(off_statement(node) for node, _ in self.off) or f"repair {self.node}"
 
     def _decide(self, facts: ClusterFacts) -> Decision:
-        return decide(facts, node_named(facts, self.node), self.source)
+        return decide(facts, facts.node(self.node), self.source)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from self._decide(facts).findings
 
     def premise(self, facts: ClusterFacts) -> RepairPremise:
-        node, decision = node_named(facts, self.node), self._decide(facts)
+        node, decision = facts.node(self.node), self._decide(facts)
         check, backup = node[DATABASE_CHECK].value, decision.backup
         if decision == Decision():
             raise NothingToDo(f"the database of {self.node} is intact")
@@ -159,7 +159,7 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
-        node = node_named(facts, self.node)
+        node = facts.node(self.node)
         check, backup, quorum = node[DATABASE_CHECK].value, self._decide(facts).backup, node.quorum.value
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
@@ -298,26 +298,21 @@ def _limited(lines: list[str]) -> tuple[str, ...]:
     return (*lines[:_MAX_LINES], *rest)
 
 
-def node_named(facts: ClusterFacts, name: str) -> NodeFacts:
-    """Return the facts of the node that has this name in hosts.toml."""
-    return next(node for node in facts.nodes if node.name == name)
-
-
 def can_stop_pmxcfs(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the HA watchdog of *node* can be released, and that corosync is running if it is a cluster member."""
-    blocker = next(node_blockers(facts, node_named(facts, node)), None)
+    blocker = next(node_blockers(facts, facts.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
 def has_supplying_peer(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that another node would fill an empty database on *node*."""
-    peers = sources.supplying_peers(facts, node_named(facts, node))
+    peers = sources.supplying_peers(facts, facts.node(node))
     return MET if peers else unmet(f"no other node can supply a database to {node}")
 
 
 def has_no_other_source(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that every other member is still confirmed down, or still unable to load its own database."""
-    blocker = next(peer_blockers(facts, node_named(facts, node)), None)
+    blocker = next(peer_blockers(facts, facts.node(node)), None)
     return unmet(blocker.message) if blocker else MET
 
 
@@ -333,7 +328,7 @@ def has_old_database(facts: ClusterFacts, *, node: str, repair: str) -> Verdict:
 
 def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str, ...], otherwise: str) -> Verdict:
     """Check the state that the task has left. A failure after which the node is unchanged counts as a refusal."""
-    node_facts, task = node_named(facts, node), detached_tasks.task_on(facts, node=node, task=TASK)
+    node_facts, task = facts.node(node), detached_tasks.task_on(facts, node=node, task=TASK)
     check = node_facts[DATABASE_CHECK].value
     if task and task.running:
         return unmet(f"{node}: {task.last_line or 'the repair has started'}")
@@ -349,7 +344,7 @@ def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str
 
 def is_intact(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that pmxcfs is running on *node*, and that its database has no defects."""
-    node_facts = node_named(facts, node)
+    node_facts = facts.node(node)
     check = node_facts[DATABASE_CHECK].value
     if check is None:
         return unmet(f"the database of {node} could not be checked")

@@ -160,8 +160,3 @@ def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], ba
             current, wanted = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
             return unmet(f"ZFS volume {current} on {volume.node} has not been renamed to {wanted}")
     return MET
-
-
-def is_blocked(_facts: ClusterFacts, *, reason: str) -> Verdict:
-    """Fail permanently, for a guest that the plan has excluded."""
-    return failed_permanently(reason)

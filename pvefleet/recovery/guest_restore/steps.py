@@ -9,7 +9,7 @@ from functools import partial
 
 from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.expected_votes import are_confirmed_down
-from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, is_blocked
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -74,7 +74,7 @@ def restore_lanes(
             yield Lane(first, (Use(f"node:{guest.node}", lanes_per_node), *uses), queued=True)
     yield from sorted(later, key=lambda lane: lane.wave)
     for vmid, code in premise.blocked:
-        never = (partial(checks.is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
+        never = (partial(is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
         title = f"restore guest {vmid} (blocked)"
         step = Step(id=f"blocked/{vmid}", title=title, gate=never, act=(), done=never, timeout=0.0)
         yield Lane((replace(step, allow_cached_facts=True),))

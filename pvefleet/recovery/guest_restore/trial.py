@@ -8,6 +8,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.verdict import is_blocked
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import duration, listed, named, span
@@ -27,7 +28,7 @@ from pvefleet.findings import guest_restore, restore_tests
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.guests import hold
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.recovery.guest_restore import checks, trial_steps
+from pvefleet.recovery.guest_restore import trial_steps
 from pvefleet.recovery.guest_restore.trial_config import TrialPlan
 from pvefleet.recovery.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
 from pvefleet.recovery.guest_restore.vmid_rules import unknown_rules_notes
@@ -94,7 +95,7 @@ class RunRestoreTests(Procedure[Premise]):
         for test in premise.tests:
             yield Lane(trial_steps.trial_steps(test), uses=(Use(trial_steps.TASK),))
         for vmid, code in premise.blocked:
-            never = (partial(checks.is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
+            never = (partial(is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
             title = f"test the restore of guest {vmid} (blocked)"
             yield Lane((Step(id=f"blocked/{vmid}", title=title, gate=never, act=(), done=never, timeout=0.0),))
 

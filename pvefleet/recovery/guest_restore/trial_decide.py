@@ -189,7 +189,7 @@ def _start_problems(facts: ClusterFacts, needs: Needs, name: str) -> Iterator[st
 def _space_problem(facts: ClusterFacts, backup: ChosenBackup, name: str, storage: str) -> str:
     if not any(disk.is_allocated for disk in backup.disks):
         return ""
-    room = next(node.room for node in facts.nodes if node.name == name)
+    room = facts.node(name).room
     row = next(row for row in (room.storages.value if room else None) or () if row.name == storage)
     spare = max(0, int(1024 * (row.available - _STORAGE_RESERVE * row.total)))
     # A container without a size limit needs at least the size of its backup.

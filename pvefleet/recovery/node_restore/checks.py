@@ -104,7 +104,7 @@ def _why_not_fresh(node: NodeFacts) -> str:
 
 def membership_signs(facts: ClusterFacts, name: str) -> list[str]:
     """Return how other nodes see *name* in the cluster. A fresh host runs no corosync, so these are the old node's."""
-    members, pve_name = membership(facts), next(node.pve_name for node in facts.nodes if node.name == name)
+    members, pve_name = membership(facts), facts.node(name).pve_name
     peer, signs = members.by_name(name), [f"{viewer}: corosync member" for viewer in members.seen_by(name)]
     for node in facts.responding_nodes:
         if node.name == name or peer is None:

@@ -216,7 +216,7 @@ class RestoreNode(Procedure[RestorePremise]):
 
     def measure_result(self, premise: RestorePremise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
         facts = observe(frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG}))
-        node = next(node for node in facts.nodes if node.name == self.node)
+        node = facts.node(self.node)
         state, held = state_of(node), node[HELD_GUESTS].value
         notes = list(state.notes if state and state.attempt == self.attempt else ())
         config = node[REPLICATION_CONFIG].jobs.value

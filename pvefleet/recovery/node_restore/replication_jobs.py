@@ -23,7 +23,7 @@ _TIMEOUT = 30.0
 
 def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
     """Check that *node* shows all these jobs as disabled, or all as enabled."""
-    config = next(member for member in facts.nodes if member.name == node)[REPLICATION_CONFIG].jobs.value
+    config = facts.node(node)[REPLICATION_CONFIG].jobs.value
     if config is None:
         return unmet(f"the replication jobs could not be read on {node}")
     others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]

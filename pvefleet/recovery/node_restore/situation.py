@@ -106,7 +106,7 @@ class Situation:
         self, facts: ClusterFacts, name: str, inputs: Inputs, *, nics: Mapping[str, str], keep_network: bool
     ) -> None:
         self.facts, self.inputs, self.backup = facts, inputs, inputs.backup
-        self.node = next(node for node in facts.nodes if node.name == name)
+        self.node = facts.node(name)
         self._nics, self._keep_network = nics, keep_network
         if self.node.error is not None:
             raise Refused(

@@ -14,7 +14,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
@@ -44,13 +44,9 @@ _READS = frozenset({RESTORE_STATE, TASKS})
 _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
 
-def _node(facts: ClusterFacts, name: str) -> NodeFacts:
-    return next(node for node in facts.nodes if node.name == name)
-
-
 def has_stage(facts: ClusterFacts, *, node: str, stages: Sequence[str], attempt: str = "") -> Verdict:
     """Check that *node* has recorded one of *stages*; for this *attempt*, if it is given."""
-    state = state_of(_node(facts, node))
+    state = state_of(facts.node(node))
     if state is None:
         return unmet(f"{node} could not be read")
     is_complete = attempt in ("", state.attempt) and not state.stages.isdisjoint(stages)
@@ -59,7 +55,7 @@ def has_stage(facts: ClusterFacts, *, node: str, stages: Sequence[str], attempt:
 
 def is_staged(facts: ClusterFacts, *, node: str, attempt: str, wanted: bool = True) -> Verdict:
     """Check that the files of this attempt are on *node* or, unless *wanted*, that they are not."""
-    state = state_of(_node(facts, node))
+    state = state_of(facts.node(node))
     if state is None:
         return unmet(f"{node} could not be read")
     is_there = state.has_payload and state.attempt == attempt
@@ -82,7 +78,7 @@ def is_old_node_absent(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_source_unchanged(facts: ClusterFacts, *, source: str, fingerprint: str) -> Verdict:
     """Check that the member still runs with the corosync.conf and authkey that the node gets."""
-    member = _node(facts, source)
+    member = facts.node(source)
     if member.quorum.value is None or member.conf_cluster_file.value is None:
         return unmet(f"corosync or pmxcfs on {source} does not respond")
     if identity_of(member) != fingerprint:
@@ -94,7 +90,7 @@ def is_source_unchanged(facts: ClusterFacts, *, source: str, fingerprint: str) -
 
 def is_no_member_left(facts: ClusterFacts, *, peers: Sequence[str], must_respond: Sequence[str]) -> Verdict:
     """Check that every other node is still a fresh installation, or still silent if it was confirmed off."""
-    for peer in (_node(facts, name) for name in peers):
+    for peer in (facts.node(name) for name in peers):
         if peer.responded and not is_empty_and_alone(peer):
             return unmet(f"{peer.name} is running, and may have a newer /etc/pve")
         if has_ssh_responded(peer) or (not peer.responded and peer.name in must_respond):
@@ -104,7 +100,7 @@ def is_no_member_left(facts: ClusterFacts, *, peers: Sequence[str], must_respond
 
 def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -> Verdict:
     """Check that the network configuration is in effect."""
-    host = _node(facts, node)
+    host = facts.node(node)
     state = state_of(host)
     is_idle = detached_tasks.is_not_running(facts, node=node, task="restore-network").met
     if state and "network-reverted" in state.stages and is_idle:
@@ -117,32 +113,32 @@ def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -
 
 def is_running_with_cluster(facts: ClusterFacts, *, node: str, source: str, is_clustered: bool) -> Verdict:
     """Check that pmxcfs runs on *node* and, if it joins *source*, that it has adopted that member's /etc/pve."""
-    host = _node(facts, node)
+    host = facts.node(node)
     if host.guests_owned.value is None or (is_clustered and host.quorum.value is None):
         return unmet(f"pmxcfs or corosync is not running on {node} yet")
     if not source:
         return MET
     if source not in membership(facts).seen_by(node):
         return unmet(f"{source} does not see {node} as a corosync member")
-    has_synced = host.fingerprint == _node(facts, source).fingerprint
+    has_synced = host.fingerprint == facts.node(source).fingerprint
     return MET if has_synced else unmet(f"{node} has not received /etc/pve from {source} yet")
 
 
 def has_guests(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that these guests exist, on whichever node."""
-    owned = _node(facts, node).guests_owned.value
+    owned = facts.node(node).guests_owned.value
     missing = sorted(set(vmids) - {guest.vmid for guest in (owned.guests if owned else ())})
     return unmet(f"the cluster does not have {format_vmids(missing)}") if missing else MET
 
 
 def are_disks_verified(facts: ClusterFacts, *, guest: PlacedGuest) -> Verdict:
     """Check that the guest may be released."""
-    problem = disks.disk_problem(facts, _node(facts, guest.node), guest.vmid)
+    problem = disks.disk_problem(facts, facts.node(guest.node), guest.vmid)
     return unmet(problem) if problem else MET
 
 
 def _stays_held(facts: ClusterFacts, *, guest: PlacedGuest) -> Verdict:
-    held = _node(facts, guest.node)[HELD_GUESTS].value
+    held = facts.node(guest.node)[HELD_GUESTS].value
     if held is not None and guest.vmid not in held:
         return Verdict(True, "it is not held")
     verdict = are_disks_verified(facts, guest=guest)
