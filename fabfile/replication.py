@@ -30,7 +30,7 @@ def status(c, guests="@all", problems=False):
       pvefleet replication.status 100,web*
       pvefleet -H pve01 replication.status
     """
-    from pvefleet.replication.status_command import replication_status
+    from pvefleet.replication.report_command import replication_status
 
     return replication_status(c.fleet, guests, problems=problems)
 
@@ -59,7 +59,7 @@ def log(c, job=""):
 
       pvefleet replication.log --job 100-0
     """
-    from pvefleet.replication.log_command import read_log
+    from pvefleet.replication.report_command import read_log
 
     return read_log(c.fleet, job)
 
@@ -84,7 +84,7 @@ def explain_schedule(c, schedule, zone="", count="5"):
 
       pvefleet replication.explain-schedule 'mon..fri 22' --zone Europe/Paris
     """
-    from pvefleet.replication.explain_schedule_command import explain
+    from pvefleet.replication.report_command import explain
 
     return explain(c.fleet.environment, schedule, zone, count)
 

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Concatenate, ParamSpec, TypeVar
 
 from pvefleet.facts.cluster_facts import ClusterFacts
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def cached_per_facts(compute: Callable[[ClusterFacts], T]) -> Callable[[ClusterFacts], T]:
-    """Cache the function's result for the most recent facts. Hundreds of checks may share one poll."""
-    last: list[tuple[ClusterFacts, T]] = []
+def cached_per_facts(compute: Callable[Concatenate[ClusterFacts, P], T]) -> Callable[Concatenate[ClusterFacts, P], T]:
+    """Cache the function's results for the most recent facts. Further arguments must be hashable."""
+    last: tuple[ClusterFacts | None, dict[object, T]] = (None, {})
 
-    def remembered(facts: ClusterFacts) -> T:
+    def cached(facts: ClusterFacts, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        nonlocal last
+        known, results = last
         # Compare by identity: comparing two sets of facts by value costs more than recomputing the result.
-        if not last or last[0][0] is not facts:
-            last[:] = [(facts, compute(facts))]
-        return last[0][1]
+        if known is not facts:
+            known, results = last = facts, {}
+        if (key := (arguments, *keywords.items())) not in results:
+            results[key] = compute(facts, *arguments, **keywords)
+        return results[key]
 
-    return remembered
+    return cached

@@ -129,21 +129,9 @@ class HaModel:
         return None if vmid is None or self.guests is None else self.guests.get(vmid)
 
 
+@cached_per_facts
 def build_ha_model(facts: ClusterFacts, members: Membership) -> HaModel:
     """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
-    cache = _model_cache(facts)
-    if members not in cache:
-        cache[members] = _build_model(facts, members)
-    return cache[members]
-
-
-@cached_per_facts
-def _model_cache(_facts: ClusterFacts) -> dict[Membership, HaModel]:
-    """Return the cache of the models built from these facts. The gate of every guest's lane needs the model."""
-    return {}
-
-
-def _build_model(facts: ClusterFacts, members: Membership) -> HaModel:
     aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
     source = _source_node(facts, members)
     files = _ha_files(source)

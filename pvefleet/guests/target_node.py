@@ -131,19 +131,12 @@ def _reservation_advice(pool: Pool, pool_name: str) -> str:
 
 def target_node(facts: ClusterFacts, name: str) -> TargetNode:
     """Return the node *name* with its current capacity, as a copy on which the caller may place guests."""
-    known = _known(facts)
-    if name not in known:
-        known[name] = _read(facts, name)
-    node = copy(known[name])
+    node = copy(_read(facts, name))
     node.space = dict(node.space)
     return node
 
 
 @cached_per_facts
-def _known(_facts: ClusterFacts) -> dict[str, TargetNode]:
-    return {}
-
-
 def _read(facts: ClusterFacts, name: str) -> TargetNode:
     node = facts.responding_node(name)
     if node is None or node.room is None:

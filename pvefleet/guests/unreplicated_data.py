@@ -107,25 +107,9 @@ class Pool:
         return dataset is not None and dataset.locked
 
 
+@cached_per_facts
 def pool_of(facts: ClusterFacts, node: str) -> Pool | None:
     """Return the contents of a node's ZFS pools, or None if they were not read. *facts* must hold ZFS."""
-    pools = _pools(facts)
-    if node not in pools:
-        pools[node] = _pool(facts, node)
-    return pools[node]
-
-
-@cached_per_facts
-def _pools(_facts: ClusterFacts) -> dict[str, Pool | None]:
-    return {}
-
-
-@cached_per_facts
-def _view(facts: ClusterFacts) -> ReplicationView:
-    return replication_view(facts, membership(facts))
-
-
-def _pool(facts: ClusterFacts, node: str) -> Pool | None:
     member = facts.responding_node(node)
     seen = member.get(ZFS) if member else None
     if member is None or seen is None or seen.datasets.value is None or seen.snapshots.value is None:
@@ -147,6 +131,11 @@ def _pool(facts: ClusterFacts, node: str) -> Pool | None:
         guest_disks,
         tuple(dataset.name for dataset in seen.datasets.value if dataset.reservation and "/salvage-" in dataset.name),
     )
+
+
+@cached_per_facts
+def _view(facts: ClusterFacts) -> ReplicationView:
+    return replication_view(facts, membership(facts))
 
 
 def unavailable_for_guest(

@@ -140,24 +140,22 @@ def guest_verdicts(
         facts: must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS and ROOM.
         relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
-    relocated = relocated or {}
-    known, key = _known(facts), (node, options, frozenset(relocated.items()))
-    if key not in known:
-        ha = build_ha_model(facts, membership(facts))
-        found = _judge_with_rules(facts, node, options, ha, relocated)
-        if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
-            static = with_static_scheduler(with_suspended(ha, found.suspended))
-            by_memory = _judge(facts, node, options, static, relocated)
-            left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
-            found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
-        known[key] = found
-    return known[key]
+    return _verdicts(facts, node, options, tuple((relocated or {}).items()))
 
 
-@cached_per_facts
-def _known(_facts: ClusterFacts) -> dict[object, GuestVerdicts]:
-    """Return the cache of verdicts for these facts. The findings, the plan and the premise all need the same ones."""
-    return {}
+@cached_per_facts  # The findings, the plan and the premise all need the same verdicts.
+def _verdicts(
+    facts: ClusterFacts, node: str, options: DrainOptions, relocations: tuple[tuple[int, str], ...]
+) -> GuestVerdicts:
+    relocated = dict(relocations)
+    ha = build_ha_model(facts, membership(facts))
+    found = _judge_with_rules(facts, node, options, ha, relocated)
+    if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
+        static = with_static_scheduler(with_suspended(ha, found.suspended))
+        by_memory = _judge(facts, node, options, static, relocated)
+        left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
+        found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
+    return found
 
 
 def _judge_with_rules(

@@ -7,6 +7,7 @@ never powered off only to find that it must stay off.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from pvefleet.app.change import run_context_for
@@ -14,21 +15,22 @@ from pvefleet.app.consent import parse_accepts, require_confirmation_text
 from pvefleet.app.registry import view_of
 from pvefleet.core.advice import AdviceLine
 from pvefleet.core.bmc import Bmc, Power, PowerReading
-from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.errors import LocalFailure, NodeError, Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.node import Node
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
 from pvefleet.evidence import power as rules
 from pvefleet.evidence import power_off, power_on_checks
 from pvefleet.evidence.bmc import require_bmc
 from pvefleet.evidence.power import PowerOutcome, PowerReport
-from pvefleet.evidence.power_log import log_power_action
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.present import present_plan
 
 _ACTIONS = ("status", "on", "off", "cycle")
+_LOG_TIMEOUT = 5.0
 
 
 def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: Sequence[str] = ()) -> PowerReport:
@@ -205,3 +207,25 @@ def _open_run_on(fleet: Fleet, entry: NodeEntry) -> str:
     known = journal_copies.read_runs(run_context_for(fleet))
     changes = (run for run in known.runs if not (run.closed or run.is_runbook))
     return next((run.header.id for run in changes if entry.name in run.header.nodes), "")
+
+
+def log_power_action(fleet: Fleet, facts: ClusterFacts, node: str, text: str) -> None:
+    """Log *text* on every responding node except *node*, or on this host if there is no such node.
+
+    A failure to log is ignored.
+    """
+    operator = f"{fleet.environment.user()}@{fleet.environment.hostname()}"
+    argv = ("logger", "-t", "pvefleet", "--", f"{text} (node.power, {operator})")
+    peers = {peer.name for peer in facts.responding_nodes} - {node}
+
+    def log(other: Node) -> None:
+        other.run(argv, timeout=_LOG_TIMEOUT)
+
+    if peers:
+        with suppress(LocalFailure):
+            fleet.fan_out(log, nodes=[peer for peer in fleet.nodes if peer.name in peers], seconds=_LOG_TIMEOUT)
+        return
+    from pvefleet.fleet.local import LocalNode
+
+    with suppress(NodeError, LocalFailure):
+        log(LocalNode("this workstation", dict(fleet.environment.variables)))

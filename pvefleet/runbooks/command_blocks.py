@@ -27,12 +27,12 @@ _IN_PROSE = re.compile(rf"`?(?:[$#] )?(?:{_PROGRAMS})")
 
 
 def block_kind(content: str) -> str:
-    """Return ``ours`` or ``native`` according to the first command in a block, or empty if that does not tell."""
+    """Return ``pvefleet`` or ``native`` according to the first command in a block, or empty if that does not tell."""
     for line in content.splitlines():
         if _node_prompt(line):
             return "native"
         if _PVEFLEET.match(line) or _WORKSTATION_PROMPT.match(line):
-            return "ours"
+            return "pvefleet"
     return ""
 
 

@@ -125,7 +125,7 @@ class RunbookExecutor:
             return StepOutcome(Phase.REFUSED, unmet.reason)
         if step.ask and not (begun or marked_done) and (declined := self._ask(step)):
             return declined
-        runs_native = step.native and not (marked_done or step.human or step.ours)
+        runs_native = step.native and not (marked_done or step.human or step.pvefleet)
         if runs_native and commands_done < len(step.native) and not self.io.ask_approval(step):
             return StepOutcome(Phase.PAUSED, "the operator has not approved the commands of this step")
         self.io.record(step, Phase.INTENT)
@@ -163,7 +163,7 @@ class RunbookExecutor:
                 return StepOutcome(Phase.DONE, f"marked as done by {self.io.operator}")
             return StepOutcome(Phase.PAUSED, awaiting(f"{step.id} done"))
         confirm = "" if self._confirmed(step, "yes") else self.confirm
-        for number in range(commands_done, len(step.ours or step.native)):
+        for number in range(commands_done, len(step.pvefleet or step.native)):
             outcome = self.io.run_command(step, number, confirm)
             if outcome.phase != Phase.DONE:
                 return outcome

@@ -163,7 +163,7 @@ class ClusterIO:
 
     def run_command(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
         """Run the pvefleet command at index *number*, or the native command if the step has no pvefleet commands."""
-        return self._run_pvefleet(step, number, confirm) if step.ours else self._run_native(step, number)
+        return self._run_pvefleet(step, number, confirm) if step.pvefleet else self._run_native(step, number)
 
     def _run_native(self, step: FilledStep, number: int) -> StepOutcome:
         command = step.native[number]
@@ -186,11 +186,11 @@ class ClusterIO:
         return StepOutcome(Phase.DONE)
 
     def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
-        cluster, arguments = split_cluster_option(step.ours[number])
+        cluster, arguments = split_cluster_option(step.pvefleet[number])
         # The journals of another cluster are not read. Its own lease and pre-checks refuse a repeated command.
         task, started = arguments[0], [] if cluster else self._runs_started_by(step)
         done = sum(run.header.procedure == task and run_state(run.entries) is RunState.DONE for run in started)
-        if done > sum(command[0] == task for command in step.ours[:number]):
+        if done > sum(command[0] == task for command in step.pvefleet[:number]):
             # The command's own run has finished, although the process that started it did not record that.
             return StepOutcome(Phase.DONE)
         if open_run := next((run for run in started if not run.closed), None):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from pvefleet.core.stored_names import stored_as
 from pvefleet.runbooks.runbook import DEFAULT_STEP_TIMEOUT
 
 
@@ -74,7 +75,7 @@ class FilledStep:
         before: the run stops unless all of these conditions are met.
         ask: a question for the operator; the answer no skips the step.
         human: a manual action. The operator then also types the native commands.
-        ours: pvefleet command lines, without the program name. They replace the native commands.
+        pvefleet: pvefleet command lines, without the program name. They replace the native commands.
         native: the commands to type without pvefleet. pvefleet runs them if the step has no pvefleet commands.
         after: the step is done once these conditions are met.
         within: the timeout in seconds for each native command, and for the conditions after the step.
@@ -91,7 +92,7 @@ class FilledStep:
     before: tuple[Condition, ...] = ()
     ask: str = ""
     human: str = ""
-    ours: tuple[tuple[str, ...], ...] = ()
+    pvefleet: tuple[tuple[str, ...], ...] = field(default=(), metadata=stored_as("ours"))
     native: tuple[NativeCommand, ...] = ()
     after: tuple[Condition, ...] = ()
     within: float = DEFAULT_STEP_TIMEOUT

@@ -60,7 +60,7 @@ def fill_runbook(runbook: Runbook, resolved: ResolvedParameters, *, all_steps: b
         intro=_prose(runbook.intro, templates),
         settings=resolved.settings,
         steps=tuple(steps),
-        then=templates.text(_with_program(runbook.then), "ours").strip(),
+        then=templates.text(_with_program(runbook.then), "pvefleet").strip(),
         prerequisites=_prose(runbook.prerequisites, templates),
     )
 
@@ -103,7 +103,10 @@ def _fill_step(
         before=tuple(_conditions(written.before, templates)),
         ask=templates.text(_with_program(written.ask)),
         human=templates.text(_with_program(written.human)),
-        ours=tuple(_pvefleet_command(written.ours, line, templates) for line in templates.lines(written.ours, "ours")),
+        pvefleet=tuple(
+            _pvefleet_command(written.pvefleet, line, templates)
+            for line in templates.lines(written.pvefleet, "pvefleet")
+        ),
         native=tuple(
             _native_command(written.native, line, templates) for line in templates.lines(written.native, "native")
         ),
@@ -114,7 +117,7 @@ def _fill_step(
         otherwise=templates.text(_with_program(written.otherwise)).strip(),
     )
     # If the step's pvefleet commands render to nothing, the native commands that they replace must not run instead.
-    return replace(step, native=()) if written.ours and not step.ours else step
+    return replace(step, native=()) if written.pvefleet and not step.pvefleet else step
 
 
 def _with_program(piece: Piece) -> Piece:

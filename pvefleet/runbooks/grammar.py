@@ -19,7 +19,7 @@ from pvefleet.runbooks.step_parts import CONDITION_CALL, MANUAL, Part, PartReade
 from pvefleet.runbooks.templates import names_in_expression
 
 _REPEATABLE = {"prose": "prose", "h3": "prose", "if": "when", "before": "before", "after": "after"}
-_COMMANDS = ("ours", "native", MANUAL)
+_COMMANDS = ("pvefleet", "native", MANUAL)
 _MAX_NESTING = 19
 """markdown-it silently drops the content below this level. A list takes two levels."""
 _EXPRESSION = re.compile(r"(?:not )?[a-z_][\w.]*(?:$| (?:and|or|in|if|is) | ?[|(\[=!<>])")
@@ -113,11 +113,11 @@ def _step(reader: PartReader, heading: SyntaxTreeNode, parts: Sequence[Part], na
             message = f"within: expected a number of seconds from 1 to {MAX_TIMEOUT_SECONDS}"
             raise RunbookError(reader.file, piece.line, message)
     step = WrittenStep(Piece(inline(heading), line_of(heading)), **fields)
-    if step.human and step.ours:
-        raise RunbookError(reader.file, step.ours.line, "a step cannot have both a human: item and an sh block")
-    if step.ours and step.native and MANUAL not in taken:
+    if step.human and step.pvefleet:
+        raise RunbookError(reader.file, step.pvefleet.line, "a step cannot have both a human: item and an sh block")
+    if step.pvefleet and step.native and MANUAL not in taken:
         reader.ignored.append((step.native.line - 1, _NATIVE_NOT_RUN))
-    if MANUAL in taken and not (step.ours or step.human):
+    if MANUAL in taken and not (step.pvefleet or step.human):
         message = f"a ```console {MANUAL} block needs an sh block or a human: item in the same step"
         raise RunbookError(reader.file, step.native.line - 1, message)
     for at, part in enumerate(parts):
@@ -147,7 +147,7 @@ def _why_only_displayed(part: Part, taken: set[str], *, in_step: bool, is_of_0_2
         "after": is_built_in or is_custom,
         "each": " in " in value,
         "within": _is_timeout(value),
-        "human": "ours" not in taken,
+        "human": "pvefleet" not in taken,
     }
     if not is_valid.get(key, True):
         return "the step has an sh block" if key == "human" else "its value is not valid. Correct or reword it"

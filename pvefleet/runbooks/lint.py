@@ -115,7 +115,7 @@ def _commands(runbook: Runbook) -> Iterator[Piece]:
     """Yield every template that renders to command lines."""
     yield from (runbook.then, runbook.lab)
     for step in runbook.steps:
-        yield from (step.ours, step.native, step.lab)
+        yield from (step.pvefleet, step.native, step.lab)
         for condition in (*step.when, *step.before, *step.after):
             if test := CHECK.fullmatch(condition.text):
                 yield Piece(test["command"], condition.line)
@@ -127,11 +127,11 @@ def command_errors(
     """Yield an error for each unknown task, option, node or guest in the steps. Words in capitals are placeholders."""
     program = next((name for name in (PROGRAM, *PROGRAMS) if filled.then.startswith(f"{name} ")), "")
     then = tuple(shlex.split(filled.then.removeprefix(program)))
-    last = FilledStep("", "next", ours=(then,) if program else ())
+    last = FilledStep("", "next", pvefleet=(then,) if program else ())
     for step in (*filled.steps, last):
         named_nodes = [command.node for command in _native_commands(step)]
         named_guests = [number for command in _native_commands(step) for number in _NATIVE_GUEST.findall(command.line)]
-        for other_cluster, arguments in map(split_cluster_option, step.ours):
+        for other_cluster, arguments in map(split_cluster_option, step.pvefleet):
             try:
                 options = parse_options(arguments)
             except UsageError as error:
@@ -208,4 +208,4 @@ def _behavior(step: WrittenStep) -> object:
     """Return the parts of a step that determine its behavior, without the translatable text."""
     tests = [[piece.text.rpartition(": `")[2] for piece in pieces] for pieces in (step.when, step.before, step.after)]
     texts = [bool(text) for text in (step.ask, step.human, step.expect, step.otherwise)]
-    return tests, step.each.text, step.ours.text, step.native.text, step.within, texts
+    return tests, step.each.text, step.pvefleet.text, step.native.text, step.within, texts

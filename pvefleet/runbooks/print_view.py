@@ -208,9 +208,9 @@ def _step_blocks(step: FilledStep, translate: Translate) -> Iterator[str]:
     if step.native:
         yield _labeled(translate(_("Run:")))
         yield _fenced("console", map(_line_to_type, step.native))
-    if step.ours:
+    if step.pvefleet:
         yield translate(_("If pvefleet is available, run this instead:"))
-        yield _fenced("sh", map(command_line, step.ours))
+        yield _fenced("sh", map(command_line, step.pvefleet))
     if step.expect:
         yield _labeled(translate(_("Expect:")), step.expect)
     yield from _checks(translate(_("After, within {time}:")).format(time=duration(step.within)), step.after, translate)

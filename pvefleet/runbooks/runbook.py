@@ -78,7 +78,7 @@ class WrittenStep:
     before: tuple[Piece, ...] = ()
     ask: Piece = Piece()
     human: Piece = Piece()
-    ours: Piece = Piece()
+    pvefleet: Piece = Piece()
     native: Piece = Piece()
     after: tuple[Piece, ...] = ()
     within: float = DEFAULT_STEP_TIMEOUT

@@ -18,8 +18,8 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.other_site import SiteGuests
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.choice import READS, Choice, choose_backups, points_to_read
+from pvefleet.recovery.guest_restore.listing_command import read_restore_points
 from pvefleet.recovery.guest_restore.options import RestoreOptions
-from pvefleet.recovery.guest_restore.restore_points_command import read_restore_points
 from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings, source_storage_finding
 from pvefleet.recovery.guest_restore.takeover_command import parse_source, read_source_guests
 from pvefleet.runbooks import site_values

@@ -23,7 +23,7 @@ _PLAIN_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
 _DECORATED_ITEM = re.compile(r"(?:\[[ xX]\] )?([*_`]*)([A-Za-z]+)(?:\1 ?:| ?:\1) *(.*)")
 _TABLE_RULE = re.compile(r"(?=.*\|)[|: ]*-[-|: ]*")
 _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
-_FENCES_OF_0_2 = {"sh": "ours", "console": "native"}
+_FENCES_OF_0_2 = {"sh": "pvefleet", "console": "native"}
 _SHELLS = ("sh", "bash", "shell", "zsh", "console", "shell-session", "sh-session", "terminal")
 MANUAL = "manual"
 """The word after a fence's language that marks native commands as the equivalent of the step's pvefleet commands."""
@@ -32,7 +32,7 @@ _NOT_RUN = "this command is only displayed; put it in a ```console or ```sh bloc
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A part of a step. *key* is ``prose``, an item's keyword, ``ours``, ``native``, ``manual``, ``lab`` or ``h3``.
+    """A part of a step. *key* is ``prose``, an item's keyword, ``pvefleet``, ``native``, ``manual``, ``lab`` or ``h3``.
 
     *displayed* is set for an item that release 0.2.0 displayed as this prose.
     """
@@ -129,7 +129,7 @@ class PartReader:
         piece = command_blocks.normalized(self.file, Piece(block.content, line + 1))
         for number in command_blocks.commented_commands(piece):
             self.ignored.append((number, "a line that starts with # is a comment; to run it, write NODE# COMMAND"))
-        kind = command_blocks.block_kind(block.content) or _FENCES_OF_0_2.get(language, "ours")
+        kind = command_blocks.block_kind(block.content) or _FENCES_OF_0_2.get(language, "pvefleet")
         yield Part(MANUAL if words else kind, piece)
 
     def _html(self, block: SyntaxTreeNode) -> Iterator[Part]:

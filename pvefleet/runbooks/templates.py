@@ -39,10 +39,10 @@ _FORMS: Mapping[str, Callable[[Any], str]] = {
     "plain": lambda value: ", ".join(_as_strings(value)),
     "output": lambda value: " ".join(_as_strings(value, _pve_name)),
     "prose": lambda value: escape_markdown(", ".join(_as_strings(value))),
-    "ours": lambda value: shell_quoting.quote_and_mark(_as_strings(value)),
+    "pvefleet": lambda value: shell_quoting.quote_and_mark(_as_strings(value)),
     "native": lambda value: shell_quoting.quote_and_mark(_as_strings(value, _pve_name)),
 }
-_COMMAND_FORMS = ("ours", "native")
+_COMMAND_FORMS = ("pvefleet", "native")
 
 
 @cache
@@ -116,7 +116,7 @@ class Templates:
         return Templates(self.file, {**self.values, **values}, self.budget)
 
     def text(self, piece: Piece, form: str = "prose") -> str:
-        """Render a template. *form* is ``prose``, ``plain``, ``ours``, ``native`` or ``output`` (of a command)."""
+        """Render a template. *form* is ``prose``, ``plain``, ``pvefleet``, ``native`` or ``output`` (of a command)."""
         with self.errors_at(piece):
             charge(len(piece.text))
             if "{" not in piece.text:

@@ -74,7 +74,7 @@ def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
     expressions = [runbook.clusters.text, *(expression.text for _, expression in runbook.values)]
     for step in runbook.steps:
         conditions = (*step.when, *step.before, *step.after)
-        templates += [step.title, step.ask, step.human, step.ours, step.native, *step.prose, *conditions]
+        templates += [step.title, step.ask, step.human, step.pvefleet, step.native, *step.prose, *conditions]
         templates += [step.expect, step.otherwise]
         expressions += [step.each.text, *(piece.text for piece in conditions if "`" not in piece.text)]
     expressions += [code for piece in templates for code in _JINJA.findall(piece.text)]

@@ -111,12 +111,12 @@ def print_step(
     if step.human:
         line(_("Manual action:"), highlighted(step.human), "warn")
     # Commands are not wrapped, so that they can be pasted.
-    for words in step.ours if full else ():
+    for words in step.pvefleet if full else ():
         console.print(Text(f"{_INDENT}$ {command_line(words)}", "hint"), soft_wrap=True)
-    if full and step.ours and step.native:
+    if full and step.pvefleet and step.native:
         console.print(Text(_INDENT + translate(_("Without pvefleet:")), "unseen"))
-    for command in step.native if full or not step.ours else ():
-        console.print(Text(f"{_INDENT}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
+    for command in step.native if full or not step.pvefleet else ():
+        console.print(Text(f"{_INDENT}{command}", "unseen" if step.pvefleet else "hint"), soft_wrap=True)
     if step.expect:
         line(_("Expect:"), highlighted(step.expect))
     conditions(_("After:"), step.after)

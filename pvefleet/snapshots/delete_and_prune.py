@@ -110,12 +110,6 @@ class _Selection:
     spared: tuple[WithoutDisks, ...]
 
 
-@cached_per_facts
-def _selection_cache(_facts: ClusterFacts) -> dict[object, _Selection]:
-    """Return the cache of selections for these facts, keyed by procedure. It is initially empty."""
-    return {}
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Deletion(Procedure[Premise]):
     """The base of both commands, which differ only in the snapshots that they select.
@@ -192,10 +186,7 @@ class _Deletion(Procedure[Premise]):
 
     def _selection(self, facts: ClusterFacts) -> _Selection:
         """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
-        cache, key = _selection_cache(facts), replace(self, accepted=())
-        if key not in cache:
-            cache[key] = self._select(facts)
-        return cache[key]
+        return _cached_selection(facts, replace(self, accepted=()))
 
     def _select(self, facts: ClusterFacts) -> _Selection:
         selection = select_guests(facts, self.guests, self.on)
@@ -390,3 +381,8 @@ def _gate_and_unlock(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, .
         partial(detached.is_not_running, node=place.node, task=place.task),
     )
     return gate, unlock_command(place, locks, only_if="only if an interrupted deletion left a stale lock")
+
+
+@cached_per_facts
+def _cached_selection(facts: ClusterFacts, deletion: _Deletion) -> _Selection:
+    return deletion._select(facts)

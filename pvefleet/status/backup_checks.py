@@ -18,6 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.findings import backups as kinds
+from pvefleet.findings.backups import KEY_NOT_EXPORTED
 from pvefleet.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_PILED_UP, TOO_MANY_SNAPSHOTS
 from pvefleet.guests.backups import BackupState, backup_times, failed_backups, job_coverage, oldest_listing_time
 from pvefleet.guests.inventory import Guest, guest_inventory
@@ -25,7 +26,6 @@ from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin
 from pvefleet.status.guest_objectives import IsWaived, Violation, checked_guests, grouped_findings, guest_label
 from pvefleet.status.health_check import HealthCheck
-from pvefleet.status.key_checks import unexported_key_findings
 
 _OLD_SECONDS = 8 * 86400
 """Without an objective, a backup is old if a weekly job would have replaced it."""
@@ -149,3 +149,22 @@ def _vzdump(guest: Guest, jobs: Sequence[BackupJob]) -> tuple[str, ...]:
     """Return the arguments of a manual backup. Without ``--remove 0``, vzdump prunes by the storage's retention."""
     storage = next((job.storage for job in jobs if job.storage), "")
     return (str(guest.vmid), *(("--storage", storage) if storage else ()), "--remove", "0")
+
+
+def unexported_key_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each storage whose current key no node has recorded as downloaded."""
+    readings = {node.name: keys for node in facts.responding_nodes if (keys := node[BACKUP_KEYS].value) is not None}
+    exported = {digest: storage for keys in readings.values() for digest, storage in keys.exported.items()}
+    current = {pair for keys in readings.values() for pair in keys.current.items()}
+    unread = [node.name for node in facts.nodes if node.name not in readings]
+    for storage in sorted({storage for storage, digest in current if digest not in exported}):
+        if storage in exported.values():
+            problem = "has changed since it was last exported"
+        else:
+            problem = "has no recorded export" if unread else "has never been exported"
+        evidence = [
+            f"if the cluster is lost, no backup on {storage} can be restored without priv/storage/{storage}.enc"
+        ]
+        if unread:
+            evidence.append(f"the record of exports could not be read on {', '.join(unread)}")
+        yield KEY_NOT_EXPORTED.finding(storage, f"the encryption key of backup storage {storage} {problem}", evidence)

@@ -16,7 +16,7 @@ from pvefleet.agent import black_box_content
 from pvefleet.core.release import VERSION
 from pvefleet.facts.black_box import LastSeen
 from pvefleet.guests.list_command import list_guests
-from pvefleet.replication.status_command import replication_status
+from pvefleet.replication.report_command import replication_status
 from pvefleet.status.command import cluster_status
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of

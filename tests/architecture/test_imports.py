@@ -135,7 +135,6 @@ IO_MODULES = frozenset(
         "evidence.bmc",
         "evidence.liveness_monitor",
         "evidence.local_probe",
-        "evidence.power_log",
         "evidence.watch",
         "recovery.backup.archive",
         "recovery.backup.encryption",

@@ -21,7 +21,7 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import list_guests
 from pvefleet.ha.status_command import ha_status
-from pvefleet.replication.status_command import replication_status
+from pvefleet.replication.report_command import replication_status
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.snapshots.list_command import list_orphans, list_snapshots
 from pvefleet.status.check_command import run_checks

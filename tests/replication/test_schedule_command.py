@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.fleet.environment import Environment
-from pvefleet.replication.explain_schedule_command import explain, local_zone, named_zone
+from pvefleet.replication.report_command import explain, local_zone, named_zone
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -24,7 +24,7 @@ REPAIR_STEPS = (
     FilledStep("2", "b", follows="1", before=requires("mended"), human="plug it in"),
     FilledStep("3", "c", when=requires("never"), native=native("+harm")),
     FilledStep("4", "d", follows="3", native=native("+harm")),
-    FilledStep("5", "e", ask="start?", ours=(("+started",),), native=native("+harm")),
+    FilledStep("5", "e", ask="start?", pvefleet=(("+started",),), native=native("+harm")),
 )
 
 

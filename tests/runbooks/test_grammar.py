@@ -31,7 +31,7 @@ def test_example_runbook_in_the_manual_renders_the_expected_steps() -> None:
         grammar.parse_runbook(text, name="a", language="en", file="a.md"), {"node": "pve03"}
     ).steps
 
-    assert ([condition.words for condition in read_logs.before], read_logs.ours) == (
+    assert ([condition.words for condition in read_logs.before], read_logs.pvefleet) == (
         ["pve03 has quorum"],
         (("cluster.logs", "--since", "15m"),),
     )
@@ -146,7 +146,7 @@ def test_runbook_parameter_with_shell_syntax_stays_one_argument_in_every_command
 
     (step,) = fill_test_runbook(parse_test_runbook(body, WORD), {"word": word}).steps
 
-    assert step.ours == (("explain", word),)
+    assert step.pvefleet == (("explain", word),)
     assert subprocess.run(["sh", "-c", step.native[0].line], capture_output=True, text=True, check=True).stdout == word
 
 

@@ -97,7 +97,7 @@ def test_guest_from_backup_run_uses_pvefleet_tasks_instead_of_native_restore_com
 
     runbook_steps = steps(world, "guest-from-backup", "guest=200", language=language)
 
-    assert [" ".join(command) for step in runbook_steps for command in step.ours] == [
+    assert [" ".join(command) for step in runbook_steps for command in step.pvefleet] == [
         "guest.backups 200 -o wide",
         f"guest.restore 200 --as 999999999 --archive {VM_ARCHIVE} --to pve02 --plan",
         "guest.stop 200",
@@ -110,7 +110,9 @@ def test_guest_from_backup_run_uses_pvefleet_tasks_instead_of_native_restore_com
 def test_guest_from_backup_passes_the_storage_parameter_to_guest_restore() -> None:
     runbook_steps = steps(with_replicated_guest(), "guest-from-backup", "guest=200", "storage=local-lvm")
 
-    restores = [" ".join(command) for step in runbook_steps for command in step.ours if command[0] == "guest.restore"]
+    restores = [
+        " ".join(command) for step in runbook_steps for command in step.pvefleet if command[0] == "guest.restore"
+    ]
     assert ["--storage local-lvm" in command for command in restores] == [True]
 
 
@@ -120,7 +122,7 @@ def test_guest_from_backup_does_not_start_a_guest_with_a_disk_excluded_from_back
 
     runbook_steps = steps(world, "guest-from-backup", "guest=200")
 
-    assert any(" ".join(command).endswith("--start none") for step in runbook_steps for command in step.ours)
+    assert any(" ".join(command).endswith("--start none") for step in runbook_steps for command in step.pvefleet)
 
 
 @pytest.mark.parametrize(

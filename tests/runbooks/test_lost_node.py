@@ -28,7 +28,7 @@ def actions(world: FailoverWorld) -> list[str]:
     return [
         action
         for step in steps(world)[2:]
-        for action in (["repair"] if step.human else [" ".join(argv) for argv in step.ours])
+        for action in (["repair"] if step.human else [" ".join(argv) for argv in step.pvefleet])
     ]
 
 
@@ -127,9 +127,9 @@ def test_lost_node_with_start_was_running_follows_the_black_box_and_asks_about_u
 
     shown = show_runbook(fleet_of(world), "lost-node", settings=settings, language=language).runbook.steps
 
-    (failover,) = (step for step in shown if any("guest.failover" in argv for argv in step.ours))
+    (failover,) = (step for step in shown if any("guest.failover" in argv for argv in step.pvefleet))
     (question_step,) = (step for step in shown if step.ask)
-    assert "was-running" in failover.ours[0]
+    assert "was-running" in failover.pvefleet[0]
     assert [str(line)[-3:] for line in failover.native if "qm start" in str(line)] == ["201", "202", "203"]
     assert str(question_step.native[0]).endswith("qm start 204")
 

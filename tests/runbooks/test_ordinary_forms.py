@@ -63,7 +63,7 @@ def parse(text: str):
 def test_runbook_parser_reads_a_native_command_with_any_common_shell_prompt(fence: str, text: str) -> None:
     step = only_step(f"```{fence}\n{text}\n```\n")
 
-    assert ([str(command) for command in step.native], step.ours) == (["pve01# systemctl restart pveproxy"], ())
+    assert ([str(command) for command in step.native], step.pvefleet) == (["pve01# systemctl restart pveproxy"], ())
 
 
 @pytest.mark.parametrize("fence", ["sh", "bash", "console"])
@@ -71,7 +71,7 @@ def test_runbook_parser_reads_a_native_command_with_any_common_shell_prompt(fenc
     "text", ["pvefleet guest.list 100", "$ fab guest.list \\\n  100", "ops@desk:~$ fab guest.list 100"]
 )
 def test_runbook_parser_reads_a_pvefleet_command_with_any_common_shell_prompt(fence: str, text: str) -> None:
-    assert only_step(f"```{fence}\n{text}\n```\n").ours == (("guest.list", "100"),)
+    assert only_step(f"```{fence}\n{text}\n```\n").pvefleet == (("guest.list", "100"),)
 
 
 def test_template_value_in_a_continuation_line_is_quoted_in_the_context_of_the_whole_command() -> None:

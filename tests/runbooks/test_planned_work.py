@@ -206,8 +206,11 @@ def test_printed_site_power_runbook_stops_and_starts_guests_by_their_startup_ord
 def test_site_power_run_uses_cluster_shutdown_and_cluster_start_instead_of_native_commands() -> None:
     runbook_steps = steps(make_ceph_world(), "site-power")
 
-    assert [step.ours for step in runbook_steps if step.ours][1:] == [(("cluster.shutdown",),), (("cluster.start",),)]
-    assert [step.title for step in runbook_steps if step.native and not step.ours] == []
+    assert [step.pvefleet for step in runbook_steps if step.pvefleet][1:] == [
+        (("cluster.shutdown",),),
+        (("cluster.start",),),
+    ]
+    assert [step.title for step in runbook_steps if step.native and not step.pvefleet] == []
 
 
 def test_ha_failover_test_runbook_migrates_stopped_ha_guests_and_suspends_their_failback() -> None:

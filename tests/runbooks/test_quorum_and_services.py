@@ -152,7 +152,7 @@ def test_lost_quorum_runbook_powers_off_no_node_while_the_qdevice_is_connected(
 def test_split_brain_runbook_stops_the_guests_before_it_changes_or_saves_anything_else() -> None:
     listing, stop, *later = steps(partitioned_cluster(3, "pve03"), "split-brain", "node=pve03")
 
-    assert listing.ours == (("guest.list",),)
+    assert listing.pvefleet == (("guest.list",),)
     assert "qm stop" in stop.human
     assert "shared storage" in later[-1].human
     assert "guest-from-backup" in later[-1].human
@@ -282,7 +282,7 @@ def test_corosync_runbook_does_not_require_a_quorate_peer_in_a_two_node_cluster(
     runbook_steps = steps(make_drain_world(2), "corosync-will-not-start", "node=pve02")
 
     assert "pve01 has quorum" not in [condition.words for step in runbook_steps for condition in step.before]
-    assert not step_titled(runbook_steps, "Copy corosync.conf").ours
+    assert not step_titled(runbook_steps, "Copy corosync.conf").pvefleet
 
 
 def test_corosync_address_runbook_keeps_ha_disarmed_while_the_network_is_reconfigured() -> None:

@@ -63,7 +63,7 @@ def test_quoted_template_value_stays_one_argument_of_a_pvefleet_command(quote: s
     runbook = parse_test_runbook(f"## a\n```sh\nfab explain {quote}<{{{{ word }}}}>{quote}\n```\n", WORD)
 
     for value in VALUES:
-        assert fill_test_runbook(runbook, {"word": value}).steps[0].ours == (("explain", f"<{value}>"),)
+        assert fill_test_runbook(runbook, {"word": value}).steps[0].pvefleet == (("explain", f"<{value}>"),)
 
 
 @pytest.mark.parametrize(

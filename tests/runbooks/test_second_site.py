@@ -115,7 +115,7 @@ class Sites:
 
 
 def commands(runbook: FilledRunbook) -> list[str]:
-    return [shlex.join(arguments) for step in runbook.steps for arguments in step.ours]
+    return [shlex.join(arguments) for step in runbook.steps for arguments in step.pvefleet]
 
 
 def lines(runbook: FilledRunbook, text: str) -> list[str]:
@@ -298,7 +298,7 @@ def test_runbook_command_for_another_cluster_gets_confirmation_flags_after_the_t
     monkeypatch.setattr(ChildCommands, "run", lambda self, _fleet, argv: started.append((*self.options, *argv)) or 0)
     io = ClusterIO(None, ChildCommands(ns), SimpleNamespace(entries=[]), None, ChangeOptions(yes=True), ())
 
-    io.run_command(FilledStep("1", "Restore", ours=(("-H", "@prod", "guest.restore", "100"),)), 0, "text")
+    io.run_command(FilledStep("1", "Restore", pvefleet=(("-H", "@prod", "guest.restore", "100"),)), 0, "text")
 
     assert started == [("-H", "@prod", "guest.restore", "--yes", "--confirm=text", "100")]
 

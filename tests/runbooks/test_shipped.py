@@ -111,7 +111,7 @@ def test_storage_hangs_runbook_is_suggested_for_an_inactive_nfs_storage() -> Non
 def test_native_failover_commands_of_lost_node_move_only_the_guests_that_have_a_replica() -> None:
     steps = show_runbook(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
 
-    (step,) = (candidate for candidate in steps if candidate.ours and candidate.ours[0][0] == "guest.failover")
+    (step,) = (candidate for candidate in steps if candidate.pvefleet and candidate.pvefleet[0][0] == "guest.failover")
     assert [str(native) for native in step.native] == [
         "pve03# pvesr disable 200-0",
         "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "

@@ -54,7 +54,7 @@ def test_every_shipped_runbook_starts_with_symptoms_impact_duration_and_prerequi
 @every_runbook
 def test_every_shipped_runbook_step_states_its_expected_result_and_what_to_do_otherwise(name: str) -> None:
     def has_result(step) -> bool:
-        only_checks = step.before and not (step.human or step.ours or step.native)
+        only_checks = step.before and not (step.human or step.pvefleet or step.native)
         return bool(step.after or step.expect or only_checks)
 
     assert [step.title.text for step in parsed(name).steps if not (has_result(step) and step.otherwise)] == []

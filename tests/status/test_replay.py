@@ -19,9 +19,8 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
-from pvefleet.replication.log_command import read_log
+from pvefleet.replication.report_command import read_log, replication_status
 from pvefleet.replication.status_and_list import replication_report
-from pvefleet.replication.status_command import replication_status
 from pvefleet.status.reports import status_report
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.status_reports import REPORTS, ReplicationHaWorld, render_text_and_json

@@ -67,18 +67,18 @@ class Rehearsal:
 
     name: str
     lab: Lab
-    ours: RehearsalLab
+    product_lab: RehearsalLab
     variant: Variant = DEFAULT_VARIANT
     markers: Markers = field(default_factory=dict)
     """What the guests' disks must contain after the runbook. Both recovery methods verify the markers."""
 
     def prepared_for(self, name: str, variant: Variant = DEFAULT_VARIANT) -> Rehearsal:
         """Set up *variant* on this healthy lab, except for its shape, and write the markers for runbook *name*."""
-        self.ours.run_lines(list(variant.setup_lines(has_rules=self.lab.spec.pve.startswith("9"))))
+        self.product_lab.run_lines(list(variant.setup_lines(has_rules=self.lab.spec.pve.startswith("9"))))
         if name in DESTROY_GUESTS_OF_LAST_NODE:
             files = self.lab.exec(self.lab.names[-1], ["sh", "-c", "ls /etc/pve/local/*/[0-9]*.conf"])[1].decode()
             variant = replace(variant, removed=(*variant.removed, *(int(Path(file).stem) for file in files.split())))
-        return Rehearsal(name, self.lab, self.ours, variant, write_markers(self.lab))
+        return Rehearsal(name, self.lab, self.product_lab, variant, write_markers(self.lab))
 
     def run(self, method: str) -> None:
         """Inject the fault and recover with one of the :data:`RECOVERY_METHODS`."""
@@ -88,9 +88,9 @@ class Rehearsal:
             assert self.rehearse_on_paper()
 
     def inject_runbook_fault(self) -> InjectedFault:
-        self.ours.run_lines(self.variant.before_fault)
-        state = inject_fault(self.ours, self.name, self.variant.settings)
-        self.ours.run_lines(self.variant.after_fault)
+        self.product_lab.run_lines(self.variant.before_fault)
+        state = inject_fault(self.product_lab, self.name, self.variant.settings)
+        self.product_lab.run_lines(self.variant.after_fault)
         return state
 
     def assert_markers(self) -> None:
@@ -104,29 +104,29 @@ class Rehearsal:
         }
 
     def applicable_runbooks(self) -> list[str]:
-        with self.ours.fleet() as fleet:
+        with self.product_lab.fleet() as fleet:
             return [row.name for row in list_runbooks(fleet, "en").runbooks if row.fits]
 
     def recover_with_pvefleet(self, state: InjectedFault) -> None:
-        report, _ = rehearse_on(self.ours, self.name, state)
+        report, _ = rehearse_on(self.product_lab, self.name, state)
         assert (report.exit_code, report.findings) == (0, ()), report
         self.assert_markers()
 
     def rehearse_on_paper(self) -> list[str]:
         """Print the runbook, inject the fault, follow the printed steps, and return the steps that were executed."""
-        remaining_faults(self.ours, lambda finding: finding.code.startswith("HAV-E"))
+        remaining_faults(self.product_lab, lambda finding: finding.code.startswith("HAV-E"))
         state = self.inject_runbook_fault() if self.name in PRINTED_AFTER_FAULT else None
         report = self._print_complete_runbook(state.settings if state else self.variant.settings)
         state = state or self.inject_runbook_fault()
         done = follow_printed_runbook(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
-        assert remaining_faults(self.ours, new_fault_filter(state.earlier_findings)) == ()
+        assert remaining_faults(self.product_lab, new_fault_filter(state.earlier_findings)) == ()
         self.assert_markers()
         return done
 
     def _print_complete_runbook(self, given_settings: Sequence[str]) -> PaperReport:
         """Print the runbook, and retry while a source was not read. A busy lab does not always respond in time."""
         for _ in range(5):
-            with self.ours.fleet() as fleet:
+            with self.product_lab.fleet() as fleet:
                 context = load_runbook_context(fleet, self.name, given_settings, "en")
                 settings = [
                     f"{setting.name}={setting.value}"

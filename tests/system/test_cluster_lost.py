@@ -67,7 +67,7 @@ def journals(workstation: Path, procedure: str) -> list[tuple[Path, tuple[Entry,
 
 def run_until_killed(site: Rehearsal, workstation: Path, argv: list[str], kill_at: tuple[str, str] | None) -> int:
     """Run the program. Kill it and its children when it starts a step of a procedure, given by the start of its ID."""
-    variables = {**site.ours.environment.variables, "PVEFLEET_STATE": str(workstation)}
+    variables = {**site.product_lab.environment.variables, "PVEFLEET_STATE": str(workstation)}
     command = [Path(sys.executable).with_name("fab"), *argv]
     with subprocess.Popen(
         command, cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, start_new_session=True
@@ -107,9 +107,9 @@ def test_rebuild_continues_on_another_workstation_after_each_kill(tmp_path: Path
             assert last.awaits, json.dumps([entry.line for entry in entries[-5:]], indent=1)
             if last.awaits == f"{last.step} done":
                 steps = journaled_runbook(read_header((directory / "header").read_text())).steps
-                site.ours.simulate_manual_step(steps[int(last.step) - 1])
+                site.product_lab.simulate_manual_step(steps[int(last.step) - 1])
             argv.append(f"--confirm={last.awaits}")
 
         assert kills == []
-        assert remaining_faults(site.ours, new_fault_filter(fault.earlier_findings)) == ()
+        assert remaining_faults(site.product_lab, new_fault_filter(fault.earlier_findings)) == ()
         assert_rebuilt(site, before)

@@ -25,7 +25,7 @@ def wait_for(lab: Lab, test: str) -> None:
 def test_expected_forces_quorum_without_qnetd_and_restore_returns_the_qdevice_vote(tmp_path: Path) -> None:
     with rehearsal("lost-quorum-qdevice", tmp_path, Variant({"guests": 0})) as rehearsed:
         lab, operator = rehearsed.lab, Operator(rehearsed.lab.hosts_toml)
-        rehearsed.ours.run_lines(["lab.kill qnetd pve02"])
+        rehearsed.product_lab.run_lines(["lab.kill qnetd pve02"])
         assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
 
         forced = operator.fab("cluster.expected", "1", "--confirm", "expected 1")
@@ -34,7 +34,7 @@ def test_expected_forces_quorum_without_qnetd_and_restore_returns_the_qdevice_vo
         assert "cluster.qdevice-status" in forced.out
         shell(lab, "pve01", "touch /etc/pve/written")
 
-        rehearsed.ours.run_lines(["lab.start qnetd pve02"])
+        rehearsed.product_lab.run_lines(["lab.start qnetd pve02"])
         wait_for(lab, "corosync-quorumtool -s | grep -q 'Nodes: *2' && ! corosync-cfgtool -s | grep -q disconnected")
 
         restored = operator.fab("cluster.expected", "--restore", "--yes")

@@ -31,10 +31,10 @@ class AnyFinding(frozenset):
 def recover(cluster: Rehearsal, way: str, name: str, *settings: str) -> None:
     """Follow a runbook for a fault that the test has made."""
     if way == "tool":
-        report, _ = rehearse_on(cluster.ours, name, InjectedFault(settings, 0.0, AnyFinding()))
+        report, _ = rehearse_on(cluster.product_lab, name, InjectedFault(settings, 0.0, AnyFinding()))
         assert report.exit_code == 0, str(report)
         return
-    with cluster.ours.fleet() as fleet:
+    with cluster.product_lab.fleet() as fleet:
         page = printable_runbook(fleet, name, settings=settings, language="en")
     follow_printed_runbook(cluster.lab, paper_markdown(page), {step.id: () for step in page.copies[0].steps})
 

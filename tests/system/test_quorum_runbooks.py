@@ -100,7 +100,7 @@ def recover_from_split_brain(rehearsed: Rehearsal, method: str) -> None:
     replace(rehearsed, name="split-brain", variant=variant).run(method)
 
     gone = [no_process(guest, "pve01") for guest in TAKEN_OVER]
-    rehearsed.ours.run_lines([*gone, *running(CLUSTER.guests), "pve01# test ! -e /etc/pve/alone"])
+    rehearsed.product_lab.run_lines([*gone, *running(CLUSTER.guests), "pve01# test ! -e /etc/pve/alone"])
 
 
 @pytest.mark.parametrize("method", RECOVERY_METHODS)

@@ -82,8 +82,8 @@ class LoginDialog:
     def environment(self, variables: Mapping[str, str]) -> dict[str, str]:
         """Return *variables* with those that make ``ssh`` prompt here. Before OpenSSH 8.4, that requires DISPLAY."""
         askpass = {"SSH_ASKPASS": str(_ASKPASS), "SSH_ASKPASS_REQUIRE": "force"}
-        ours = {"PVEFLEET_PROMPT_MARK": self.mark, "PVEFLEET_ANSWERS": str(self._path)}
-        return {**variables, "DISPLAY": variables.get("DISPLAY") or ":0", **askpass, **ours}
+        markers = {"PVEFLEET_PROMPT_MARK": self.mark, "PVEFLEET_ANSWERS": str(self._path)}
+        return {**variables, "DISPLAY": variables.get("DISPLAY") or ":0", **askpass, **markers}
 
     def submit(self, text: str, *, by_node: bool) -> None:
         """Answer a prompt, or queue it for the operator. Unless *by_node*, a jump host or proxy is asking."""

@@ -16,8 +16,8 @@ from pvefleet.guests.other_site import unknown_site_finding
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.choice import READS, Choice, choose_backups, points_to_read
+from pvefleet.recovery.guest_restore.listing_command import read_restore_points
 from pvefleet.recovery.guest_restore.options import RestoreOptions
-from pvefleet.recovery.guest_restore.restore_points_command import read_restore_points
 from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings, source_storage_finding
 from pvefleet.recovery.guest_restore.takeover import mapped_backup
 from pvefleet.recovery.guest_restore.takeover_command import read_source_guests, with_sites

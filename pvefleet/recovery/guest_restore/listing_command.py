@@ -1,15 +1,23 @@
-"""``guest.backups``."""
+"""``guest.backups``, and reading the restore points with as little work for a backup server as possible."""
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.restore_points import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
+from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import sections_for
+from pvefleet.guests.restore_points import has_unlisted_server
 from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.listing import backup_list, points_to_identify
 from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
-from pvefleet.recovery.guest_restore.restore_points_command import read_restore_points
+
+_MAX_FILTERS = 8
+"""Each VMID costs a call of pvesh on every node, so one complete listing is better for more guests."""
 
 
 def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
@@ -23,3 +31,14 @@ def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:
     read = read_archive_configs(fleet, points_to_identify(facts, selector) if is_live else ())
     configs = {point.vmid: config.value for point, config in read.items() if config.value}
     return backup_list(facts, selector, configs, fleet.selected_node_names)
+
+
+def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> ClusterFacts:
+    """Read RESTORE_POINTS and *sections*. With *vmids*, the backups of other guests may be missing."""
+    sections = (RESTORE_POINTS, *sections)
+    if fleet.record or fleet.replay or fleet.offline:
+        return fleet.facts(*sections)
+    if 0 < len(vmids) <= _MAX_FILTERS:
+        return fleet.facts(*sections, server_snapshots_of(vmids))
+    facts = fleet.facts(*sections, SERVERS_LISTED_ONCE)
+    return fleet.facts(*sections) if has_unlisted_server(facts) else facts

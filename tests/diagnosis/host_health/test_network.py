@@ -19,7 +19,7 @@ from pvefleet.facts.network import NETWORK
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.guests.list_command import list_guests
 from pvefleet.ha.status_command import ha_status
-from pvefleet.replication.status_command import replication_status
+from pvefleet.replication.report_command import replication_status
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report
 from pvefleet.status.command import cluster_status

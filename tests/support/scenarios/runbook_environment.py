@@ -68,7 +68,7 @@ class FakeRunbookEnvironment:
         return self.consent
 
     def run_command(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
-        line = step.ours[number][0] if step.ours else step.native[number].line
+        line = step.pvefleet[number][0] if step.pvefleet else step.native[number].line
         self.given.append(line)
         (self.facts.add if line[0] == "+" else self.facts.discard)(line[1:])
         return StepOutcome("stuck", "it has failed") if line == "false" else StepOutcome("done")
