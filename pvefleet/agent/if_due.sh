@@ -1,14 +1,13 @@
 # Start a recording, an alert check or the automatic cluster start if it is due. The agent's timer runs this script.
 #
-# Arguments:
-#   PROGRAM           the path of pvefleet
-#   KEYS              the file with the authorized keys of the members
-#   BLACK_BOX         the directory of the recordings
-#   ALERT_SETTINGS    the file that exists if alerts are configured
-#   ALERT_STATE       the directory in /run with the schedule of the alert checks
-#   CHECK_INTERVAL    the default number of seconds between alert checks
-#   SHUTDOWN_MARKER   the record of the last cluster shutdown
-#   REQUESTED, BEGUN  the states in that record for which the cluster is started
+# PROGRAM           the path of pvefleet
+# KEYS              the file with the authorized keys of the members
+# BLACK_BOX         the directory of the recordings
+# ALERT_SETTINGS    the file that exists if alerts are configured
+# ALERT_STATE       the directory in /run with the schedule of the alert checks
+# CHECK_INTERVAL    the default number of seconds between alert checks
+# SHUTDOWN_MARKER   the record of the last cluster shutdown
+# REQUESTED, BEGUN  the states in that record for which the cluster is started
 # Functions: only_members, retry_is_due
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 

@@ -1,11 +1,10 @@
 # The start of every guarded script: take the node's lock, read the lease, and define the functions that write.
 #
-# Arguments:
-#   $1          the run
-#   $2          its epoch
-#   $3          the seconds to wait for the lock
-#   BASE        the directory of the lock, the lease and the runs
-#   BUSY, DISK  exit statuses; see GuardStatus
+# $1          the run
+# $2          its epoch
+# $3          the seconds to wait for the lock
+# BASE        the directory of the lock, the lease and the runs
+# BUSY, DISK  exit statuses; see GuardStatus
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 # shellcheck disable=SC2153 # $BASE is an argument.
 # shellcheck disable=SC2034 # The scripts that follow use $epoch and the fields of the lease.

@@ -1,7 +1,6 @@
 # Release the node's lease and the cluster-wide lock if this run holds them, and exit. It follows guard.sh.
 #
-# Arguments:
-#   CLUSTER_LOCK  the lock directory in /etc/pve
+# CLUSTER_LOCK  the lock directory in /etc/pve
 # shellcheck disable=SC2154 # guard.sh sets $base, $run, $epoch and the fields of the lease.
 
 if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then

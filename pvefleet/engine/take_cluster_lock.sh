@@ -1,9 +1,8 @@
 # Take the cluster-wide lock, or print the run that holds it. It follows guard.sh.
 #
-# Arguments:
-#   CLUSTER_LOCK    the lock directory in /etc/pve
-#   CLOSED_PATTERN  the regular expression for the journal line that closes a run
-#   HELD            the exit status if another run holds the lock
+# CLUSTER_LOCK    the lock directory in /etc/pve
+# CLOSED_PATTERN  the regular expression for the journal line that closes a run
+# HELD            the exit status if another run holds the lock
 # shellcheck disable=SC2154 # guard.sh sets $base and $run.
 
 if timeout 5 mkdir "$CLUSTER_LOCK" 2>/dev/null; then

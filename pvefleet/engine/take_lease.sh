@@ -1,9 +1,8 @@
 # Take the node's lease. It follows guard.sh.
 #
-# Arguments:
-#   $4           the owner
-#   $5           the fingerprint of the cluster; optional
-#   HELD, STALE  exit statuses; see GuardStatus
+# $4           the owner
+# $5           the fingerprint of the cluster; optional
+# HELD, STALE  exit statuses; see GuardStatus
 # shellcheck disable=SC2154 # guard.sh sets $base, $dir, $run, $epoch and the fields of the lease.
 # shellcheck disable=SC2034 # take_lease_script() prints $idle_times.
 

@@ -3,14 +3,13 @@
 # The storages are listed in parallel, so that any number of hung storages costs one timeout. The listings are written
 # to files, because an unkillable process would keep a pipe open.
 #
-# Arguments:
-#   CACHE            the directory in which to keep the listings; empty to list every time
-#   LIST_SECONDS     the timeout for a storage, before it is scaled by the node's load
-#   SERVER_SECONDS   the same for a backup server
-#   SINGLE_READ      the command that reads a file in /etc/pve
-#   ASSIGN_STORAGES  the awk program that decides which node lists each storage
-#   KEEP_NEWEST      the awk program that selects the newest backups
-#   USABLE_ROWS      the Python program that converts a backup server's listing
+# CACHE            the directory in which to keep the listings; empty to list every time
+# LIST_SECONDS     the timeout for a storage, before it is scaled by the node's load
+# SERVER_SECONDS   the same for a backup server
+# SINGLE_READ      the command that reads a file in /etc/pve
+# ASSIGN_STORAGES  the awk program that decides which node lists each storage
+# KEEP_NEWEST      the awk program that selects the newest backups
+# USABLE_ROWS      the Python program that converts a backup server's listing
 # Functions: there, read_online_members (sets $online)
 
 echo "zone $(unset TZ; date +%z)"

@@ -4,8 +4,7 @@
 # findmnt --verify ignores nofail, and findmnt 2.41 can crash on a malformed file. systemd waits for udev's links, so
 # these decide. Looking a UUID up with blkid would wake sleeping disks.
 #
-# Arguments:
-#   EXCLUSIVE_ZFS  the command that runs zfs under the lock of this source
+# EXCLUSIVE_ZFS  the command that runs zfs under the lock of this source
 
 [ -e /etc/fstab ] || exit 0
 is_missing() {

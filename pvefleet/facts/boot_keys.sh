@@ -1,7 +1,6 @@
 # Print where each loaded ZFS key comes from, the root dataset, and whether a unit or an initrd hook may load keys.
 #
-# Arguments:
-#   EXCLUSIVE_ZFS  the command that runs zfs under the lock of this source
+# EXCLUSIVE_ZFS  the command that runs zfs under the lock of this source
 
 command -v zfs >/dev/null || exit 0
 all=$($EXCLUSIVE_ZFS list -H -o keystatus,name,keylocation) || { [ ! -e /dev/zfs ]; exit; }

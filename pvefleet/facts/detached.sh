@@ -4,10 +4,9 @@
 # script uses the fact that most of the tasks share one worker process.
 # The log of a failed task is read 40 lines back, because the cause comes before the cleanup messages.
 #
-# Arguments:
-#   TASKS        the directory that holds one directory per task
-#   STAT         the file in which a queued task has the /proc/PID/stat of its worker
-#   UNIT_PREFIX  the start of the name of a task's unit
+# TASKS        the directory that holds one directory per task
+# STAT         the file in which a queued task has the /proc/PID/stat of its worker
+# UNIT_PREFIX  the start of the name of a task's unit
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 
 cd "$TASKS" 2>/dev/null || exit 0

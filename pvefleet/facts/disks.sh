@@ -9,8 +9,7 @@
 # A query restarts the standby timer of some hard disks. The last answer is therefore reused while the disk has no I/O,
 # for up to 6 hours. The longest standby timer of an ATA disk is 5.5 hours.
 #
-# Arguments:
-#   MARKER_PREFIX  the start of the paths of the saved answers
+# MARKER_PREFIX  the start of the paths of the saved answers
 # Functions: probe (sets $answer)
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 # shellcheck disable=SC2094 # The variables have the names of the files that they are read from.

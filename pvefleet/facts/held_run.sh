@@ -2,8 +2,7 @@
 #
 # The options and the premise in the header may name thousands of guests. They are not needed, so they are not sent.
 #
-# Arguments:
-#   BASE  the directory of the lease and the run journals
+# BASE  the directory of the lease and the run journals
 
 cd "$BASE" 2>/dev/null && [ -s lease ] || exit 0
 echo "lease $(cat lease)"

@@ -2,9 +2,8 @@
 #
 # The storages are listed in parallel, so that any number of hung storages costs one timeout.
 #
-# Arguments:
-#   RECORD        the record of held guests; without it, nothing is printed
-#   LIST_SECONDS  the timeout for a storage, before it is scaled by the node's load
+# RECORD        the record of held guests; without it, nothing is printed
+# LIST_SECONDS  the timeout for a storage, before it is scaled by the node's load
 
 [ -e "$RECORD" ] || exit 0
 disk_line='^((ide|sata|scsi|virtio|efidisk|tpmstate|mp)[0-9]+|rootfs): *(file=|volume=)?'

@@ -2,10 +2,9 @@
 #
 # The line that names the cgroup of an OOM victim has priority info, so it is looked up by the time of the kill.
 #
-# Arguments:
-#   KEYWORDS      the regular expression for the messages to keep
-#   MAX_MESSAGES  the number of messages to read
-#   MAX_REPEATS   the number of messages to keep of those that differ only in numbers
+# KEYWORDS      the regular expression for the messages to keep
+# MAX_MESSAGES  the number of messages to read
+# MAX_REPEATS   the number of messages to keep of those that differ only in numbers
 
 command -v journalctl >/dev/null || exit 0
 faults=$({ journalctl -q --no-pager -k -o short-unix -p warning -r -n "$MAX_MESSAGES"; echo "exit $?"; } |

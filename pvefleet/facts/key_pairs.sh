@@ -2,8 +2,7 @@
 #
 # A pair without its public half is left out: Proxmox VE creates it again, or a missing certificate is reported.
 #
-# Arguments:
-#   CA_KEY  the path of the private key of the cluster's CA
+# CA_KEY  the path of the private key of the cluster's CA
 
 certificate() { openssl x509 -noout -pubkey -in "$1"; }
 public_key() { openssl pkey -pubin -in "$1"; }

@@ -2,8 +2,7 @@
 #
 # The storage "local" exists even if storage.cfg does not define it.
 #
-# Arguments:
-#   SINGLE_READ  the command that reads a file in /etc/pve
+# SINGLE_READ  the command that reads a file in /etc/pve
 
 config=
 [ ! -e /etc/pve/storage.cfg ] || config=$($SINGLE_READ if=/etc/pve/storage.cfg) || exit

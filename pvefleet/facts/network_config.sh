@@ -3,9 +3,8 @@
 # Other options never leave the node, because hooks and wireless settings may contain secrets.
 # "#in" names the file of the following lines.
 #
-# Arguments:
-#   CONFIG_FILE   the current configuration
-#   PENDING_FILE  the configuration with the changes that were not applied yet
+# CONFIG_FILE   the current configuration
+# PENDING_FILE  the configuration with the changes that were not applied yet
 # shellcheck disable=SC2162 # `read` without -r joins continued lines.
 
 show() {

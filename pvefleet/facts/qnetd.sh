@@ -2,10 +2,9 @@
 #
 # The output of ssh may include a login banner, so every line that the server prints begins with "server".
 #
-# Arguments:
-#   $1                 the address of the server; empty to print only the node's state
-#   PORT               the port of the server
-#   KEY_TRANSFER_FILE  the file that an interrupted setup leaves
+# $1                 the address of the server; empty to print only the node's state
+# PORT               the port of the server
+# KEY_TRANSFER_FILE  the file that an interrupted setup leaves
 
 set -u
 export LC_ALL=C.UTF-8

@@ -4,13 +4,12 @@
 # to files, because an unkillable process would keep a pipe open. vzdump names its files in the node's own time zone.
 # A backup server reads the manifest of every snapshot that it lists, so VMIDS and ONCE limit its work.
 #
-# Arguments:
-#   VMIDS            the guests whose snapshots a backup server lists; empty for all guests
-#   ONCE             if not empty, only one node lists a backup server, and the others ask it for an unused VMID
-#   LIST_SECONDS     the timeout for a storage, before it is scaled by the node's load
-#   SERVER_SECONDS   the same for a backup server
-#   SINGLE_READ      the command that reads a file in /etc/pve
-#   ASSIGN_STORAGES  the awk program that prints the backup storages
+# VMIDS            the guests whose snapshots a backup server lists; empty for all guests
+# ONCE             if not empty, only one node lists a backup server, and the others ask it for an unused VMID
+# LIST_SECONDS     the timeout for a storage, before it is scaled by the node's load
+# SERVER_SECONDS   the same for a backup server
+# SINGLE_READ      the command that reads a file in /etc/pve
+# ASSIGN_STORAGES  the awk program that prints the backup storages
 # Functions: there, read_online_members (sets $online)
 
 unset TZ

@@ -1,7 +1,6 @@
 # List the volumes and snapshots on each non-ZFS storage. The line "whole" follows a storage that was read completely.
 #
-# Arguments:
-#   SELECT_STORAGES  the awk program that prints one row for each storage to read
+# SELECT_STORAGES  the awk program that prints one row for each storage to read
 
 cd /etc/pve || exit 3
 own=$(readlink local) && own=${own#nodes/} && [ -n "$own" ] || exit 3

@@ -3,11 +3,10 @@
 # The datasets of the imports' children are added, because an import may have chosen another name. A rollback or destroy
 # that has already started is left to finish. import_commands.py explains the order of the signals.
 #
-# Arguments:
-#   $1              the pattern of the imports
-#   $2 ...          the datasets
-#   PROGRAM_PREFIX  the pattern for what precedes a program's name in a command line
-#   WAIT_SECONDS    the timeout
+# $1              the pattern of the imports
+# $2 ...          the datasets
+# PROGRAM_PREFIX  the pattern for what precedes a program's name in a command line
+# WAIT_SECONDS    the timeout
 # Functions: list_processes (its fragment sets $proc)
 # shellcheck disable=SC1007 # "name= other=" assigns empty values.
 

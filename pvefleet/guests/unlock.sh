@@ -7,13 +7,12 @@
 # A manual mount, fstrim or import sets a lock without a task. The new guest of a clone operation is locked like a guest
 # that is being created.
 #
-# Arguments:
-#   $1             qm or pct
-#   $2             the directory of the configuration, below /etc/pve/local
-#   $3             the VMID
-#   $4 ...         the locks that may be removed
-#   CONSOLE_TASKS  the types of the console tasks, separated by "|"
-#   REFUSED        the exit status of a refusal
+# $1             qm or pct
+# $2             the directory of the configuration, below /etc/pve/local
+# $3             the VMID
+# $4 ...         the locks that may be removed
+# CONSOLE_TASKS  the types of the console tasks, separated by "|"
+# REFUSED        the exit status of a refusal
 # If the calling script has set $own_snapshot to an incomplete snapshot, the lock belongs to that snapshot.
 # Functions: live_tasks
 

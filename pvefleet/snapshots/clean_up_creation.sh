@@ -6,10 +6,9 @@
 # writable again, even if pvefleet no longer follows the task. The task keeps its failure, and a run that follows it
 # retries. The deletion can fail too and leave a lock of its own, which is removed regardless of the result.
 #
-# Arguments:
-#   $1              the directory of the configuration, below /etc/pve/local
-#   $2 ...          the failed command: PROGRAM snapshot VMID NAME ...
-#   PMXCFS_TIMEOUT  the seconds to wait for /etc/pve to become writable
+# $1              the directory of the configuration, below /etc/pve/local
+# $2 ...          the failed command: PROGRAM snapshot VMID NAME ...
+# PMXCFS_TIMEOUT  the seconds to wait for /etc/pve to become writable
 # The task passes the exit status of the failed command in $said, and its log as standard output.
 # Functions: unlock
 

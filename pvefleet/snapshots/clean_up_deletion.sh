@@ -13,12 +13,11 @@
 # later deletion fails on the missing snapshot. Only this task knows that it destroyed the snapshot itself, so it
 # finishes the deletion, with force if necessary.
 #
-# Arguments:
-#   $1              the directory of the configuration, below /etc/pve/local
-#   $2              the replication jobs that may be run, separated by spaces
-#   $3 ...          the failed command: PROGRAM delsnapshot VMID NAME ...
-#   JOB_LOG_PREFIX  the path of a replication log, without the ID of the job
-#   PMXCFS_TIMEOUT  the seconds to wait for /etc/pve to become writable
+# $1              the directory of the configuration, below /etc/pve/local
+# $2              the replication jobs that may be run, separated by spaces
+# $3 ...          the failed command: PROGRAM delsnapshot VMID NAME ...
+# JOB_LOG_PREFIX  the path of a replication log, without the ID of the job
+# PMXCFS_TIMEOUT  the seconds to wait for /etc/pve to become writable
 # The task passes the exit status of the failed command in $said, and its log as standard output.
 # Functions: unlock
 

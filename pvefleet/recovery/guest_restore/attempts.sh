@@ -4,10 +4,9 @@
 # the volumes that the VMID had on them before, so any further volume was created by that restore. Such a volume is
 # never freed, because the restore may have completed just before a crash, and the guest may have run since.
 #
-# Arguments:
-#   LEFTOVERS  the kind of the receipt that lists the leftovers
-#   TASKS      the directory of the tasks and receipts
-#   REFUSED    the exit status of a refusal
+# LEFTOVERS  the kind of the receipt that lists the leftovers
+# TASKS      the directory of the tasks and receipts
+# REFUSED    the exit status of a refusal
 # Functions: list_volumes STORAGE TIMEOUT
 # shellcheck disable=SC2154 # common.sh sets $id, $key, $aside and $marker.
 # shellcheck disable=SC2034 # restore.sh uses $has_leftovers.

@@ -1,11 +1,10 @@
 # The start of every script of a restore. It removes the first two positional arguments.
 #
-# Arguments:
-#   $1       the VMID
-#   $2       the key of the restore
-#   ASIDE    the directory for the configurations that restores have replaced
-#   TASKS    the directory of the tasks and receipts
-#   REFUSED  the exit status of a refusal
+# $1       the VMID
+# $2       the key of the restore
+# ASIDE    the directory for the configurations that restores have replaced
+# TASKS    the directory of the tasks and receipts
+# REFUSED  the exit status of a refusal
 # Functions: note
 # shellcheck disable=SC2153 # $ASIDE is an argument.
 # shellcheck disable=SC2034 # The scripts that follow use $marker.

@@ -3,9 +3,8 @@
 # An interrupted restore may have left a partial volume under the original's name. If the pool has no space for
 # the original's reservation, the volume returns as a thin one.
 #
-# Arguments:
-#   $1 $2 $3 ...  for each volume: its original name, its current name, and its reservation or 0
-#   REFUSED       the exit status of a refusal
+# $1 $2 $3 ...  for each volume: its original name, its current name, and its reservation or 0
+# REFUSED       the exit status of a refusal
 
 exists() { zfs list -H -o name "$1" >/dev/null 2>&1; }
 while [ $# -ge 3 ]; do

@@ -5,16 +5,15 @@
 # placeholder configuration, which may have an identity and the backup's identity as a pending change.
 # A cloud-init volume has a fixed name, and no data: Proxmox VE generates its content at each start.
 #
-# Arguments:
-#   $1       the path of the new configuration
-#   $2       the path of the configuration to set aside; may be empty
-#   $3       one line "STORAGE POOL" for each target storage
-#   $4       the storage on which to free the old cloud-init volume; may be empty
-#   $5       the command that applies the settings after the restore
-#   $6 $7    the archive and its size; the size 0 turns the progress report off
-#   $8 ...   the native restore command
-#   TASKS    the directory of the tasks and receipts
-#   REFUSED  the exit status of a refusal
+# $1       the path of the new configuration
+# $2       the path of the configuration to set aside; may be empty
+# $3       one line "STORAGE POOL" for each target storage
+# $4       the storage on which to free the old cloud-init volume; may be empty
+# $5       the command that applies the settings after the restore
+# $6 $7    the archive and its size; the size 0 turns the progress report off
+# $8 ...   the native restore command
+# TASKS    the directory of the tasks and receipts
+# REFUSED  the exit status of a refusal
 # Functions: start_progress, stop_progress
 # shellcheck disable=SC2154 # common.sh and attempts.sh set $id, $aside, $marker and $has_leftovers.
 
