@@ -145,7 +145,7 @@ def console(c, guest):
 
       pvefleet guest.console 100
     """
-    from pvefleet.access.shell.console_command import open_console
+    from pvefleet.access.shell.ssh_command import open_console
 
     return open_console(c.fleet, guest)
 

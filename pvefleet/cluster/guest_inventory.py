@@ -50,6 +50,11 @@ class Guest:
         """The guest's lock; empty if it is not locked, None if its configuration was not read."""
         return None if self.conf is None else self.conf.get("lock") or ""
 
+    @property
+    def is_template(self) -> bool:
+        """Whether the guest is known to be a template."""
+        return self.conf is not None and self.conf.get("template") == "1"
+
 
 @dataclass(frozen=True, slots=True)
 class Dispute:

@@ -39,7 +39,7 @@ exec "$1" set "$2" --onboot 1
 
 def starts_with_node(guest: Guest) -> bool:
     """Check that the guest's configuration was read and asks for a start at boot."""
-    return guest.conf is not None and guest.conf.get("onboot") == "1" and guest.conf.get("template") != "1"
+    return guest.conf is not None and guest.conf.get("onboot") == "1" and not guest.is_template
 
 
 def guests_to_keep_off(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:

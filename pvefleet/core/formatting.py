@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _MAX_EXACT_SECONDS = 600.0
@@ -70,3 +70,8 @@ def in_parentheses(text: str) -> str:
 def one_line(text: str) -> str:
     """Return *text* on one line, with each unprintable character replaced by a space."""
     return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+
+
+def selector_for(vmids: Iterable[int]) -> str:
+    """Return the selector for these VMIDs."""
+    return ",".join(map(str, vmids))

@@ -6,18 +6,21 @@ polls the cluster once for all of them. A run with hundreds of lanes therefore p
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Generator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.run import RunEvent
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused
+from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import guard, journal_copies, late_nodes, lease, queued_tasks, step_execution
+from pvefleet.engine import guard, journal_copies, lease, queued_tasks, stale_leases, step_execution
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.guard import GuardStatus
@@ -246,14 +249,14 @@ class Scheduler:
         facts, failures = self.poller.poll(Reads()), {}
         for name in sorted(late):
             try:
-                late_nodes.take_lease(name, self.lease, facts, self.context)
+                _take_lease_on_late_node(name, self.lease, facts, self.context)
             except Refused as refused:
                 failures[name] = refused.message
                 continue
             holders = [node.name for node in self.holders]
             self.holders = (*self.holders, self.context.nodes[name])
             entries = (*self.past, *self.entries)
-            self.header = late_nodes.add_to_journal(name, self.header, entries, self.lease, self.context, holders)
+            self.header = _add_late_node_to_journal(name, self.header, entries, self.lease, self.context, holders)
         return failures
 
     def _wait(self, players: Sequence[_RunningLane], *, last: bool) -> None:
@@ -406,3 +409,33 @@ class Scheduler:
 
 def _waiting_for(kind: type[Any], playing: Sequence[_RunningLane]) -> list[_RunningLane]:
     return [player for player in playing if isinstance(player.effect, kind)]
+
+
+def _take_lease_on_late_node(name: str, run_lease: Lease, facts: ClusterFacts, context: RunContext) -> None:
+    """Take the run's lease on the node *name*. Raise Refused if the node is unreachable, foreign or leased."""
+    node = facts.responding_node(name)
+    if node is None:
+        raise Refused(f"{name} is unreachable and does not hold the lease of this run")
+    if (mismatch := next(identity_findings(facts), None)) is not None:
+        raise Refused(f"{mismatch.code}: {mismatch.message}")
+    judgement = compare_with_cluster(run_lease.cluster, {name: node.fingerprint}, (name,))
+    if judgement.match is ClusterMatch.ANOTHER:
+        raise Refused(f"{name} is not in the cluster of this run: {judgement.reason}")
+    stale_leases.take_lease(run_lease, [context.nodes[name]], context, quorate=())
+
+
+def _add_late_node_to_journal(
+    name: str, header: Header, entries: Sequence[Entry], run_lease: Lease, context: RunContext, holders: Sequence[str]
+) -> Header:
+    """Give the node *name* a copy of the journal, list it in every copy of the header, and return the new header."""
+    header = replace(header, nodes=tuple(dict.fromkeys((*header.nodes, name))))
+    with contextlib.suppress(OSError):
+        journal_copies.write_header(context.runs_dir, header)
+    scripts = dict.fromkeys(holders, guard.write_header_script(header.line))
+    scripts[name] = guard.write_header_script(header.line, [entry.line for entry in entries])
+    context.on_nodes(
+        lambda node: run_script(node, scripts[node.name], *run_lease.arguments(), timeout=_WRITE_TIMEOUT),
+        [context.nodes[holder] for holder in scripts],
+        _WRITE_TIMEOUT,
+    )
+    return header

@@ -14,7 +14,7 @@ from pvefleet.cluster.quorum import quorum_row
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.findings.guest_power import (
@@ -126,7 +126,7 @@ def obstacle_findings(
             fix=obstacle.fix,
             affected=vmids,
             guest=vmids[0],
-            guests=",".join(map(str, vmids)),
+            guests=selector_for(vmids),
             votes=votes,
         )
         yield with_common_cause(facts, finding)

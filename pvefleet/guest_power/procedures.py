@@ -14,7 +14,7 @@ from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed, named
+from pvefleet.core.formatting import listed, named, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
 from pvefleet.evidence.checks import off_statement
@@ -101,7 +101,7 @@ class ChangePower(Procedure[Premise]):
         for vmids, what in ((templates, "templates"), ([guest.vmid for guest in assessment.stopped], "stopped guests")):
             if vmids:
                 message = f"skipping {what}: {listed(vmids)}"
-                yield GUESTS_NOT_APPLICABLE.finding(cluster, message, guests=",".join(map(str, vmids)))
+                yield GUESTS_NOT_APPLICABLE.finding(cluster, message, guests=selector_for(vmids))
         yield from obstacle_findings(facts, assessment.blocked, self.action)
 
     def premise(self, facts: ClusterFacts) -> Premise:

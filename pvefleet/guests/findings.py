@@ -13,7 +13,7 @@ from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guests import (
@@ -194,7 +194,7 @@ def _former_node_findings(members: Membership, chosen: Sequence[Guest]) -> Itera
         message = f"{node} {how}, but still owns {count(len(vmids), 'guest')}"
         # A reinstalled node gets its guests back when it joins again.
         fix = NODE_REINSTALLED.fix if how == STANDING_DESCRIPTIONS[Standing.HALF_JOINED] else ()
-        guests = ",".join(map(str, vmids))
+        guests = selector_for(vmids)
         yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)], fix=fix, guests=guests)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.advice import pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
@@ -74,6 +74,6 @@ def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
             evidence,
             fix=_DELETED if not owner else () if awaits_disks else _PARTLY_HELD,
             affected=vmids,
-            guests=(",".join(map(str, vmids)), *(("--from", guests[0].site) if guests[0].site else ())),
+            guests=(selector_for(vmids), *(("--from", guests[0].site) if guests[0].site else ())),
             node=owner,
         )

@@ -108,7 +108,7 @@ def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool)
     assert guest.conf is not None
     index = _index(facts)
     job = index.jobs.get((guest.vmid, node))
-    clones = index.clones.get((guest.vmid, guest.node), ()) if guest.conf.get("template") else ()
+    clones = index.clones.get((guest.vmid, guest.node), ()) if guest.is_template else ()
     return MigratingGuest(guest.vmid, guest.type, guest.conf, live, job.id if job else "", tuple(clones))
 
 
@@ -146,7 +146,7 @@ def _index(facts: ClusterFacts) -> _Index:
     replication = cached_replication_view(facts)
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
     guests = guest_inventory(facts).guests
-    template_nodes = {guest.node for guest in guests if guest.conf and guest.conf.get("template")}
+    template_nodes = {guest.node for guest in guests if guest.is_template}
     for guest in guests:
         if guest.conf and guest.node in template_nodes:
             for template in cloned_from(guest.conf) - {guest.vmid}:

@@ -16,7 +16,7 @@ from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import span
+from pvefleet.core.formatting import selector_for, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HeldGuest
@@ -226,7 +226,7 @@ def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[F
                 site,
                 f"{site} has not stopped and held {format_vmids(vmids)}",
                 [f"guest {vmid} {states[vmid]}" for vmid in vmids],
-                guests=",".join(map(str, vmids)),
+                guests=selector_for(vmids),
                 here=facts.cluster,
             )
 
@@ -279,4 +279,4 @@ def newer_data_findings(facts: ClusterFacts, data_times: Mapping[SiteLink, int])
                 if data_times[link]
             ]
             message = f"{site} has newer data of {format_vmids(vmids)}"
-            yield COUNTERPART_IS_NEWER.finding(site, message, evidence, guests=",".join(map(str, vmids)))
+            yield COUNTERPART_IS_NEWER.finding(site, message, evidence, guests=selector_for(vmids))

@@ -12,7 +12,7 @@ from pvefleet.cluster.last_shutdown import is_start_pending
 from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import Fix, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.machine_states import (
     BUSY,
@@ -95,7 +95,7 @@ def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ())
                 why, fix = f"{node.name} joined the cluster after it had booted", _START_AFTER_JOIN
             noun, verb = ("guest", "was") if len(vmids) == 1 else ("guests", "were")
             message = f"onboot {noun} {listed(vmids)} on {node.name} {verb} not started: {why}"
-            yield ONBOOT_START_FAILED.finding(_selector(vmids), message, fix=fix, affected=vmids)
+            yield ONBOOT_START_FAILED.finding(selector_for(vmids), message, fix=fix, affected=vmids)
 
 
 def ha_resources(node: NodeFacts) -> Sequence[HaResource] | None:
@@ -143,7 +143,7 @@ def _io_error_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[F
             for vmid, vm in paused.items()
             for disk, status in vm.failed_disks.items()
         ]
-        guests = _selector(paused)
+        guests = selector_for(paused)
         yield VM_PAUSED_BY_IO_ERROR.finding(guests, message, evidence, affected=paused, node=node, guests=guests)
 
 
@@ -177,7 +177,7 @@ def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator
         yield QEMU_UNRESPONSIVE.finding(node, message, evidence, affected=wedged, node=node)
     if busy := [vmid for vmid, vm in vms.items() if vm.status == BUSY]:
         message = f"{_vms_are(busy, node)} not checked: another client is using the QMP socket"
-        yield QMP_SOCKET_IN_USE.finding(node, message, affected=busy, guests=_selector(busy))
+        yield QMP_SOCKET_IN_USE.finding(node, message, affected=busy, guests=selector_for(busy))
 
 
 def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
@@ -202,7 +202,3 @@ def _storages(volumes: Iterable[str]) -> str:
 
 def _vms_are(vmids: Collection[int], node: str) -> str:
     return f"VM {listed(list(vmids))} on {node} is" if len(vmids) == 1 else f"VMs {listed(list(vmids))} on {node} are"
-
-
-def _selector(vmids: Iterable[int]) -> str:
-    return ",".join(map(str, vmids))

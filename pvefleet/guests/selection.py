@@ -40,7 +40,7 @@ def select_guests(
     chosen = match_guests(facts, parse(selector), on)
     astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
     guests = [guest for guest in chosen.guests if guest not in astray] if astray else chosen.guests
-    templates = tuple(guest for guest in guests if guest.conf and guest.conf.get("template") == "1")
+    templates = tuple(guest for guest in guests if guest.is_template)
     rest = [guest for guest in guests if guest not in templates]
     unclear = [guest for guest in rest if only_running and guest.state is GuestState.UNKNOWN]
     wanted = [guest for guest in rest if not only_running or guest.state is GuestState.RUNNING]

@@ -217,7 +217,7 @@ class AddGuests(_ManageGuests):
         """Return the new settings. A guest that is already an HA resource keeps its settings."""
         if before is not None:
             return before
-        if guest.conf is not None and guest.conf.get("template") == "1":
+        if guest.is_template:
             raise Refused(f"guest {guest.vmid} is a template and cannot be an HA resource")
         return _updated_settings(HaSettings(""), self.state or _run_state(guest), self.options)
 

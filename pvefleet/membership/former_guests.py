@@ -12,7 +12,7 @@ from pvefleet.cluster.node_standing import cluster_conf
 from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count, listed
+from pvefleet.core.formatting import count, listed, selector_for
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -177,4 +177,4 @@ def inherited_guests(facts: ClusterFacts, node: NodeFacts, members: Sequence[Nod
 
 def start_command(vmids: Sequence[int]) -> str:
     """Return the command that starts these guests."""
-    return f"{PROGRAM} guest.start {','.join(map(str, vmids))}"
+    return f"{PROGRAM} guest.start {selector_for(vmids)}"

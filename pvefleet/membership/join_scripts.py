@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.access.prepare.local_key import key_label
 from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.engine import detached
@@ -104,13 +105,13 @@ def member_options(candidate: Candidate) -> tuple[str, ...]:
 
 def authorize_keys(through: str, lines: Sequence[str]) -> Command:
     """Return the command that adds *lines* to the cluster-wide authorized_keys."""
-    note = "add to /etc/pve/priv/authorized_keys: " + ", ".join(_label(line) for line in lines)
+    note = "add to /etc/pve/priv/authorized_keys: " + ", ".join(key_label(line) for line in lines)
     return Command(through, ("/bin/sh", "-c", _AUTHORIZE_KEYS, "pvefleet-accept", *lines), _KEYS_TIMEOUT, note=note)
 
 
 def revoke_key(through: str, line: str, pve_name: str) -> Command:
     """Return the command that revokes a node's key, unless the node is in the nodelist."""
-    note = f"remove from /etc/pve/priv/authorized_keys: {_label(line)}"
+    note = f"remove from /etc/pve/priv/authorized_keys: {key_label(line)}"
     return Command(
         through,
         ("/bin/sh", "-c", _REVOKE_KEY, "pvefleet-forget", key_without_comment(line), pve_name),
@@ -153,8 +154,3 @@ def finish_join(node: str, address: str, keys: Sequence[str], *, key: str) -> Co
 def key_without_comment(line: str) -> str:
     """Return a public key as ``TYPE BASE64``, without its comment."""
     return " ".join(line.split()[:2])
-
-
-def _label(line: str) -> str:
-    kind, data, *comment = line.split(maxsplit=2)
-    return f"{kind} {comment[0] if comment else data[-12:]}"

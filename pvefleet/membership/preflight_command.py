@@ -15,7 +15,7 @@ from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership import connectivity
 from pvefleet.membership.candidates import select_candidates, with_default_link
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.former_guests import DISK_SECTIONS
 from pvefleet.membership.preflight_report import preflight_report
 

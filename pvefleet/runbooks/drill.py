@@ -124,7 +124,7 @@ def predict_recovery(
 
 def needs_recovery(guest: Guest) -> bool:
     """Check that the guest is neither a template nor the guest of a restore test."""
-    return guest.conf is None or not (guest.conf.get("template") == "1" or is_test_guest(guest))
+    return guest.conf is None or not (guest.is_template or is_test_guest(guest))
 
 
 def estimated_restore_seconds(size: int) -> int:

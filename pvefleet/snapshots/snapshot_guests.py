@@ -8,7 +8,7 @@ from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster import cluster_health
 from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
@@ -74,11 +74,6 @@ def finding_for_guests(
         message = f"{introduction} {', '.join(map(str, found))}"
         evidence = [f"{vmid}: {detail}" for vmid, detail in found.items()]
         yield kind.finding(subject, message, evidence, fix=fix, guests=selector_for(found), guest=next(iter(found)))
-
-
-def selector_for(vmids: Iterable[int]) -> str:
-    """Return the selector for these VMIDs."""
-    return ",".join(map(str, vmids))
 
 
 def why_snapshots_unknown(guest: Guest) -> str:

@@ -63,7 +63,7 @@ class _Checks:
         uncovered = [
             Violation(guest, tuple(map(_why_inactive, coverage[guest.vmid].inactive)))
             for guest in guests
-            if coverage[guest.vmid].is_uncovered and not _is_template(guest)
+            if coverage[guest.vmid].is_uncovered and not guest.is_template
         ]
         kind = kinds.NO_REQUIRED_BACKUP_JOB if required else kinds.NO_BACKUP_JOB
         yield from grouped_findings(facts, kind, "no backup job covers {guests}", uncovered, self.is_waived)
@@ -89,7 +89,7 @@ class _Checks:
         for guest in self._guests_to_back_up(facts)[0]:
             time, jobs = times[guest.vmid], coverage[guest.vmid].active
             # A guest without a job has its own finding. If a script backs it up instead, the objective still applies.
-            expected = bool(jobs) or (rpo is not None and time.taken is not None and not _is_template(guest))
+            expected = bool(jobs) or (rpo is not None and time.taken is not None and not guest.is_template)
             if not expected or (time.taken or _created(guest)) >= due:
                 continue
             if time.state is BackupState.UNKNOWN:
@@ -129,10 +129,6 @@ class _Checks:
 
 def _now(facts: ClusterFacts) -> float:
     return datetime.fromisoformat(facts.taken_at).timestamp()
-
-
-def _is_template(guest: Guest) -> bool:
-    return guest.conf is not None and guest.conf.get("template") == "1"
 
 
 def _created(guest: Guest) -> int:

@@ -31,9 +31,11 @@ from pvefleet.cluster.status_report import (
     Override,
     OverrideKind,
     StatusReport,
+    StorageUsage,
+    UsageRow,
 )
 from pvefleet.core.finding import Finding
-from pvefleet.diagnosis.host_health.disk_space import disk_space_findings
+from pvefleet.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
 from pvefleet.diagnosis.host_health.hung_mounts import (
     hung_mount_findings,
     offline_storage_findings,
@@ -48,6 +50,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.silent_tasks import SILENT_TASKS
+from pvefleet.facts.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
@@ -63,8 +66,8 @@ from pvefleet.guests.restore_tests import leftover_test_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
+from pvefleet.status.sections import USAGE_SECTIONS
 from pvefleet.status.stale_locks import stale_lock_findings
-from pvefleet.status.usage_rows import usage_rows
 
 _KINDS = {
     EXPECTED_VOTES_SET_MANUALLY: OverrideKind.EXPECTED_VOTES,
@@ -375,3 +378,25 @@ def _guest_lists(facts: ClusterFacts, first: NodeFacts | None) -> Iterator[list[
     for other in ranked:
         if other.guests_owned.value:
             yield [(guest.vmid, guest.node, guest.type) for guest in other.guests_owned.value.guests]
+
+
+def usage_rows(facts: ClusterFacts) -> tuple[UsageRow, ...]:
+    """Return one row for each responding node; none if the usage was not read, as in an older recording."""
+    return tuple(_usage_row(facts, node) for node in facts.responding_nodes if node.sections.issuperset(USAGE_SECTIONS))
+
+
+def _usage_row(facts: ClusterFacts, node: NodeFacts) -> UsageRow:
+    root, memory, statistics = node[ROOT_DISK].value, node[MEMORY_USAGE].value, node[STATISTICS].value
+    cpu_share = statistics.cpu_share if statistics else None
+    return UsageRow(
+        node=node.name,
+        cpus=statistics.cpus if statistics else None,
+        cpu_percent=None if cpu_share is None else round(100 * cpu_share, 1),
+        memory_total_bytes=memory.total if memory else None,
+        memory_used_bytes=memory.used if memory else None,
+        root_total_bytes=root.space.total if root else None,
+        root_used_bytes=root.space.used if root else None,
+        storages=tuple(
+            StorageUsage(name, usage.total, usage.used) for name, usage in storage_usage(facts, node).items()
+        ),
+    )

@@ -58,20 +58,16 @@ class HaPlan:
 
 def eligible_guests(facts: ClusterFacts) -> tuple[Guest, ...]:
     """Return the guests that can become HA resources."""
-    return tuple(guest for guest in guest_inventory(facts).guests if not _is_template(guest))
+    return tuple(guest for guest in guest_inventory(facts).guests if not guest.is_template)
 
 
 def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
     """Return the guests that match a selector. Raise UsageError for a template, which HA cannot start."""
     guests = match_guests(facts, parse(text)).guests
-    templates = [str(guest.vmid) for guest in guests if _is_template(guest)]
+    templates = [str(guest.vmid) for guest in guests if guest.is_template]
     if templates:
         raise UsageError(f"templates cannot be HA resources: {', '.join(templates)}")
     return guests
-
-
-def _is_template(guest: Guest) -> bool:
-    return guest.conf is not None and guest.conf.get("template") == "1"
 
 
 def is_managed(facts: ClusterFacts, guest: Guest) -> bool:

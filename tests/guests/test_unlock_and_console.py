@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from pvefleet.access.shell import console_command, ssh_command
+from pvefleet.access.shell import ssh_command
+from pvefleet.access.shell import ssh_command as console_command
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, Unreachable
 from pvefleet.engine import planning, runs

@@ -15,7 +15,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.fleet.environment import Environment
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster, Transport
 from tests.support.fleets import fleet_of
 from tests.support.interrupted_runs import resume_open_run

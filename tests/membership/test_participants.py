@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.preflight_report import Candidate, LinkEnd, Participant
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.membership.connectivity_participants import select_participants
+from pvefleet.membership.connectivity import select_participants
 from tests.support.world import World
 
 

@@ -16,7 +16,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership import preflight
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.wizards import cluster_plan
 from tests.support.network import Network

@@ -9,7 +9,7 @@ import pytest
 from pvefleet.cluster.preflight_report import Candidate, Pairs
 from pvefleet.core.node import CommandResult
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_network import network_findings
 from tests.support.network import Network
 from tests.support.world import World

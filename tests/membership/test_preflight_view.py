@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
 from tests.support.network import Network
 from tests.support.report_output import present

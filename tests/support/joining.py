@@ -9,7 +9,7 @@ from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster
 from tests.support.join_stage import JoinStage, apply_join_command, make_join_stage
 from tests.support.network import Network

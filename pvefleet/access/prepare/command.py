@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from pvefleet.access.prepare import local_key
-from pvefleet.access.prepare.local_key import LoginFiles
+from pvefleet.access.prepare.local_key import LoginFiles, key_label
 from pvefleet.access.prepare.report import PrepareReport, PrepareRow, PrepareState
 from pvefleet.app.consent import require_consent
 from pvefleet.app.registry import view_of
@@ -27,7 +27,7 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
     Without a *key_file*, use the ``.pub`` file of the identity in hosts.toml.
     """
     keys = {entry.name: _public_key(entry, key_file) for entry in fleet.targets}
-    label = ", ".join(sorted({_label(key) for key in keys.values()}))
+    label = ", ".join(sorted({key_label(key) for key in keys.values()}))
     current_settings = _inspect_nodes(fleet, keys)
     plans = tuple(local_key.plan_row(settings) for settings in current_settings)
     report = PrepareReport(fleet.cluster, label, plans, planned=True)
@@ -81,8 +81,3 @@ def _public_key_path(entry: NodeEntry) -> Path:
         hint = "specify a public key with --key FILE.pub"
         raise UsageError(f'no public key to install: hosts.toml sets no "identity" for {entry.name}', hint=hint)
     return entry.identity.with_name(entry.identity.name + ".pub")
-
-
-def _label(key: str) -> str:
-    kind, data, *comment = key.split(maxsplit=2)
-    return f"{kind} {comment[0] if comment else data[-12:]}"

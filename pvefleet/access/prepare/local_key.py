@@ -164,3 +164,9 @@ def _revert(node: Node, reason: str) -> PrepareRow:
             node.name, PrepareState.NEEDS_HANDS, f"{reason}; the revert failed: {result.error_text.strip()}"
         )
     return PrepareRow(node.name, PrepareState.REVERTED, reason)
+
+
+def key_label(key: str) -> str:
+    """Return the type of a public key with its comment, or else with its last characters."""
+    kind, data, *comment = key.split(maxsplit=2)
+    return f"{kind} {comment[0] if comment else data[-12:]}"

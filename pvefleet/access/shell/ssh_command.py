@@ -11,10 +11,16 @@ from typing import TYPE_CHECKING, NoReturn
 
 from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.core.advice import native_step
-from pvefleet.core.errors import NodeError, NotUnderstood, UsageError
+from pvefleet.core.errors import NodeError, NotUnderstood, Refused, UsageError
 from pvefleet.core.inventory import Inventory, NodeEntry, matching_nodes
 from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.console import console_of
+from pvefleet.guests.selection import select_single_guest
+from pvefleet.guests.selector import parse
 from pvefleet.views.live_line import release_terminal
 from pvefleet.views.present import present_note
 
@@ -97,3 +103,29 @@ def _address(local: Node, name: str) -> str:
     with suppress(NodeError, NotUnderstood):
         return next((entry.endpoint.host for entry in matching_nodes(name, read_local_cluster(local).nodes)), name)
     return name
+
+
+def open_console(fleet: Fleet, selector: str) -> NoReturn:
+    """Replace this process with the console of the guest that *selector* selects."""
+    parse(selector)
+    if fleet.named:
+        raise UsageError("-H cannot be used with this command: the guest's node is determined automatically")
+    if not fleet.environment.interactive:
+        raise UsageError(
+            "guest.console needs a terminal",
+            hint=native_step(
+                "over SSH, use", f"ssh -t HOST {PROGRAM} guest.console {shlex.quote(selector)}", node=""
+            ).line,
+        )
+    facts = fleet.facts(GUESTS, GUEST_CONFIGS)
+    if not facts.responding_nodes and (error := facts.nodes[0].error):
+        raise error
+    guest = select_single_guest(facts, selector)
+    entry = next((entry for entry in fleet.entries if entry.name == guest.node), None)
+    if entry is None:
+        message = f"guest {guest.vmid} is on {guest.node}, which is not among the nodes in use"
+        raise Refused(message, hint=f"run the command on {guest.node}, or add that node to hosts.toml")
+    if error := next((node.error for node in facts.nodes if node.name == guest.node), None):
+        raise error
+    console = console_of(guest)
+    run_interactively(fleet, entry, console.argv, console.note)

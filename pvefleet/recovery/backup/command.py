@@ -23,12 +23,11 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import project_root
 from pvefleet.recovery.backup import store_command
 from pvefleet.recovery.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
-from pvefleet.recovery.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets
+from pvefleet.recovery.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets, secret_settings
 from pvefleet.recovery.backup.encryption import DECRYPT
 from pvefleet.recovery.backup.open_command import are_same_cluster, passphrase_source
 from pvefleet.recovery.backup.report import BackupReport, BackupRow
 from pvefleet.recovery.backup.retention import Download
-from pvefleet.recovery.backup.secret_settings import secret_settings
 
 _SECONDS = 60.0
 _FETCH_SECONDS = 300.0

@@ -11,7 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count, listed, named
+from pvefleet.core.formatting import count, listed, named, selector_for
 from pvefleet.facts.archive_configs import ArchiveConfig
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.restore_points import UNKNOWN_FINGERPRINT, Verification
@@ -176,7 +176,7 @@ def _corrupt_findings(newest: Sequence[RestorePoint]) -> Iterator[Finding]:
         vmids = [point.vmid for point in corrupt]
         guests = f"guest {vmids[0]}" if len(vmids) == 1 else f"guests {listed(vmids)}"
         message = f"the newest backup of {guests} has failed verification"
-        yield NEWEST_BACKUP_CORRUPT.finding(named(vmids, "guest"), message, guests=",".join(map(str, vmids)))
+        yield NEWEST_BACKUP_CORRUPT.finding(named(vmids, "guest"), message, guests=selector_for(vmids))
 
 
 def _omission_findings(facts: ClusterFacts, found: RestorePoints, selection: Selection) -> Iterator[Finding]:

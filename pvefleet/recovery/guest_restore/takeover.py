@@ -98,7 +98,7 @@ def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | N
 
 def is_same_template(backup: ChosenBackup, existing: Guest | None) -> bool:
     """Check whether the backup is that of the template *existing*, whose disks never change."""
-    is_template = existing is not None and existing.conf is not None and existing.conf.get("template") == "1"
+    is_template = existing is not None and existing.is_template
     return is_template and needs_after_restore(backup, {}).template and _shares_identity(backup, existing)
 
 

@@ -17,13 +17,13 @@ import pytest
 from pvefleet.app import runs
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster_power.cluster_command import release_overridden_lock
 from pvefleet.cluster_power.emergency import command, hand_over_command
 from pvefleet.cluster_power.emergency.bundle import bundle_for
 from pvefleet.cluster_power.emergency.command import emergency_request
 from pvefleet.cluster_power.emergency.order import EXCHANGE, RECEIVE, STATE_DIRECTORY
 from pvefleet.cluster_power.emergency.receive_program import receive
 from pvefleet.cluster_power.emergency.record import NodeRecord
-from pvefleet.cluster_power.emergency.records_command import release_overridden_lock
 from pvefleet.core.errors import ExitCode, Refused, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.node import CommandResult
 from pvefleet.engine import journal_copies

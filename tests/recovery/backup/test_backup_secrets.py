@@ -52,6 +52,6 @@ def test_a_plain_backup_names_its_secret_settings_without_their_values(tmp_path:
     ],
 )
 def test_backup_recognizes_the_settings_that_may_contain_secrets(path: str, text: str, keys: str) -> None:
-    from pvefleet.recovery.backup.secret_settings import secret_settings
+    from pvefleet.recovery.backup.contents import secret_settings
 
     assert secret_settings({f"etc/pve/{path}": text.encode()}) == ((f"etc/pve/{path}: {keys}",) if keys else ())
