@@ -1,7 +1,7 @@
-"""Who may import which library, and when: what import contracts cannot express.
+"""Import rules that the contracts in pyproject.toml cannot express.
 
-The contracts in pyproject.toml say which of our packages may import which. Here stand the libraries (nothing but what
-is listed), imports that must wait until they are needed, and what pure packages must keep away from.
+The contracts order the project's packages. These tests check which libraries a module may import, which imports must be
+deferred, and that pure modules do no I/O.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-OURS = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
+PROJECT_PACKAGES = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 
 LIBRARIES = {
     "benchmarks": ("tasks",),
@@ -42,17 +42,17 @@ LIBRARIES = {
     "rich": ("pvefleet.views",),
     "testinfra": ("pvefleet.status.acceptance_backend",),
 }
-"""What may be imported, and by which modules and packages; what is not listed, by none.
+"""The modules and packages that may import each library. An unlisted library may not be imported at all.
 
-benchmarks/ and docs/ are ours, and no product.
+benchmarks/ and docs/ are listed as libraries, because they are not part of the product.
 """
 
 VIEW = "view"
-"""How a feature's modules are called that know rich, as the room of views does."""
+"""The ending of the names of feature modules that may import rich."""
 
-ONLY_IN_BODIES = {
-    "cryptography": OURS,
-    "jc": OURS,
+DEFERRED_IMPORTS = {
+    "cryptography": PROJECT_PACKAGES,
+    "jc": PROJECT_PACKAGES,
     "benchmarks": ("tasks",),
     "docs": ("tasks",),
     "lab": ("tasks", "pvefleet"),
@@ -68,12 +68,12 @@ ONLY_IN_BODIES = {
     ),
     "fabric": ("tasks",),
 }
-"""Import to the modules that may write it only inside a function: it is slow, or is not there on a node."""
-AT_ONCE = (("tasks", "lab.cli"),)
-"""Module and import, the exceptions: `inv --list` shows the lab's command line."""
+"""For each import that is slow or missing on a node, the modules that may use it only inside a function."""
+TOP_LEVEL_EXCEPTIONS = (("tasks", "lab.cli"),)
+"""The exceptions, as module and import: `inv --list` shows the lab's tasks."""
 
 COMMAND = "pvefleet.__main__"
-"""What is installed as `pvefleet` gathers the tasks, as tasks.py does for `inv`."""
+"""The installed `pvefleet` command, which collects the tasks as tasks.py does for `inv`."""
 
 IMPURE_MODULES = frozenset(
     {
@@ -146,15 +146,15 @@ PURE_RECORDS = ("pvefleet.fleet.hosts_editing.HostsChange",)
 """The records of an impure package that pure modules may import."""
 
 TERMINAL = ("pvefleet.views", "pvefleet.fleet.environment")
-"""Who speaks to the terminal, and who looks whether there is one."""
+"""The modules that may use the terminal or detect it."""
 
 INDEXES = ("parsers", "fabfile")
-"""Packages whose __init__ finds their modules; it may use the machinery of imports that the modules may not."""
+"""The packages whose __init__ discovers their modules, and may therefore use the import system."""
 
 
 @dataclass(frozen=True, slots=True)
 class Import:
-    """One imported name, such as ``fabric.connection.Connection``; *late* where it runs only when a function does."""
+    """An imported name, such as ``fabric.connection.Connection``. *late* is true for an import inside a function."""
 
     name: str
     line: int
@@ -193,7 +193,7 @@ def imports(source: str, module: str, *, is_package: bool = False, type_only: bo
 
 
 def import_faults(source: str, module: str, *, is_package: bool = False) -> list[str]:
-    """What is wrong with the imports of *module*, one sentence each."""
+    """Return one sentence for each import of *module* that breaks a rule."""
     faults = []
     for found in imports(source, module, is_package=is_package):
         top = found.name.partition(".")[0]
@@ -201,10 +201,12 @@ def import_faults(source: str, module: str, *, is_package: bool = False) -> list
             shows = top == "rich" and module.endswith(VIEW)
             if not shows and not within(f"{module}.__init__" if is_package else module, *LIBRARIES[top]):
                 faults.append(f"{module}:{found.line} imports {top}, which only {' and '.join(LIBRARIES[top])} may")
-        elif top not in sys.stdlib_module_names and top not in OURS:
+        elif top not in sys.stdlib_module_names and top not in PROJECT_PACKAGES:
             faults.append(f"{module}:{found.line} imports {top}, which no table of libraries lists")
-        for late, users in ONLY_IN_BODIES.items():
-            excepted = any(module == importer and within(found.name, imported) for importer, imported in AT_ONCE)
+        for late, users in DEFERRED_IMPORTS.items():
+            excepted = any(
+                module == importer and within(found.name, imported) for importer, imported in TOP_LEVEL_EXCEPTIONS
+            )
             if within(found.name, late) and within(module, *users) and not found.late and not excepted:
                 faults.append(f"{module}:{found.line} imports {late} outside a function")
         if top == "lab" and not within(module, "lab", "tasks", COMMAND):
@@ -214,7 +216,7 @@ def import_faults(source: str, module: str, *, is_package: bool = False) -> list
 
 
 def fabfile_faults(found: Import, module: str, *, is_package: bool) -> Iterator[str]:
-    """Task modules know ``pvefleet.app`` at once, the rest of pvefleet when they run, and never one another."""
+    """Check that a task module imports only ``pvefleet.app`` at the top level, and no other task module."""
     top = found.name.partition(".")[0]
     if not within(module, "fabfile"):
         if top == "fabfile" and module not in ("tasks", COMMAND):
@@ -231,7 +233,7 @@ def fabfile_faults(found: Import, module: str, *, is_package: bool) -> Iterator[
 
 
 def purity_faults(source: str, module: str, *, is_package: bool = False) -> list[str]:
-    """Where *module* could touch the world: files, processes, clocks, the environment, the terminal."""
+    """Return the places where *module* could use files, processes, clocks, the environment or the terminal."""
     faults = []
     if not (is_package and module in INDEXES):
         for found in imports(source, module, is_package=is_package):
@@ -250,7 +252,7 @@ def purity_faults(source: str, module: str, *, is_package: bool = False) -> list
 
 
 def terminal_faults(source: str, module: str) -> list[str]:
-    """Where *module* prints or asks, which views alone do."""
+    """Return the places where *module* prints or prompts, which only views may do."""
     faults = []
     for node in ast.walk(ast.parse(source)):
         match node:
@@ -262,7 +264,7 @@ def terminal_faults(source: str, module: str) -> list[str]:
 
 
 def modules(*tops: str) -> Iterator[tuple[str, str, bool]]:
-    """Source, name and is-it-a-package of every module below *tops* that is there."""
+    """Yield the source and name of each module below *tops*, and whether the module is a package."""
     for top in tops:
         single = ROOT / f"{top}.py"
         for path in [single] if single.exists() else sorted((ROOT / top.replace(".", "/")).rglob("*.py")):
@@ -272,10 +274,10 @@ def modules(*tops: str) -> Iterator[tuple[str, str, bool]]:
 
 
 @pytest.mark.slow
-def test_every_import_stands_where_the_design_allows_it() -> None:
+def test_every_import_of_the_project_follows_the_import_rules() -> None:
     faults = [
         fault
-        for source, module, is_package in modules(*OURS)
+        for source, module, is_package in modules(*PROJECT_PACKAGES)
         for fault in import_faults(source, module, is_package=is_package)
     ]
     assert not faults, "\n".join(faults)
@@ -311,7 +313,7 @@ def test_a_cycle_through_a_type_only_import_is_found() -> None:
 
 
 @pytest.mark.slow
-def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:
+def test_parsers_checks_reports_and_procedures_do_no_io() -> None:
     faults = [
         fault
         for source, module, is_package in modules(*PURE)
@@ -322,7 +324,7 @@ def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:
 
 
 @pytest.mark.slow
-def test_views_alone_print_and_ask() -> None:
+def test_only_views_print_or_prompt() -> None:
     faults = [
         fault
         for source, module, _ in modules("fabfile", "parsers", "pvefleet")
@@ -360,7 +362,7 @@ def test_views_alone_print_and_ask() -> None:
         ("tasks", "from lab import client"),
     ],
 )
-def test_a_misplaced_import_is_found(module: str, source: str) -> None:
+def test_the_import_check_reports_an_import_that_breaks_a_rule(module: str, source: str) -> None:
     assert len(import_faults(source, module)) >= 1
 
 
@@ -378,11 +380,11 @@ def test_a_misplaced_import_is_found(module: str, source: str) -> None:
         ("tasks", "import fabfile\nfrom lab.cli import ns\ndef demo(c):\n    import lab.demo"),
     ],
 )
-def test_an_import_in_its_place_is_no_fault(module: str, source: str) -> None:
+def test_the_import_check_accepts_an_allowed_import(module: str, source: str) -> None:
     assert import_faults(source, module) == []
 
 
-def test_the_fabfile_may_gather_its_own_task_modules() -> None:
+def test_the_fabfile_package_may_import_its_own_task_modules() -> None:
     source = "from invoke import Collection\nfrom fabfile import cluster\nfrom . import ha"
     assert import_faults(source, "fabfile", is_package=True) == []
 
@@ -402,14 +404,14 @@ def test_the_fabfile_may_gather_its_own_task_modules() -> None:
         "from pvefleet.fleet.fleet import Fleet",
     ],
 )
-def test_an_impure_line_is_found(source: str) -> None:
+def test_the_purity_check_reports_a_line_that_does_io(source: str) -> None:
     assert len(purity_faults(source, "pvefleet.cluster.quorum")) == 1
 
 
-def test_arithmetic_on_given_times_is_pure() -> None:
+def test_the_purity_check_accepts_arithmetic_on_given_times() -> None:
     assert purity_faults("from datetime import timedelta\nimport re\nimport math", "parsers.qm_list") == []
 
 
 @pytest.mark.parametrize("source", ["print('x')", "answer = input()", "import sys\nsys.stderr.write('x')"])
-def test_a_module_that_speaks_to_the_terminal_is_found(source: str) -> None:
+def test_the_terminal_check_reports_a_module_that_prints_or_prompts(source: str) -> None:
     assert len(terminal_faults(source, "pvefleet.app.task")) == 1

@@ -133,7 +133,7 @@ class TestTimeout:
         assert elapsed < 20
         os.kill(int(pid_file.read_text()), 9)
 
-    def test_output_of_a_local_command_is_still_drained_after_sigterm(self) -> None:
+    def test_a_timed_out_local_command_does_not_block_on_output_written_after_sigterm(self) -> None:
         error, elapsed = run_until_timeout(
             "trap 'head -c 1000000 /dev/zero; exit 0' TERM; while :; do sleep 0.1; done", 0.3
         )

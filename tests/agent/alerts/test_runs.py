@@ -186,7 +186,7 @@ def test_corosync_restart_announces_every_finding_that_it_causes(tmp_path: Path)
     assert {entry.outlive_run for entry in final.expected} == {True}
 
 
-def test_a_run_announces_nothing_unless_alerts_are_configured(tmp_path: Path) -> None:
+def test_a_run_writes_no_expected_findings_file_if_no_node_has_alerts_configured(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
 
     assert start(stage, RestartCorosync(("pve02",))) is RunState.DONE

@@ -35,7 +35,7 @@ def read(directory: Path, text: str, clusters: tuple[str, ...] = ("prod",), mode
     return read_settings_file(file, "prod", clusters, Environment({"PING": f"{URL}/ping"}, False))
 
 
-def test_every_alert_setting_is_copied_to_the_node_but_no_private_key_is(tmp_path: Path) -> None:
+def test_serialized_alert_settings_keep_all_values_but_omit_the_private_key_in_cafile(tmp_path: Path) -> None:
     write_self_signed(tmp_path / "ca.pem")
     text = f"""
         [heartbeat]
@@ -191,7 +191,7 @@ def test_install_plan_names_the_alert_channels_that_a_node_will_lack(
     assert describe_configuration(AgentConfiguration(alerts), installed, others_alert=True) == text
 
 
-def test_installed_objectives_apply_unless_the_nodes_own_hosts_toml_sets_them(tmp_path: Path) -> None:
+def test_installed_objectives_fill_only_the_keys_that_hosts_toml_leaves_unset(tmp_path: Path) -> None:
     (file := tmp_path / "objectives.json").write_text(
         '{"rpo_seconds": 900, "rto_seconds": 60, "backup_exempt": "100", "parallel": 1}'
     )
