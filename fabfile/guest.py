@@ -221,7 +221,7 @@ def migrate(c, to="", guests=""):
       pvefleet guest.migrate @node-pve01,@running pve02 --plan
     """
     from pvefleet.migration.command import build_migration
-    from pvefleet.migration.migrate import Migrate
+    from pvefleet.migration.migrate_and_failback import Migrate
 
     return build_migration(c.fleet, Migrate, to=to, guests=guests)
 
@@ -242,7 +242,7 @@ def switchover(c, to="", guests=""):
       pvefleet guest.switchover @node-pve02 pve03
     """
     from pvefleet.migration.command import build_migration
-    from pvefleet.migration.migrate import Switchover
+    from pvefleet.migration.migrate_and_failback import Switchover
 
     return build_migration(c.fleet, Switchover, to=to, guests=guests)
 
@@ -263,7 +263,7 @@ def failback(c, to="", guests="@all"):
       pvefleet guest.failback pve02 --accept FOV-W-0020:100='data not needed'
     """
     from pvefleet.migration.command import build_migration
-    from pvefleet.migration.migrate import Failback
+    from pvefleet.migration.migrate_and_failback import Failback
 
     return build_migration(c.fleet, Failback, to=to, guests=guests)
 

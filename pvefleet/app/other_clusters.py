@@ -7,8 +7,8 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.core.evidence import OperatorStatement, Proof
+from pvefleet.evidence.build_evidence import build_site_evidence
 from pvefleet.evidence.checks import evaluate_other_site
-from pvefleet.evidence.evidence_record import build_site_evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS

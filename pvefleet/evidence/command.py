@@ -9,8 +9,8 @@ from pvefleet.core.evidence import Evidence, EvidenceReport, OperatorStatement
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.core.node_name import unknown_node_hint
+from pvefleet.evidence.build_evidence import build_evidence
 from pvefleet.evidence.checks import default_minimum, evaluate_evidence
-from pvefleet.evidence.evidence_record import build_evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.watch import QUERY_TIMEOUT
 from pvefleet.facts.cluster_facts import ClusterFacts

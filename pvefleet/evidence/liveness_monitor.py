@@ -22,7 +22,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.evidence import power_off
 from pvefleet.evidence.bmc import bmc_of
-from pvefleet.evidence.evidence_record import probe_targets
+from pvefleet.evidence.build_evidence import probe_targets
 from pvefleet.evidence.probe_types import Observations, ProbeRound, Suspect
 from pvefleet.evidence.watch import QUERY_TIMEOUT, BackgroundQuery
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -22,7 +22,7 @@ from pvefleet.maintenance import node_steps, stop_steps
 from pvefleet.maintenance.drain_plan import READS, DrainPlan, drain_findings, drain_impact, plan_drain, plan_rows
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
-from pvefleet.migration.migrate import migration_row
+from pvefleet.migration.migrate_and_failback import migration_row
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,7 @@ from pvefleet.ha.suspended_rules import SuspendedRule, with_suspended
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.maintenance.rule_choice import choose_rules
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
-from pvefleet.migration.migrate import migration_row
+from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.migration.plan import largest_first, open_doubts, place_guest
 
 SHUT_DOWN, OFF = "shut down", "off, stays"

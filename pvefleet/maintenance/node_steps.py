@@ -26,9 +26,9 @@ from pvefleet.maintenance import checks, rule_steps
 from pvefleet.maintenance.drain_plan import DrainPlan
 from pvefleet.maintenance.guest_verdicts import Medium
 from pvefleet.maintenance.stop_steps import stop_steps
-from pvefleet.migration import migrate
+from pvefleet.migration import migrate_and_failback
 from pvefleet.migration.destination import Migration
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.replication.steps import REPLICA_READS
 
 HA_READS = frozenset({HA})
@@ -140,7 +140,7 @@ def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, all
 def _lane(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Lane:
     """Return a guest's migration lane, with a final check that the guest still fits on its target."""
     (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
-        migrate.Premise(pve_names[migration.target], (migration,))
+        migrate_and_failback.Premise(pve_names[migration.target], (migration,))
     )
     *before, move = lane.steps
     gate = (

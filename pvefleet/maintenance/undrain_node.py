@@ -39,9 +39,9 @@ from pvefleet.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.maintenance import ceph_steps, checks, node_steps, rule_steps, stop_steps
 from pvefleet.maintenance.drain_plan import READS, fails_back
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
-from pvefleet.migration import migrate
+from pvefleet.migration import migrate_and_failback
 from pvefleet.migration.destination import Migration, MigrationMode
-from pvefleet.migration.migrate import Migrate, migration_row
+from pvefleet.migration.migrate_and_failback import Migrate, migration_row
 from pvefleet.migration.plan import MigrationPlan, migration_plan
 
 
@@ -68,7 +68,7 @@ class UndrainPlan:
     pve_names: Mapping[str, str] = field(compare=False)
     noout: tuple[str, ...] = ()
     by_ha: tuple[tuple[int, str], ...] = field(default=(), compare=False)
-    ordered: migrate.Premise | None = field(default=None, compare=False)
+    ordered: migrate_and_failback.Premise | None = field(default=None, compare=False)
     blocked: tuple[tuple[int, str], ...] = field(default=(), compare=False)
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
     suspended: tuple[SuspendedRule, ...] = ()

@@ -52,7 +52,7 @@ from pvefleet.membership.remove_drain import (
     reversed_job_groups,
 )
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
-from pvefleet.migration.migrate import migration_row
+from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.node_runtime.scripts import shell_script
 from pvefleet.replication.steps import REPLICA_READS
 

@@ -10,7 +10,7 @@ from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.failover.command import listed_node
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selector import parse
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 
 T = TypeVar("T", Migrate, Switchover, Failback)
 

@@ -22,7 +22,7 @@ from pvefleet.core.errors import Unreachable
 from pvefleet.core.evidence import WORKSTATION, ProbeResult, ProbeSign
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import CommandResult
-from pvefleet.evidence.evidence_record import probe_targets
+from pvefleet.evidence.build_evidence import probe_targets
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -20,8 +20,8 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.core.node import VIA_LOCAL, CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
+from pvefleet.evidence.build_evidence import build_evidence, probe_targets
 from pvefleet.evidence.checks import evaluate_evidence
-from pvefleet.evidence.evidence_record import build_evidence, probe_targets
 from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE

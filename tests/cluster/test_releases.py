@@ -7,7 +7,7 @@ import pytest
 from pvefleet.cluster.releases import release_findings
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainWorld, with_storages
 from tests.support.world import World
 

@@ -27,7 +27,7 @@ from pvefleet.engine.journal import last_epoch
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
-from pvefleet.migration.migrate import Failback
+from pvefleet.migration.migrate_and_failback import Failback
 from tests.support.interrupted_runs import open_runs
 from tests.support.stage import Killed, Process
 from tests.support.sweep_sampling import SAMPLING, SWEPT

@@ -18,7 +18,7 @@ from pvefleet.failover.findings import failover_row
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests import last_copy
-from pvefleet.migration.migrate import Failback, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Switchover
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob

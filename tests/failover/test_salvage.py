@@ -14,7 +14,7 @@ from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import NotNow
 from pvefleet.engine import planning, runs
 from pvefleet.failover.salvage import Salvage
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.replication.delete import DeleteJob
 from tests.support import interrupted_runs
 from tests.support.failover_stage import FailoverStage, apply_failover_command

@@ -18,7 +18,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.guests import gates
 from pvefleet.guests.unlock import RemoveLock
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.released import clusters
 from tests.support import drain_stage, power_stage, restore_stage

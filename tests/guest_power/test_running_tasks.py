@@ -11,7 +11,7 @@ from pvefleet.cluster.run import PlanReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartGuests, StopGuests
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests

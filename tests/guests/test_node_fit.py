@@ -28,7 +28,7 @@ from pvefleet.ha.manage_rules import AddRule
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.runbooks import drill
 from pvefleet.runbooks.drill_report import DrillMethod
 from tests.support.drain_stage import DrainWorld, with_storages

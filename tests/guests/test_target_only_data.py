@@ -53,7 +53,7 @@ def test_writes_and_snapshots_on_a_former_source_after_its_last_sync_count_as_da
     )
 
 
-def test_a_snapshot_that_only_the_target_has_is_listed_as_data_that_replication_would_destroy(world: ReplicationWorld) -> None:
+def test_a_target_only_snapshot_is_listed_as_data_that_replication_destroys(world: ReplicationWorld) -> None:
     world.pools.snapshot(DISK, snapshot_name(300), 300, "pve03")
     world.pools.snapshot(DISK, snapshot_name(30, number=1), 30, "pve03")
 

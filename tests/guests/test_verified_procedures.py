@@ -15,7 +15,7 @@ from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.ha.recover import RecoverGuest
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import drain_stage, failover_stage, snapshot_stage
 from tests.support.failover_world import FailoverWorld

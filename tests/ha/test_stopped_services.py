@@ -15,7 +15,7 @@ from pvefleet.facts.services import UNIT_JOURNALS
 from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.manage_resources import DisableGuests
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests

@@ -13,7 +13,7 @@ from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
-from pvefleet.migration.migrate import Failback, Migrate
+from pvefleet.migration.migrate_and_failback import Failback, Migrate
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
 from tests.support.fixes import fix_problem
 from tests.support.scenarios.drain import plan, run

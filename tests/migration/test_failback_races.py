@@ -13,7 +13,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
-from pvefleet.migration.migrate import Failback
+from pvefleet.migration.migrate_and_failback import Failback
 from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
 from tests.support.stage import Stage
 from tests.support.world import NOW

@@ -13,7 +13,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.salvage import Salvage
 from pvefleet.findings.failover import UNREPLICATED_DATA
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from tests.support import interrupted_runs
 from tests.support.failover_stage import FailoverStage, make_failback_stage
 from tests.support.kill_points import KillPoints

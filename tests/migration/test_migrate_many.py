@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.migration.migrate import Migrate
+from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, apply_drain_command, make_drain_world
 from tests.support.stage import Stage
 

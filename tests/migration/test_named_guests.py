@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.engine import planning, runs
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world
 
 

@@ -48,7 +48,7 @@ from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.reset import ResetNode
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.recovery.database.repair import RepairDatabase
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.replication.apply import ApplyJobs

@@ -21,7 +21,7 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.membership.remove import RemoveNode
-from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.delete import DeleteJob

@@ -12,8 +12,8 @@ from pvefleet.core.errors import TimedOut, UnreachableReason
 from pvefleet.core.evidence import WORKSTATION, Evidence, ProbeMethod, ProbeResult, ProbeSign
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.inventory import Endpoint, NodeEntry, SshDestination
+from pvefleet.evidence.build_evidence import build_evidence, probe_targets
 from pvefleet.evidence.checks import evaluate_evidence, signs_of_life
-from pvefleet.evidence.evidence_record import build_evidence, probe_targets
 from pvefleet.evidence.probe_types import Observations, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
