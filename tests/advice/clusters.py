@@ -35,8 +35,8 @@ class Cluster(MemoryBackend):
         may_lose_writes: the guests whose later writes the fault has destroyed, or the operator wants to discard.
     """
 
-    def __init__(self, folder: Path, layout: Layout) -> None:
-        super().__init__(folder, Model({Layout.THREE_NODES: 3, Layout.STANDALONE: 1}.get(layout, 2)))
+    def __init__(self, directory: Path, layout: Layout) -> None:
+        super().__init__(directory, Model({Layout.THREE_NODES: 3, Layout.STANDALONE: 1}.get(layout, 2)))
         self.may_lose_writes: set[int] = set()
         model, last = self.model, "pve03" if layout is Layout.THREE_NODES else "pve01"
         model.device = QDeviceModel() if layout is Layout.QDEVICE else None

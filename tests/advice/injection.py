@@ -74,9 +74,9 @@ def inject(cluster: Cluster, faults: Sequence[Fault]) -> Scenario:
     )
 
 
-def repair(folder: Path, *faults: Fault) -> None:
+def repair(directory: Path, *faults: Fault) -> None:
     """Inject *faults* into a new cluster, and follow the advice until the cluster is healthy."""
-    cluster = Cluster(folder, faults[0].layout)
+    cluster = Cluster(directory, faults[0].layout)
     scenario = inject(cluster, faults)
     assert cluster.pvefleet(["cluster.status"]).problems, "the fault has repaired itself"
     follow_advice(cluster, scenario)

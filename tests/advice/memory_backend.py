@@ -43,11 +43,11 @@ class MemoryBackend:
 
     settings = ""
 
-    def __init__(self, folder: Path, model: Model) -> None:
-        self.directory, self.model = folder, model
-        self.stage = ShellStage(folder / "stage", model, lambda *_: None)
+    def __init__(self, directory: Path, model: Model) -> None:
+        self.directory, self.model = directory, model
+        self.stage = ShellStage(directory / "stage", model, lambda *_: None)
         self.simulation = self.stage.simulation
-        variables = {"PVEFLEET_HOSTS": str(folder / "hosts.toml"), "PVEFLEET_STATE": str(folder / "state")}
+        variables = {"PVEFLEET_HOSTS": str(directory / "hosts.toml"), "PVEFLEET_STATE": str(directory / "state")}
         self.environment = _Environment(variables, False)
         for name, value in {"stage": self.stage, "set_by": 0.0, "counter": itertools.count()}.items():
             object.__setattr__(self.environment, name, value)

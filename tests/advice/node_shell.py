@@ -153,15 +153,15 @@ class ShellStage(Stage):
 
     def _read_run_state(self, name: str) -> None:
         """Read the node's lease and tasks with the product's own shell code."""
-        folder = self.root / "nodes" / name / "pvefleet"
+        directory = self.root / "nodes" / name / "pvefleet"
 
         def read(shell: str) -> str:
-            argv = ["/bin/sh", "-c", shell.replace("/var/lib/pvefleet", str(folder))]
+            argv = ["/bin/sh", "-c", shell.replace("/var/lib/pvefleet", str(directory))]
             environment = {"PATH": f"{self.root / 'shims'}:/usr/bin:/bin"}
             return subprocess.run(
                 argv, capture_output=True, env=environment, timeout=HANG_TIMEOUT_SECONDS, check=False
             ).stdout.decode()
 
         self._leases[name] = (self.now, read(held_run.SOURCES[0].shell))
-        if (folder / "tasks").exists():
+        if (directory / "tasks").exists():
             self.model[name].overrides["detached-tasks"] = (0, read(detached.SOURCES[0].shell), "")

@@ -36,20 +36,20 @@ Damage = Callable[[World], None]
 
 
 def of(build: Callable[[Path], Stage], procedure: Procedure[Any]) -> Scenario:
-    return lambda folder: (build(folder), lambda: procedure)
+    return lambda directory: (build(directory), lambda: procedure)
 
 
-def restore(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
-    stage = restore_stage.make_restore_stage(folder)
+def restore(directory: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
+    stage = restore_stage.make_restore_stage(directory)
     return stage, lambda: stage.restore_world.restore("101")
 
 
-def migrate_through_ha(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
+def migrate_through_ha(directory: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
     def crm_moves(stage: Stage, _node: str, argv: list[str]) -> None:
         assert isinstance(stage, drain_stage.DrainStage)
         stage.migrate_by_ha(argv[3], argv[4])
 
-    stage = drain_stage.DrainStage(folder, drain_stage.make_drain_world(), crm_moves)
+    stage = drain_stage.DrainStage(directory, drain_stage.make_drain_world(), crm_moves)
     journalctl = stage.root / "shims" / "journalctl"
     journalctl.write_text("#!/bin/sh\necho \"service 'vm:103': state changed from 'started' to 'migrate'\"\n")
     journalctl.chmod(0o755)

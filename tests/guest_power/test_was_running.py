@@ -57,14 +57,14 @@ class Record:
 CRASH = Record("old", LONG, 2000, (100,))
 
 
-def black_box(folder: Path, records: Sequence[Record]) -> str:
+def black_box(directory: Path, records: Sequence[Record]) -> str:
     """Store the records as a node does, and return what the section's shell source reads."""
-    folder.mkdir()
-    (folder / "version").write_text("1\n")
+    directory.mkdir()
+    (directory / "version").write_text("1\n")
     for record in records:
         metadata = {"sha256": hashlib.sha256(b"zip").hexdigest(), "last_seen": {record.node: record.line}, "files": {}}
-        keep(folder, json.dumps(metadata).encode() + b"\nzip")
-    return shell(BOOT_RECORDS.sources[0].shell.replace(LAST_SEEN, f"{folder}/last-seen"))
+        keep(directory, json.dumps(metadata).encode() + b"\nzip")
+    return shell(BOOT_RECORDS.sources[0].shell.replace(LAST_SEEN, f"{directory}/last-seen"))
 
 
 def shell(script: str) -> str:
@@ -80,9 +80,9 @@ def index(*tasks: TaskRow, status: str = "OK") -> str:
     )
 
 
-def rebooted(folder: Path, records: Sequence[Record], history: str = "", extent: str = "complete") -> World:
+def rebooted(directory: Path, records: Sequence[Record], history: str = "", extent: str = "complete") -> World:
     """Return a cluster that booted ten minutes ago. VM 101 has onboot, and *history* holds the tasks of pve01."""
-    stage, box = stage_with_stopped_guests(folder / "stage"), black_box(folder / "box", records)
+    stage, box = stage_with_stopped_guests(directory / "stage"), black_box(directory / "box", records)
     stage.cluster.shared.confs["pve01", "qemu", 101] += "onboot: 1\n"
     for node in stage.world.nodes.values():
         node.uptime = UPTIME

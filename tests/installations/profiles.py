@@ -174,8 +174,8 @@ class Installation(Model):
         return 0, text, ""
 
 
-def installed(folder: Path, profile: Profile) -> MemoryBackend:
+def installed(directory: Path, profile: Profile) -> MemoryBackend:
     """Return the backend that runs commands on an installation, after HA and replication have settled."""
-    backend = MemoryBackend(folder, Installation(profile))
+    backend = MemoryBackend(directory, Installation(profile))
     backend.wait(30.0)
     return backend

@@ -21,13 +21,13 @@ HOST_KEYS = {name: paramiko.ECDSAKey.generate() for name in ("pve01", "pve02", "
 class Site:
     """A test network: a directory with a private key and pinned host keys, SSH servers, and nodes that use them."""
 
-    def __init__(self, folder: Path) -> None:
-        self.directory = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.by_system_ssh = False
         self.openssh = False
         """Whether entries have ``transport = "openssh"``."""
-        self.identity = folder / "id"
-        self.known_hosts = folder / "known_hosts"
+        self.identity = directory / "id"
+        self.known_hosts = directory / "known_hosts"
         self.servers: list[SshServer] = []
         self.nodes: list[SshNode] = []
         paramiko.ECDSAKey.generate().write_private_key_file(str(self.identity))

@@ -81,8 +81,8 @@ def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_
     assert wrong == {}, complete
 
 
-def with_timeout(name: str, timeout: Timeout, folder: Path, timeouts: Timeouts, *accepts: Accept) -> Result:
-    site = CHANGES[name].stage(folder).process("one").run_context()
+def with_timeout(name: str, timeout: Timeout, directory: Path, timeouts: Timeouts, *accepts: Accept) -> Result:
+    site = CHANGES[name].stage(directory).process("one").run_context()
     timeouts.current = timeout
     return planned(CHANGES[name], site, *accepts)
 

@@ -39,9 +39,9 @@ REPAIR = RepairDatabase(NODE, REPAIR_ID)
 BACKUP = "20261101-000000-aaaa"
 
 
-def alone(folder: Path, fault: str = "duplicate-file") -> DatabaseStage:
+def alone(directory: Path, fault: str = "duplicate-file") -> DatabaseStage:
     """Return a cluster in which both other nodes are confirmed down."""
-    stage = make_database_stage(folder, fault)
+    stage = make_database_stage(directory, fault)
     stage.proofs = (make_proof("pve01"), make_proof("pve03"))
     stage.world.kill("pve01")
     stage.world.kill("pve03")
@@ -293,8 +293,8 @@ def test_the_database_of_the_peers_is_never_replaced_by_an_undo(tmp_path: Path) 
 @pytest.mark.sweep
 @pytest.mark.parametrize("stage_for", [make_database_stage, alone])
 def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path) -> None:
-    def fresh(folder: Path) -> DatabaseStage:
-        stage: DatabaseStage = stage_for(folder, "")
+    def fresh(directory: Path) -> DatabaseStage:
+        stage: DatabaseStage = stage_for(directory, "")
         damage("root-name", stage.host.database)
         stage.update_world()
         return stage

@@ -128,15 +128,15 @@ def test_restore_placeholder_config_is_recognized_with_a_uid_and_a_pending_uid()
     assert not is_placeholder(CONFIG + UID)
 
 
-def list_volumes(folder: Path, function: str, content: str = "images,rootdir") -> subprocess.CompletedProcess[str]:
-    (folder / "PVE").mkdir()
-    (folder / "PVE/RPCEnvironment.pm").write_text("sub PVE::RPCEnvironment::setup_default_cli_env {} 1;")
-    (folder / "PVE/Storage.pm").write_text(f"package PVE::Storage; sub config {{}} {function} 1;")
+def list_volumes(directory: Path, function: str, content: str = "images,rootdir") -> subprocess.CompletedProcess[str]:
+    (directory / "PVE").mkdir()
+    (directory / "PVE/RPCEnvironment.pm").write_text("sub PVE::RPCEnvironment::setup_default_cli_env {} 1;")
+    (directory / "PVE/Storage.pm").write_text(f"package PVE::Storage; sub config {{}} {function} 1;")
     outputs = {"pvesh": f'{{"content":"{content}"}}', "pvesm": "Volid Format Type\ns:vm-101-disk-0 raw  images 1 101"}
     for name, output in outputs.items():
-        (folder / name).write_text(f"#!/bin/sh\necho '{output}'\n")
-        (folder / name).chmod(0o755)
-    environment = {"PATH": f"{folder}:{os.environ['PATH']}", "PERL5LIB": str(folder)}
+        (directory / name).write_text(f"#!/bin/sh\necho '{output}'\n")
+        (directory / name).chmod(0o755)
+    environment = {"PATH": f"{directory}:{os.environ['PATH']}", "PERL5LIB": str(directory)}
     return subprocess.run((*LIST_VOLUMES, "s", "101"), env=environment, capture_output=True, text=True, check=False)
 
 
