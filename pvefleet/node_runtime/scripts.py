@@ -19,6 +19,7 @@ def shell_script(package: str | None, name: str, *fragments: str, **arguments: o
     content = get_data(package or "", name)
     if content is None:
         raise FileNotFoundError(f"{name} is not in the package {package}")
-    body = dropwhile(lambda line: line.startswith(("#", "\n")), content.decode().splitlines(keepends=True))
+    lines = (f"{line}\n" for line in content.decode().splitlines())  # This also drops Windows line endings.
+    body = dropwhile(lambda line: line.startswith(("#", "\n")), lines)
     assignments = (f"{variable}={shlex.quote(str(value))}\n" for variable, value in arguments.items())
     return "".join((*assignments, *(fragment.rstrip("\n") + "\n" for fragment in fragments), *body))

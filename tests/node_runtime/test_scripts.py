@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -15,11 +16,13 @@ from tests.support.waiting import HANG_TIMEOUT_SECONDS
 PRODUCT = Path(__file__).parents[2] / "pvefleet"
 
 
-def test_script_receives_named_arguments_unchanged_and_can_call_fragments(tmp_path, monkeypatch):
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_script_receives_named_arguments_unchanged_and_can_call_fragments(tmp_path, monkeypatch, newline):
     (tmp_path / "scripted").mkdir()
     (tmp_path / "scripted/__init__.py").touch()
-    (tmp_path / "scripted/greet.sh").write_text('# Print TEXT and $1.\n\nshow "$TEXT"\nshow "$1"\n')
+    (tmp_path / "scripted/greet.sh").write_text('# Print TEXT and $1.\n\nshow "$TEXT"\nshow "$1"\n', newline=newline)
     monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.delitem(sys.modules, "scripted", raising=False)
 
     script = shell_script("scripted", "greet.sh", "show() { printf '%s\\n' \"$1\"; }", TEXT="it's $HOME; `id`")
 
