@@ -122,7 +122,7 @@ def test_volumes_source_calls_lvs_and_rbd_with_the_options_from_storage_cfg(node
     ]
 
 
-def test_volumes_source_skips_zfs_backup_disabled_and_other_nodes_storages(node: FakeNode) -> None:
+def test_volumes_source_lists_only_enabled_local_non_zfs_storages_that_hold_guest_disks(node: FakeNode) -> None:
     config = (
         "zfspool: local-zfs\n\tpool rpool/data\n\npbs: backups\n\tserver x\n\n"
         "dir: media\n\tpath @none\n\tcontent iso,backup\n\nlvm: theirs\n\tvgname x\n\tnodes pve02,pve03\n\n"

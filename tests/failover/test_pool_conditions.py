@@ -172,7 +172,9 @@ def test_failover_reports_a_small_change_of_a_replica(world: FailoverWorld) -> N
 
 
 @pytest.mark.parametrize("snapshot", ["manual", f"__replicate_101-0_{int(NOW) - 60}__"])
-def test_salvage_finds_writes_behind_a_snapshot_that_never_arrived(stage: FailoverStage, snapshot: str) -> None:
+def test_an_unreplicated_snapshot_needs_salvage_and_blocks_enabling_its_replication_job(
+    stage: FailoverStage, snapshot: str
+) -> None:
     stage.cluster.pools.snapshot("vm-101-disk-0", snapshot, 60, "pve02")
 
     assert plan(stage, Salvage("pve02", "101")).steps

@@ -85,7 +85,9 @@ FAULTS: dict[str, Callable[[CreateStage], None]] = {
 
 
 @pytest.mark.parametrize("finding", FAULTS)
-def test_cluster_create_is_refused_with_one_finding_for_each_failed_precondition(tmp_path: Path, finding: str) -> None:
+def test_cluster_create_with_one_failed_precondition_is_refused_with_only_that_finding(
+    tmp_path: Path, finding: str
+) -> None:
     stage = stage_with_standalone_nodes(tmp_path / "stage")
     FAULTS[finding](stage)
 
