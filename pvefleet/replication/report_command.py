@@ -22,7 +22,7 @@ from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
 from pvefleet.replication.explain_schedule import schedule_report
 from pvefleet.replication.job_schedule import read_schedule
-from pvefleet.replication.status_and_list import log_owner, replication_log, replication_report
+from pvefleet.replication.status_list_and_log import log_owner, replication_log, replication_report
 
 _LOG_DIR = "/var/log/pve/replicate"
 _MAX_BYTES = 4_000_000

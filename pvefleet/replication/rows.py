@@ -10,7 +10,7 @@ from pvefleet.cluster.replication_report import JobRow, JobState, NextRun
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_view import Owner, ReplicationView, schedule_of
-from pvefleet.replication.log import diagnostic_lines, failure_reason
+from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.schedule import MAX_TIMESTAMP, Schedule
 from pvefleet.replication.schedule_description import describe_schedule
 from pvefleet.replication.schedule_parser import ScheduleError, parse

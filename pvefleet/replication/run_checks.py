@@ -15,7 +15,7 @@ from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import JobPlace, Owner, ReplicationView
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.replication.log import diagnostic_lines, failure_reason
+from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.rows import why_job_cannot_run
 
 _DAY = 86400.0

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
-from pvefleet.replication.status_and_list import replication_report
+from pvefleet.replication.status_list_and_log import replication_report
 from tests.support.operation_count import count_operations
 from tests.support.replication_reports import codes_and_subjects, make_replication_report, rows_by_job
 from tests.support.replication_world import DAY, HOUR, MINUTE, SSH_ERROR_PREFIX, ReplicationWorld

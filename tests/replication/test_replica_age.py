@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.replication_report import JobRow, JobState
-from pvefleet.replication.status_and_list import replication_report
+from pvefleet.replication.status_list_and_log import replication_report
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
 from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import HOUR, MINUTE, ReplicationWorld

@@ -9,7 +9,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_coverage import replicated_volumes
-from pvefleet.replication.status_and_list import replication_report
+from pvefleet.replication.status_list_and_log import replication_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import STORAGES, ReplicationWorld
 

@@ -8,7 +8,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replication_report import JobState, LogEnd, NextRun
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
 from pvefleet.guests.selector import SelectorError, parse
-from pvefleet.replication.status_and_list import (
+from pvefleet.replication.status_list_and_log import (
     log_owner,
     replication_findings,
     replication_list,

@@ -19,7 +19,7 @@ from pvefleet.cluster.replication_report import ScheduleReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.replication.explain_schedule import schedule_report
 from pvefleet.replication.schedule_parser import parse
-from pvefleet.replication.status_and_list import (
+from pvefleet.replication.status_list_and_log import (
     replication_list,
     replication_log,
     replication_report,

@@ -20,7 +20,7 @@ from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.replication.report_command import read_log, replication_status
-from pvefleet.replication.status_and_list import replication_report
+from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.status_reports import REPORTS, ReplicationHaWorld, render_text_and_json

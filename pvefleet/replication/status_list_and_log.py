@@ -48,7 +48,7 @@ from pvefleet.guests.replication_coverage import coverage_findings
 from pvefleet.guests.replication_view import ReplicationView, replication_view, schedule_of
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
-from pvefleet.replication.log import ended_with_error
+from pvefleet.replication.log_lines import ended_with_error
 from pvefleet.replication.rows import job_rows, try_parse_schedule
 from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls
 
