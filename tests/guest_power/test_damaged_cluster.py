@@ -111,7 +111,9 @@ def outcome(stage: Stage, build: Callable[[], Procedure[Any]], *accepts: Accept)
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("command", "damage"), [row for row in product(COMMANDS, DAMAGES) if row not in EXCEPTIONS])
-def test_damage_on_an_uninvolved_node_does_not_block_a_rescue(command: str, damage: Damage, tmp_path: Path) -> None:
+def test_guest_start_stop_migrate_restore_unlock_and_rollback_work_despite_a_damaged_uninvolved_node(
+    command: str, damage: Damage, tmp_path: Path
+) -> None:
     stage, build = COMMANDS[command](tmp_path)
     damage(stage.world)
 
@@ -119,7 +121,7 @@ def test_damage_on_an_uninvolved_node_does_not_block_a_rescue(command: str, dama
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_rescue_command_names_its_guests_for_the_lease(command: str, tmp_path: Path) -> None:
+def test_guest_rescue_command_declares_the_one_guest_that_its_steps_act_on(command: str, tmp_path: Path) -> None:
     stage, build = COMMANDS[command](tmp_path)
     procedure = build()
     planned = planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), ())
@@ -131,7 +133,7 @@ def test_a_rescue_command_names_its_guests_for_the_lease(command: str, tmp_path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", [command for command in COMMANDS if command not in ("unlock", "rollback")])
-def test_a_member_that_refuses_the_login_needs_an_acceptance_only_if_it_may_run_the_guest(
+def test_unreachable_cluster_member_requires_accept_for_guest_start_and_restore_but_not_stop_or_migrate(
     command: str, tmp_path: Path
 ) -> None:
     """Without ``node.prepare``, a stopped pmxcfs takes root's authorized keys with it."""
@@ -151,7 +153,9 @@ def hung_backup_storage(world: World) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("damage", [hung_pmxcfs, hung_backup_storage])
-def test_a_restore_runs_once_the_risk_of_newer_backups_is_accepted(damage: Damage, tmp_path: Path) -> None:
+def test_guest_restore_with_unlistable_backups_runs_only_after_accepting_that_newer_ones_may_exist(
+    damage: Damage, tmp_path: Path
+) -> None:
     stage, build = restore(tmp_path)
     damage(stage.world)
 
@@ -161,7 +165,7 @@ def test_a_restore_runs_once_the_risk_of_newer_backups_is_accepted(damage: Damag
 
 @pytest.mark.parametrize("damage", [stopped_pmxcfs, hung_pmxcfs, hung_pool])
 @pytest.mark.parametrize(("command", "vmid"), [("start", 100), ("start through HA", 103), ("restore", 101)])
-def test_a_guest_that_runs_on_the_damaged_node_is_not_started_again(
+def test_guest_start_and_restore_refuse_a_guest_that_already_runs_on_a_damaged_node(
     command: str, vmid: int, damage: Damage, tmp_path: Path
 ) -> None:
     stage, build = COMMANDS[command](tmp_path)
@@ -173,7 +177,9 @@ def test_a_guest_that_runs_on_the_damaged_node_is_not_started_again(
 
 
 @pytest.mark.parametrize("command", ["start", "restore", "migrate"])
-def test_the_nodes_with_pmxcfs_must_still_agree_on_the_owner(command: str, tmp_path: Path) -> None:
+def test_guest_start_restore_and_migrate_are_refused_if_the_readable_nodes_disagree_on_the_owner(
+    command: str, tmp_path: Path
+) -> None:
     stage, build = COMMANDS[command](tmp_path)
     stopped_pmxcfs(stage.world)
     stage.world["pve02"].overrides["vmlist"] = (0, '{\n"version": 1\n}\n', "")
@@ -183,7 +189,9 @@ def test_the_nodes_with_pmxcfs_must_still_agree_on_the_owner(command: str, tmp_p
 
 
 @pytest.mark.parametrize("command", ["start", "restore"])
-def test_a_minority_with_pmxcfs_cannot_confirm_the_owner(command: str, tmp_path: Path) -> None:
+def test_guest_start_and_restore_are_refused_if_only_a_minority_of_nodes_can_read_etc_pve(
+    command: str, tmp_path: Path
+) -> None:
     stage, build = COMMANDS[command](tmp_path)
     stopped_pmxcfs(stage.world)
     stage.world.kill("pve02" if command == "start" else "pve01")
@@ -192,7 +200,7 @@ def test_a_minority_with_pmxcfs_cannot_confirm_the_owner(command: str, tmp_path:
     assert not list(stage.root.glob("nodes/*/pvefleet/runs/*"))
 
 
-def test_a_node_without_pmxcfs_does_not_count_as_agreeing_on_the_owners(tmp_path: Path) -> None:
+def test_guest_ownership_checks_are_not_met_while_pmxcfs_is_stopped_on_a_node(tmp_path: Path) -> None:
     world = power_stage.make_power_stage(tmp_path).world
     stopped_pmxcfs(world)
     facts = world.facts()
@@ -212,7 +220,9 @@ def test_a_node_without_pmxcfs_does_not_count_as_agreeing_on_the_owners(tmp_path
     ],
     ids=["owner without pmxcfs", "pool of the owner", "pool of the replica", "deleted guest"],
 )
-def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, reason: str, tmp_path: Path) -> None:
+def test_guest_restore_is_refused_if_a_node_that_may_hold_the_guests_data_cannot_be_read(
+    damage: Damage, vmid: int, reason: str, tmp_path: Path
+) -> None:
     world = restore_stage.RestoreWorld()
     world.vm(100, DAMAGED, restore_stage.vm_config(100))
     world.vm(101, "pve01", restore_stage.vm_config(101))
@@ -225,7 +235,9 @@ def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, 
 
 
 @pytest.mark.parametrize("node", ["pve01", DAMAGED])
-def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path: Path) -> None:
+def test_guest_restore_to_a_new_vmid_is_refused_if_listing_zfs_datasets_times_out_on_any_node(
+    node: str, tmp_path: Path
+) -> None:
     stage = restore_stage.make_restore_stage(tmp_path)
     stage.world[node].overrides["zfs-datasets"] = TIMED_OUT
 
@@ -233,7 +245,9 @@ def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path
 
 
 @pytest.mark.slow
-def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path) -> None:
+def test_guest_restore_keeps_the_replica_on_a_node_without_pmxcfs_and_leaves_replication_disabled(
+    tmp_path: Path,
+) -> None:
     stage = restore_stage.make_restore_stage(tmp_path)
     stage.world["pve02"].pmxcfs = "stopped"
     replica = stage.data("pve02")
@@ -243,7 +257,9 @@ def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path)
     assert "disable" in (stage.restore_world.cfg or "")
 
 
-def test_a_migration_to_any_node_does_not_silently_avoid_an_unread_replica(tmp_path: Path) -> None:
+def test_migration_without_a_target_is_refused_if_the_storage_of_the_replica_node_cannot_be_read(
+    tmp_path: Path,
+) -> None:
     stage, build = COMMANDS["migrate to any node"](tmp_path)
     assert isinstance(stage, drain_stage.DrainStage)
     stage.cluster.job("100-0", DAMAGED, on="pve02", exists=False)

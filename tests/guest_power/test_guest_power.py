@@ -88,7 +88,7 @@ def test_startup_delay_affects_only_later_guests_with_the_same_node_and_order() 
     ]
 
 
-def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path) -> None:
+def test_guest_start_follows_the_startup_order_and_waits_for_the_startup_delay(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     times, effects = list[float](), stage.effects
 
@@ -104,7 +104,7 @@ def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp_path: Path) -> None:
+def test_guest_shutdown_uses_the_reverse_startup_order_and_its_undo_starts_the_guests_in_order(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     procedure = ShutDownGuests("@all", timeout=90)
 
@@ -125,7 +125,7 @@ def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp
 
 
 @pytest.mark.slow
-def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
+def test_failed_guest_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.fails(101)
     add_task(stage.world["pve01"], "qmstart", 101, "no such bridge", "bridge 'vmbr9' does not exist")
@@ -137,7 +137,7 @@ def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_pat
     assert not journal_copies.read_runs(stage.process("leases").run_context()).leases
 
 
-def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
+def test_failed_guest_start_reports_its_own_error_instead_of_that_of_an_older_task(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.fails(100)
     add_task(stage.world["pve01"], "qmstart", 100, "volume does not exist")
@@ -145,7 +145,7 @@ def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
     assert failures(run(stage.process("one"), StartGuests("100"))) == {"start/100": "no such bridge (exit status 255)"}
 
 
-def test_a_shutdown_that_times_out_is_not_forced_and_leads_to_stop(tmp_path: Path) -> None:
+def test_guest_shutdown_that_times_out_leaves_the_guest_running_and_suggests_guest_stop(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.shuts_down_in(100, 9000)
 
@@ -155,7 +155,9 @@ def test_a_shutdown_that_times_out_is_not_forced_and_leads_to_stop(tmp_path: Pat
     assert any(line.endswith("guest.stop 100") for line in report.next)
 
 
-def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_path: Path) -> None:
+def test_guest_stop_requires_confirmation_and_passes_overrule_shutdown_only_where_pve_supports_it(
+    tmp_path: Path,
+) -> None:
     stage = make_power_stage(tmp_path)
     stage.world["pve01"].overrides["detached-tasks"] = (0, "task guest-100\nunit active\nsaid\n", "")
     stage.world["pve02"].version = "8.1.4"
@@ -166,7 +168,9 @@ def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_pa
 
 
 @pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda one: one.name)
-def test_guest_power_command_that_exits_0_without_an_effect_fails(procedure: ChangePower, tmp_path: Path) -> None:
+def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effect(
+    procedure: ChangePower, tmp_path: Path
+) -> None:
     stage = make_power_stage(tmp_path)
     stage.world.qemu_states[101] = "io-error"  # type: ignore[attr-defined]
     stage.effects = lambda *_: None
@@ -174,7 +178,7 @@ def test_guest_power_command_that_exits_0_without_an_effect_fails(procedure: Cha
     assert run(stage.process("one"), procedure).exit_code is ExitCode.NEEDS_HANDS
 
 
-def test_a_stop_request_that_the_crm_drops_fails_without_a_long_wait(tmp_path: Path) -> None:
+def test_guest_stop_of_an_ha_guest_fails_within_a_minute_if_the_crm_drops_the_request(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.effects = lambda *_: None
 
@@ -198,7 +202,7 @@ def test_guest_power_commands_have_nothing_to_do_for_guests_in_the_target_state(
     assert (report.steps, report.refusals, report.exit_code) == ((), (), ExitCode.OK)
 
 
-def test_a_crashed_ha_guest_is_still_stopped_because_ha_would_restart_it(tmp_path: Path) -> None:
+def test_guest_shutdown_still_plans_to_shut_down_a_crashed_guest_that_ha_would_restart(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.statuses(103)[103] = "stopped"
 
@@ -309,7 +313,7 @@ def test_guest_power_command_refuses_a_blocked_guest_and_names_the_fix(
     assert fix_problem(finding) == ""
 
 
-def test_the_risk_of_an_unread_member_can_be_accepted(tmp_path: Path) -> None:
+def test_guest_start_is_allowed_once_the_risk_of_an_unreachable_cluster_member_is_accepted(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     ssh_down(stage)
 
@@ -318,7 +322,7 @@ def test_the_risk_of_an_unread_member_can_be_accepted(tmp_path: Path) -> None:
     assert (report.refusals, report.steps[0].commands) == ((), ("pve01: qm start 100",))
 
 
-def test_guests_start_on_the_healthy_nodes_while_one_node_is_dead(tmp_path: Path) -> None:
+def test_guest_start_starts_the_guests_of_healthy_nodes_and_fails_for_those_of_a_dead_node(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.world.kill("pve02")
 
@@ -329,7 +333,9 @@ def test_guests_start_on_the_healthy_nodes_while_one_node_is_dead(tmp_path: Path
 
 
 @pytest.mark.parametrize("has_run_here", [False, True])
-def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_run_here: bool, tmp_path: Path) -> None:
+def test_guest_start_refuses_a_guest_last_seen_running_on_a_dead_node_unless_it_has_run_elsewhere_since(
+    has_run_here: bool, tmp_path: Path
+) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.world.kill("pve03")
     if has_run_here:
@@ -344,7 +350,9 @@ def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_ru
 
 
 @pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda one: one.name)
-def test_a_non_ha_guest_is_powered_off_without_quorum(procedure: ChangePower, tmp_path: Path) -> None:
+def test_guest_shutdown_and_stop_power_off_a_non_ha_guest_without_quorum(
+    procedure: ChangePower, tmp_path: Path
+) -> None:
     stage = make_power_stage(tmp_path)
     lose_quorum(stage)
 
@@ -352,7 +360,7 @@ def test_a_non_ha_guest_is_powered_off_without_quorum(procedure: ChangePower, tm
     assert 100 not in running(stage)
 
 
-def test_a_guest_that_disarmed_ha_ignores_is_shut_down_directly_with_a_warning(tmp_path: Path) -> None:
+def test_guest_shutdown_uses_qm_directly_and_warns_while_ha_is_disarmed_in_ignore_mode(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     disarm("ignore")(stage)
 
@@ -363,14 +371,16 @@ def test_a_guest_that_disarmed_ha_ignores_is_shut_down_directly_with_a_warning(t
 
 
 @pytest.mark.parametrize("procedure", [StartGuests("100"), ResumeGuests("100")], ids=lambda one: one.name)
-def test_a_hibernated_vm_is_started_in_spite_of_its_lock(procedure: ChangePower, tmp_path: Path) -> None:
+def test_guest_start_and_resume_plan_qm_start_for_a_hibernated_vm_despite_its_lock(
+    procedure: ChangePower, tmp_path: Path
+) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     add_to_config(stage, "lock: suspended\n")
 
     assert plan(stage, procedure).steps[0].commands == ("pve01: qm start 100",)
 
 
-def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_path: Path) -> None:
+def test_guest_start_refuses_a_guest_that_begins_running_on_another_node_during_the_run(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.call_later(10.0, lambda: stage.world["pve03"].unconfigured_vms.add(100))
 
@@ -378,7 +388,7 @@ def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_
     assert commands(stage) == ["qm start 101"]
 
 
-def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -> None:
+def test_guest_shutdown_refuses_a_guest_that_is_added_to_ha_during_the_run(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.call_later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
 
@@ -399,7 +409,7 @@ def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -
     ],
     ids=["start", "shutdown", "stop", "reboot", "resume"],
 )
-def test_a_killed_run_is_resumed_and_repeats_no_command(
+def test_killed_guest_power_command_completes_on_resume_without_repeating_a_native_command(
     build: Any, procedure: ChangePower, expected: list[int], tmp_path: Path
 ) -> None:
     def check(stage: DrainStage, _moment: int) -> None:

@@ -66,7 +66,7 @@ def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
         (stage_with_stopped_guests, "qmstart", StartGuests("100")),
     ],
 )
-def test_a_task_that_is_overruled_or_harmless_blocks_nothing(
+def test_guest_power_command_is_not_blocked_by_a_harmless_task_or_one_that_it_can_overrule(
     build: Any, kind: str, procedure: Any, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)
@@ -75,7 +75,7 @@ def test_a_task_that_is_overruled_or_harmless_blocks_nothing(
     assert plan(stage, procedure).refusals == ()
 
 
-def test_a_shutdown_task_blocks_a_stop_on_a_release_that_cannot_overrule_it(tmp_path: Path) -> None:
+def test_guest_stop_advises_ending_a_running_shutdown_task_if_pve_is_too_old_to_overrule_it(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.world["pve01"].version = "8.1.4"
     end = run_task(stage, "qmshutdown", 100)
@@ -83,7 +83,7 @@ def test_a_shutdown_task_blocks_a_stop_on_a_release_that_cannot_overrule_it(tmp_
     assert plan(stage, StopGuests("100")).next_command.endswith(end)
 
 
-def test_the_age_of_a_task_does_not_invalidate_the_plan_for_other_guests(tmp_path: Path) -> None:
+def test_guest_stop_plan_stays_valid_when_only_the_age_of_a_blocking_task_changes(tmp_path: Path) -> None:
     stage, procedure = make_power_stage(tmp_path), StopGuests("100,101")
     premises = []
     for age in (5, 9):
@@ -94,7 +94,9 @@ def test_the_age_of_a_task_does_not_invalidate_the_plan_for_other_guests(tmp_pat
 
 
 @pytest.mark.parametrize(("age", "is_refused"), [(5, False), (300, True)])
-def test_a_hung_task_refuses_a_migration(age: int, is_refused: bool, tmp_path: Path) -> None:
+def test_migration_is_refused_if_a_reboot_task_has_run_for_minutes_but_not_for_seconds(
+    age: int, is_refused: bool, tmp_path: Path
+) -> None:
     stage = make_power_stage(tmp_path)
     end = run_task(stage, "qmreboot", 100, age=age)
 
@@ -104,7 +106,7 @@ def test_a_hung_task_refuses_a_migration(age: int, is_refused: bool, tmp_path: P
     assert any(finding.commands == (end,) for finding in report.findings) is is_refused
 
 
-def test_a_lock_timeout_during_the_run_names_the_task_that_holds_the_lock_file(tmp_path: Path) -> None:
+def test_guest_start_that_hits_a_lock_timeout_names_the_task_that_holds_the_lock_file(tmp_path: Path) -> None:
     stage, procedure = stage_with_stopped_guests(tmp_path), StartGuests("100")
     end = run_task(stage, "qmstart", 100)
     error = "can't lock file '/var/lock/qemu-server/lock-100.conf' - got timeout"

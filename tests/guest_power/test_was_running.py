@@ -106,7 +106,7 @@ def choose(world: World, selector: str = "100,101") -> Choice:
     ],
     ids=["not recorded again", "recorded again", "two reboots", "two reboots, recorded again"],
 )
-def test_was_running_uses_the_black_box_record_from_before_the_crash(
+def test_start_was_running_selects_guests_from_the_state_recorded_before_the_crash(
     tmp_path: Path, crash: Record, later: list[Record]
 ) -> None:
     choice = choose(rebooted(tmp_path, [crash, *later]))
@@ -123,17 +123,23 @@ def test_was_running_uses_the_black_box_record_from_before_the_crash(
     ],
     ids=["off for days", "returned and powered itself off"],
 )
-def test_a_guest_that_was_off_before_the_last_boot_is_not_started(tmp_path: Path, records: list[Record]) -> None:
+def test_start_was_running_skips_a_guest_that_was_already_off_before_the_last_boot(
+    tmp_path: Path, records: list[Record]
+) -> None:
     assert choose(rebooted(tmp_path, records)).vmids == []
 
 
-def test_was_running_includes_guests_that_a_node_shutdown_stopped_before_the_record(tmp_path: Path) -> None:
+def test_start_was_running_includes_guests_that_a_node_shutdown_stopped_just_before_the_last_record(
+    tmp_path: Path,
+) -> None:
     history = index(("stopall", "", 2050, 1950), ("qmshutdown", 101, 2049, 2020), ("qmshutdown", 100, 2019, 1951))
 
     assert choose(rebooted(tmp_path, [CRASH], history)).vmids == [100, 101]
 
 
-def test_was_running_ignores_a_node_shutdown_long_before_the_record(tmp_path: Path) -> None:
+def test_start_was_running_skips_guests_that_a_node_shutdown_stopped_long_before_the_last_record(
+    tmp_path: Path,
+) -> None:
     history = index(("stopall", "", 9050, 8950), ("qmshutdown", 101, 9049, 9020), ("startall", "", 8000, 7990))
 
     assert choose(rebooted(tmp_path, [CRASH], history)).vmids == [100]
@@ -149,7 +155,7 @@ def test_was_running_ignores_a_node_shutdown_long_before_the_record(tmp_path: Pa
         ([("qmdestroy", 100, 300, 299), ("qmcreate", 100, 200, 199)], Skipped.REPLACED),
     ],
 )
-def test_was_running_skips_a_guest_that_changed_after_the_record(
+def test_start_was_running_skips_a_guest_that_was_stopped_restarted_or_replaced_after_the_last_record(
     tmp_path: Path, tasks: list[TaskRow], reason: Skipped
 ) -> None:
     choice = choose(rebooted(tmp_path, [CRASH], index(*tasks)))
@@ -157,11 +163,11 @@ def test_was_running_skips_a_guest_that_changed_after_the_record(
     assert (choice.vmids, choice.skipped) == ([], {reason: [100]})
 
 
-def test_a_guest_that_started_between_the_record_and_the_crash_is_started(tmp_path: Path) -> None:
+def test_start_was_running_includes_a_guest_that_started_between_the_last_record_and_the_crash(tmp_path: Path) -> None:
     assert choose(rebooted(tmp_path, [CRASH], index(("qmstart", 101, 1900, 1899)))).vmids == [100, 101]
 
 
-def test_a_guest_whose_start_failed_after_the_boot_is_started(tmp_path: Path) -> None:
+def test_start_was_running_includes_a_guest_whose_start_failed_after_the_boot(tmp_path: Path) -> None:
     history = index(("qmstart", 100, 300, 299), status="storage 'nfs' is not online")
 
     assert choose(rebooted(tmp_path, [CRASH], history)).vmids == [100]
@@ -177,7 +183,7 @@ def test_a_guest_whose_start_failed_after_the_boot_is_started(tmp_path: Path) ->
     ],
     ids=["no own record", "failed together", "off on its new node", "stopped on its new node"],
 )
-def test_a_guest_that_was_failed_over_follows_its_old_nodes_record(
+def test_start_was_running_includes_a_failed_over_guest_unless_it_was_later_off_on_its_new_node(
     tmp_path: Path, own: list[Record], history: str, vmids: list[int]
 ) -> None:
     world = rebooted(tmp_path, [replace(CRASH, node="pve03"), *own], history)
@@ -186,7 +192,7 @@ def test_a_guest_that_was_failed_over_follows_its_old_nodes_record(
     assert choose(world, "100").vmids == vmids
 
 
-def test_deleted_guests_and_stopped_ha_resources_are_named(tmp_path: Path) -> None:
+def test_start_was_running_reports_deleted_guests_and_stopped_ha_resources_as_skipped(tmp_path: Path) -> None:
     records = [replace(CRASH, running=(100, 555)), Record("old", LONG, 2000, (102, 103), "pve02")]
 
     choice = choose(rebooted(tmp_path, records), "")
@@ -194,7 +200,7 @@ def test_deleted_guests_and_stopped_ha_resources_are_named(tmp_path: Path) -> No
     assert (choice.vmids, choice.skipped) == ([100, 102], {Skipped.STOPPED: [103], Skipped.DELETED: [555]})
 
 
-def test_was_running_includes_a_node_that_has_been_up_for_weeks_only_on_request(tmp_path: Path) -> None:
+def test_start_was_running_includes_guests_of_a_node_that_has_not_rebooted_only_on_request(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [CRASH, Record("old", LONG, LONG + 60, (102,), "pve02")])
     world["pve02"].uptime = LONG
 
@@ -203,7 +209,7 @@ def test_was_running_includes_a_node_that_has_been_up_for_weeks_only_on_request(
 
 
 @pytest.mark.parametrize(("records", "extent"), [([CRASH], "rotated"), ([], "rotated"), ([CRASH], "garbage")])
-def test_was_running_is_refused_if_the_task_history_is_incomplete_or_unreadable(
+def test_start_was_running_is_refused_if_the_task_history_is_incomplete_or_unreadable(
     tmp_path: Path, records: list[Record], extent: str
 ) -> None:
     world = rebooted(tmp_path, records, index(("vzdump", "", 300, 299)), extent)
@@ -212,14 +218,14 @@ def test_was_running_is_refused_if_the_task_history_is_incomplete_or_unreadable(
         start_guests(fleet_of(world), "", was_running=True)
 
 
-def test_unreadable_black_box_is_not_mistaken_for_a_missing_one(tmp_path: Path) -> None:
+def test_start_was_running_reports_unknown_if_the_recorded_guest_states_cannot_be_read(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [])
     world["pve03"].overrides["boot-records"] = (124, "", "")
 
     assert choose(world).unknown == {"pve01": "the black box on pve03 could not be read"}
 
 
-def test_was_running_after_a_cluster_shutdown_is_refused_with_a_hint_to_cluster_start(tmp_path: Path) -> None:
+def test_start_was_running_after_a_cluster_shutdown_is_refused_with_a_hint_to_cluster_start(tmp_path: Path) -> None:
     world = rebooted(tmp_path, [CRASH])
     world["pve01"].overrides["last-shutdown"] = (0, f"20261121-032104-0001 manual old {int(NOW) - 900}\n", "")
 
@@ -237,7 +243,7 @@ def test_was_running_after_a_cluster_shutdown_is_refused_with_a_hint_to_cluster_
         ([Record("old", 9, 900)], "", ""),
     ],
 )
-def test_was_running_plan_explains_how_the_guests_were_selected(
+def test_start_was_running_plan_explains_how_the_guests_were_selected(
     tmp_path: Path, records: list[Record], vmids: str, note: str
 ) -> None:
     world = rebooted(tmp_path, records)
@@ -249,7 +255,9 @@ def test_was_running_plan_explains_how_the_guests_were_selected(
     assert note in " ".join(report.impact)
 
 
-def test_the_task_history_joins_the_rotated_files_and_survives_a_power_cut(tmp_path: Path) -> None:
+def test_start_was_running_reads_rotated_and_active_task_logs_despite_nul_bytes_from_a_power_cut(
+    tmp_path: Path,
+) -> None:
     (logs := tmp_path / "tasks").mkdir()
     (logs / "index.1").write_text(index(("vzdump", "", 9000, 8000)))
     (logs / "index").write_text(index(("qmstart", 101, 1900, 1899)) + "\0" * 90)
@@ -263,7 +271,9 @@ def test_the_task_history_joins_the_rotated_files_and_survives_a_power_cut(tmp_p
     assert (choice.vmids, choice.skipped) == ([101], {Skipped.STOPPED: [100]})
 
 
-def test_a_stopped_vm_that_is_being_backed_up_is_not_recorded_as_running(tmp_path: Path) -> None:
+def test_guest_state_record_counts_a_paused_vm_as_running_but_not_a_vm_in_prelaunch_for_a_backup(
+    tmp_path: Path,
+) -> None:
     world = make_power_stage(tmp_path).world
     assert isinstance(world, PowerWorld)
     world.qemu_states |= {100: "prelaunch", 101: "paused"}

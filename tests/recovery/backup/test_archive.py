@@ -63,7 +63,7 @@ def encrypted(site: Path, plain: BackupReport) -> Path:
 
 
 @pytest.mark.slow
-def test_one_encrypted_backup_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
+def test_one_encrypted_cluster_backup_file_has_the_host_files_and_secrets_of_every_node(encrypted: Path) -> None:
     opened = open_backup(str(encrypted), passphrase)
 
     assert (opened.node, sorted(opened.hosts), opened.missing_secrets_of("pve02")) == ("pve01", ["pve01", "pve02"], ())
@@ -77,7 +77,9 @@ def test_one_encrypted_backup_has_the_host_files_and_secrets_of_every_member(enc
     assert SECRET.decode() not in repr(opened)
 
 
-def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path, encrypted: Path) -> None:
+def test_backup_download_with_secrets_records_the_export_of_the_pbs_key_on_each_node(
+    site: Path, encrypted: Path
+) -> None:
     for node in ("pve01", "pve02"):
         record = (site / node / "var/lib/pvefleet/exported-keys").read_text()
         assert record == f"{hashlib.sha256(PBS_KEY).hexdigest()} pbs\n"
@@ -122,7 +124,7 @@ def test_opening_a_backup_directory_selects_the_newest_database_of_the_nodes_clu
     assert str(file.parent) in raised.value.hint
 
 
-def test_peer_backup_with_only_a_newer_ha_status_does_not_count_as_newer(tmp_path: Path) -> None:
+def test_peer_database_with_only_a_newer_ha_status_does_not_make_a_cluster_backup_outdated(tmp_path: Path) -> None:
     create_node_files(tmp_path / "pve01")
     create_node_files(tmp_path / "pve02", extra=("ha/manager_status",))
 
@@ -181,7 +183,7 @@ def test_backup_archive_is_refused_wherever_it_is_truncated(plain: BackupReport)
         ('sed -i \'s/"format": 1/"format": 2/\' manifest.json', "created by a newer pvefleet"),
     ],
 )
-def test_unpacked_backup_is_checked_against_its_manifest(
+def test_opening_an_unpacked_backup_fails_if_a_file_or_the_manifest_is_changed_missing_or_too_new(
     plain: BackupReport, tmp_path: Path, command: str, error: str
 ) -> None:
     subprocess.run(["tar", "-xzf", plain.nodes[0].fetched, "--strip-components=1"], cwd=tmp_path, check=True)
@@ -193,7 +195,7 @@ def test_unpacked_backup_is_checked_against_its_manifest(
 
 
 @pytest.mark.parametrize("release", ["3c29f6f", "82c1e515"])
-def test_backup_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
+def test_cluster_backup_made_by_an_earlier_pvefleet_release_can_be_opened(release: str, tmp_path: Path) -> None:
     file = shutil.make_archive(str(tmp_path / "pve02"), "gztar", RELEASED / release, "backup")
 
     opened = open_backup(file, passphrase)
@@ -220,7 +222,7 @@ def test_downloaded_backup_that_fails_verification_is_deleted(
 
 
 @pytest.mark.parametrize("content", [b"", b"\nsecond line", "word".encode("utf-16"), b"x" * 2000])
-def test_unusable_passphrase_file_is_refused(tmp_path: Path, content: bytes) -> None:
+def test_passphrase_file_that_is_empty_too_long_or_utf16_is_refused(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "file").write_bytes(content)
 
     with pytest.raises(UsageError, match="passphrase file"):
@@ -236,7 +238,7 @@ def test_backup_reports_the_permanent_mac_address_of_a_bond_member() -> None:
     assert host.nics == (Nic("nic1", "aa:01", master="bond0"),)
 
 
-def test_hidden_files_in_a_backup_directory_are_ignored(plain: BackupReport, tmp_path: Path) -> None:
+def test_opening_a_backup_directory_ignores_hidden_macos_metadata_files(plain: BackupReport, tmp_path: Path) -> None:
     run = shutil.copytree(Path(plain.nodes[0].fetched).parent, tmp_path / "run")
     (run / "._pve01.tar.gz").write_bytes(b"\0\5\26\7 Mac OS X")
 
@@ -287,7 +289,7 @@ def test_opening_a_backup_uses_little_memory_even_if_it_exceeds_the_size_limit(
         tracemalloc.stop()
 
 
-def test_an_archive_with_too_many_members_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reading_a_backup_archive_with_too_many_files_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_limits, "MAX_FILES", 10)
 
     with pytest.raises(UsageError, match="exceeds the limit of 10 files"):

@@ -17,7 +17,7 @@ from tests.support.report_output import present
 from tests.support.scenarios.backup_command import DirectoryNode
 
 
-def test_a_plain_backup_names_its_secret_settings_without_their_values(tmp_path: Path) -> None:
+def test_unencrypted_backup_report_names_the_secret_settings_without_printing_their_values(tmp_path: Path) -> None:
     entries = (NodeEntry("pve01", "pve01", "lab", Endpoint("", 0)),)
     fleet = Fleet(
         Environment({}, False), "lab", entries, entries, (DirectoryNode("pve01", tmp_path / "pve01"),), Policy()

@@ -45,7 +45,7 @@ def test_backups_made_with_a_large_keep_survive_automatic_backups_and_those_with
     assert make_backups(node, NAMES[24:25], keep=2) == NAMES[13:25]
 
 
-def test_backup_of_an_open_run_is_spared_until_the_run_is_closed(node: Path) -> None:
+def test_backup_retention_keeps_the_backup_of_an_unfinished_run_until_the_run_is_closed(node: Path) -> None:
     make_backups(node, NAMES[:1], "cluster.set-totem")
     journal = node / "var/lib/pvefleet/runs" / NAMES[0] / "journal"
     journal.parent.mkdir(parents=True)
@@ -57,7 +57,7 @@ def test_backup_of_an_open_run_is_spared_until_the_run_is_closed(node: Path) -> 
     assert backup_on_node.CLOSED_ENTRY == CLOSED_PATTERN
 
 
-def test_new_installation_keeps_the_old_clusters_backups_on_the_node(node: Path) -> None:
+def test_backup_retention_on_a_reinstalled_node_keeps_the_backups_of_the_old_cluster(node: Path) -> None:
     make_backups(node, NAMES[:2])
     (node / "etc/corosync/authkey").unlink()
     database = node / "var/lib/pve-cluster/config.db"
@@ -66,7 +66,7 @@ def test_new_installation_keeps_the_old_clusters_backups_on_the_node(node: Path)
     assert make_backups(node, NAMES[2:4], keep=1) == [*NAMES[:2], NAMES[3]]
 
 
-def test_new_backup_survives_a_clock_that_was_set_back(node: Path) -> None:
+def test_backup_retention_keeps_the_new_backup_after_the_clock_was_set_back(node: Path) -> None:
     assert make_backups(node, [NAMES[5], NAMES[0]], keep=1) == [NAMES[0]]
 
 
@@ -115,7 +115,7 @@ def test_downloaded_backup_expires_only_if_a_newer_one_covers_all_its_contents(
     assert expired_downloads(new, [old, new], 1) == ([old] if expires else [])
 
 
-def test_downloaded_backups_with_less_content_do_not_count_toward_keep() -> None:
+def test_downloaded_backup_without_secrets_does_not_count_toward_the_retention_of_full_backups() -> None:
     assert expired_downloads(NEW, [OLD, replace(NEW, name=NAMES[1], with_secrets=False)], 2) == []
 
 
@@ -124,7 +124,7 @@ def test_backup_index_that_names_a_file_in_another_directory_is_ignored() -> Non
     assert read_index(replace(NEW, files={"../pve01.tar.gz": "0"}).text.encode()) is None
 
 
-def test_keep_removes_old_downloads_only_after_a_complete_backup(
+def test_backup_with_keep_removes_old_downloads_only_if_the_new_backup_is_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     numbers = count()

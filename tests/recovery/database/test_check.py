@@ -91,14 +91,14 @@ def with_wal(database: Path, *statements: str) -> DatabaseFiles:
         return read_files(database)
 
 
-def test_an_inconsistency_that_is_only_in_the_wal_is_found(tmp_path: Path) -> None:
+def test_database_check_finds_an_inconsistency_that_exists_only_in_the_wal(tmp_path: Path) -> None:
     files = with_wal(Host.install(tmp_path).database, "UPDATE tree SET type = 3 WHERE name = 'storage.cfg'")
 
     assert check_files(files._replace(wal=b"")).defects == []
     assert [defect.kind for defect in check_files(files).defects] == ["unknown-type"]
 
 
-def test_torn_last_wal_transaction_is_normal_but_damage_before_later_ones_is_not(tmp_path: Path) -> None:
+def test_database_check_accepts_a_torn_last_wal_transaction_but_reports_earlier_wal_damage(tmp_path: Path) -> None:
     writes = [f"UPDATE tree SET data = x'0{number}' WHERE name = 'storage.cfg'" for number in range(3)]
     files = with_wal(Host.install(tmp_path).database, *writes)
 
@@ -108,7 +108,7 @@ def test_torn_last_wal_transaction_is_normal_but_damage_before_later_ones_is_not
         assert ([defect.kind for defect in damaged.defects], damaged.is_complete) == (["damaged-wal"], False)
 
 
-def test_rows_are_salvaged_from_the_wal_if_sqlite_cannot_open_the_file(tmp_path: Path) -> None:
+def test_database_check_salvages_rows_from_the_wal_if_sqlite_cannot_open_the_file(tmp_path: Path) -> None:
     files = with_wal(Host.install(tmp_path).database, "UPDATE tree SET data = x'41' WHERE name = 'storage.cfg'")
     assert files.database
 
@@ -120,7 +120,7 @@ def test_rows_are_salvaged_from_the_wal_if_sqlite_cannot_open_the_file(tmp_path:
     }
 
 
-def test_sqlite_leaf_pages_below_a_lost_root_page_are_salvaged(tmp_path: Path) -> None:
+def test_database_check_salvages_the_sqlite_leaf_pages_below_a_lost_root_page(tmp_path: Path) -> None:
     content = Host.install(tmp_path).database.read_bytes()
 
     copy = check_database(content[:4096] + bytes(4096) + content[8192:])
@@ -171,7 +171,7 @@ def test_check_db_reports_one_finding_per_damaged_node(
     assert not any(map(fix_problem, report.findings))
 
 
-def test_a_database_that_cannot_be_read_is_unknown() -> None:
+def test_check_db_reports_unknown_if_the_database_cannot_be_read() -> None:
     world = World()
     world[NODE].overrides["database-check"] = (1, "", "[Errno 5] Input/output error")
 

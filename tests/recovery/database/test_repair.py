@@ -72,13 +72,13 @@ def start(process: Process) -> RunReport:
     return runs.start(planned, process.run_context(), f"20261121-032104-{process.runs_directory.name}")
 
 
-def test_an_intact_database_is_left_alone(tmp_path: Path) -> None:
+def test_repair_db_has_nothing_to_do_for_an_intact_database(tmp_path: Path) -> None:
     report = plan(make_database_stage(tmp_path, "")).report
 
     assert (report.steps, report.refusals, report.idle) == ((), (), "the database of pve02 is intact")
 
 
-def test_a_member_gets_its_database_from_healthy_peers(tmp_path: Path) -> None:
+def test_repair_db_on_a_cluster_member_gets_the_database_from_healthy_peers(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "bad-page")
     planned = plan(stage)
 
@@ -88,14 +88,16 @@ def test_a_member_gets_its_database_from_healthy_peers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("source", [SourceRequest(salvage=True), SourceRequest(backup="newest")])
-def test_an_older_copy_never_replaces_the_database_of_a_live_cluster(source: SourceRequest, tmp_path: Path) -> None:
+def test_repair_db_refuses_to_salvage_or_use_a_backup_while_healthy_peers_are_running(
+    source: SourceRequest, tmp_path: Path
+) -> None:
     stage = make_database_stage(tmp_path)
     stage.host.back_up(BACKUP, FILES)
 
     assert codes(plan(stage, source)) == ["CDB-E-0006"]
 
 
-def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(tmp_path: Path) -> None:
+def test_repair_db_syncs_from_peers_that_are_unreachable_by_ssh_only_if_the_risk_is_accepted(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
     stage.world["pve01"].unreachable = stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
@@ -104,7 +106,7 @@ def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(t
     assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
 
 
-def test_guests_that_only_the_damaged_database_has_are_a_risk(tmp_path: Path) -> None:
+def test_repair_db_warns_about_guests_that_exist_only_in_the_damaged_database(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
     del stage.world[NODE].containers[200]
 
@@ -123,7 +125,9 @@ def test_repair_db_uses_a_repaired_copy_only_if_all_peers_are_confirmed_down(tmp
     assert "CDB-E-0006:pve03" in plan(stage).report.refusals
 
 
-def test_a_peer_with_a_stopped_pmxcfs_must_be_started_unless_it_is_damaged_too(tmp_path: Path) -> None:
+def test_repair_db_is_blocked_by_peers_with_a_stopped_pmxcfs_but_only_warns_if_they_are_damaged_too(
+    tmp_path: Path,
+) -> None:
     stage = make_database_stage(tmp_path, "root-name")
     stage.world["pve01"].pmxcfs = stage.world["pve03"].pmxcfs = "stopped"
     assert plan(stage).report.refusals == ("CDB-E-0006:pve01", "CDB-E-0006:pve03")
@@ -133,7 +137,7 @@ def test_a_peer_with_a_stopped_pmxcfs_must_be_started_unless_it_is_damaged_too(t
     assert plan(stage).report.refusals == ("CDB-W-0012:pve02",)
 
 
-def test_a_peer_that_returns_after_the_plan_stops_the_repair(tmp_path: Path) -> None:
+def test_repair_db_is_refused_if_a_dead_peer_returns_after_the_plan_was_made(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
     planned = plan(stage)
     (gate,) = [check for check in planned.lanes[0].steps[0].gate if "other_source" in repr(check)]
@@ -145,7 +149,7 @@ def test_a_peer_that_returns_after_the_plan_stops_the_repair(tmp_path: Path) -> 
         run(stage, planned)
 
 
-def test_an_armed_watchdog_is_released_or_refuses_the_repair(tmp_path: Path) -> None:
+def test_repair_db_with_an_armed_watchdog_is_refused_unless_pmxcfs_is_running(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "low-version")
     stage.host.watchdog.mkdir()
     assert codes(plan(stage)) == ["CDB-E-0004"]
@@ -163,7 +167,7 @@ def test_repair_db_is_refused_on_a_cluster_member_without_running_corosync(tmp_p
     assert codes(plan(stage)) == ["CDB-E-0005"]
 
 
-def test_lost_rows_select_the_newest_backup_and_the_plan_lists_what_differs(tmp_path: Path) -> None:
+def test_repair_db_uses_the_newest_backup_if_rows_are_lost_and_its_plan_lists_the_differences(tmp_path: Path) -> None:
     stage = alone(tmp_path, "bad-page")
     moved = {path.replace("pve03/qemu-server/101", "pve01/qemu-server/101"): data for path, data in FILES.items()}
     stage.host.back_up("20261102-000000-bbbb", FILES, at=1_780_000_000)
@@ -183,7 +187,7 @@ def test_lost_rows_select_the_newest_backup_and_the_plan_lists_what_differs(tmp_
     assert files_in(stage.host.database) == plain_files(moved)
 
 
-def test_a_running_guest_that_would_lose_its_configuration_is_a_risk(tmp_path: Path) -> None:
+def test_repair_db_warns_about_a_running_guest_that_would_lose_its_configuration(tmp_path: Path) -> None:
     stage = alone(tmp_path, "directory-loop")
     stage.world[NODE].vms[100] = "running"
 
@@ -217,7 +221,7 @@ BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
 """What Proxmox VE writes into an empty database when the node boots."""
 
 
-def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp_path: Path) -> None:
+def test_repair_db_restores_the_backup_of_a_standalone_node_that_booted_with_an_empty_database(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
     stage.world[NODE].authority = "e" * 64
@@ -233,7 +237,7 @@ def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp
     assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
 
 
-def test_a_standalone_node_without_defects_takes_the_backup_that_the_operator_names(tmp_path: Path) -> None:
+def test_repair_db_installs_the_named_backup_on_a_standalone_node_even_without_database_defects(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
     stage.world[NODE].authority = "e" * 64
@@ -245,7 +249,7 @@ def test_a_standalone_node_without_defects_takes_the_backup_that_the_operator_na
     assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
 
 
-def test_a_database_from_local_mode_is_a_risk_and_cannot_outrank_the_cluster(tmp_path: Path) -> None:
+def test_repair_db_warns_about_a_database_written_in_pmxcfs_local_mode_and_lowers_its_version(tmp_path: Path) -> None:
     stage = alone(tmp_path, "empty")
     write_database(stage.host.database, BLANK)
     assert codes(plan(stage)) == ["CDB-E-0007"]
@@ -259,7 +263,7 @@ def test_a_database_from_local_mode_is_a_risk_and_cannot_outrank_the_cluster(tmp
     assert load_database(stage.host.database).version == 6
 
 
-def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
+def test_repair_db_restores_the_old_database_and_ends_as_refused_if_the_peers_supply_none(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
     stage.host.peers_supply = False
     before = read_files(stage.host.database)
@@ -271,7 +275,7 @@ def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
     assert read_files(stage.host.database) == before
 
 
-def test_undo_of_an_interrupted_run_puts_the_old_database_back(tmp_path: Path) -> None:
+def test_undo_of_an_interrupted_repair_db_run_restores_the_old_database(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
     before = read_files(stage.host.database)
     process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
@@ -286,13 +290,13 @@ def test_undo_of_an_interrupted_run_puts_the_old_database_back(tmp_path: Path) -
     assert (report.state, read_files(stage.host.database)) == (RunState.UNDONE, before)
 
 
-def test_the_database_of_the_peers_is_never_replaced_by_an_undo(tmp_path: Path) -> None:
+def test_repair_db_has_no_undo_if_the_database_comes_from_the_peers(tmp_path: Path) -> None:
     assert plan(make_database_stage(tmp_path)).lanes[0].steps[0].undo is None
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("stage_for", [make_database_stage, alone])
-def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path) -> None:
+def test_repair_db_killed_at_any_point_completes_on_resume_and_repairs_only_once(stage_for, tmp_path: Path) -> None:
     def fresh(directory: Path) -> DatabaseStage:
         stage: DatabaseStage = stage_for(directory, "")
         damage("root-name", stage.host.database)

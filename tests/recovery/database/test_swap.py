@@ -109,7 +109,7 @@ def test_database_repair_recovers_lost_files_from_the_memory_of_a_running_pmxcfs
     assert host.active == HA_UNITS | {"pve-cluster"}
 
 
-def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
+def test_database_repair_killed_after_stopping_pmxcfs_still_recovers_the_files_saved_from_its_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = Host.install(tmp_path)
@@ -153,7 +153,7 @@ def test_resumed_repair_prefers_the_saved_pmxcfs_memory_to_a_blank_database(
     assert files_in(host.database) == plain_files(FILES)
 
 
-def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(tmp_path: Path) -> None:
+def test_database_repair_that_needs_the_memory_of_pmxcfs_is_refused_once_pmxcfs_has_stopped(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "bad-page")
 
     with pytest.raises(Unchanged, match="pmxcfs has stopped"):
@@ -179,7 +179,7 @@ def test_database_repair_stops_no_service_on_a_nearly_full_disk(
     assert not [command for command in host.commands if " stop " in command]
 
 
-def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
+def test_database_repair_is_refused_and_leaves_pmxcfs_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "low-version")
     host.start_pmxcfs()
     host.watchdog.mkdir()
@@ -192,7 +192,7 @@ def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> Non
     assert host.active == HA_UNITS | {"pve-cluster"}
 
 
-def test_a_backup_gets_the_running_corosync_conf_and_no_higher_version(tmp_path: Path) -> None:
+def test_database_repair_from_a_backup_keeps_the_current_corosync_conf_and_database_version(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "root-name")
     before = check_node(host.root, read_files(host.database)).version
     more = {f"file-{number}.cfg": b"x" for number in range(9)}
@@ -207,7 +207,9 @@ def test_a_backup_gets_the_running_corosync_conf_and_no_higher_version(tmp_path:
 
 
 @pytest.mark.parametrize("method", ["copy", "peers"])
-def test_the_old_database_and_its_wal_come_back_if_the_new_one_does_not_work(method: str, tmp_path: Path) -> None:
+def test_database_repair_restores_the_old_database_and_its_wal_if_the_new_database_does_not_work(
+    method: str, tmp_path: Path
+) -> None:
     host = Host.install(tmp_path, "duplicate-file")
     host.database.with_name("config.db-wal").write_bytes(b"old WAL")
     host.refuses_to_start, host.peers_supply = method == "copy", False
@@ -219,7 +221,7 @@ def test_the_old_database_and_its_wal_come_back_if_the_new_one_does_not_work(met
     assert (read_files(host.database), host.active) == (before, HA_UNITS)
 
 
-def test_a_database_with_other_defects_than_planned_is_left_alone(tmp_path: Path) -> None:
+def test_database_repair_is_refused_if_the_defects_have_changed_since_the_plan(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "duplicate-file")
     order = order_for(host)
     damage("bad-page", host.database)
@@ -228,7 +230,7 @@ def test_a_database_with_other_defects_than_planned_is_left_alone(tmp_path: Path
         host.execute_order(order)
 
 
-def test_services_that_failed_without_pmxcfs_are_started(tmp_path: Path) -> None:
+def test_database_repair_starts_the_services_that_had_failed_without_pmxcfs(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     host.active, host.failed = set(), {"pvestatd", "pve-ha-lrm"}
 
@@ -237,7 +239,7 @@ def test_services_that_failed_without_pmxcfs_are_started(tmp_path: Path) -> None
     assert host.active == {"pve-cluster", "pvestatd", "pve-ha-lrm"}
 
 
-def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_path: Path) -> None:
+def test_undo_of_a_database_repair_restores_the_old_file_unless_the_configuration_has_changed(tmp_path: Path) -> None:
     undo = SwapOrder(REPAIR_ID, "undo", NODE)
     first, second = (Host.install(tmp_path / name, "no-name") for name in ("first", "second"))
     before = read_files(first.database)
@@ -314,14 +316,16 @@ def assert_refused_with_pmxcfs_running(host: Host, order: SwapOrder, reason: str
 
 
 @pytest.mark.parametrize(("failing", "reason"), [("systemctl stop pve-ha-lrm", "did not stop"), ("cp", "cannot copy")])
-def test_pmxcfs_keeps_running_if_a_preparation_fails(tmp_path: Path, failing: str, reason: str) -> None:
+def test_database_repair_leaves_pmxcfs_running_if_stopping_the_lrm_or_copying_etc_pve_fails(
+    tmp_path: Path, failing: str, reason: str
+) -> None:
     host = running_host(tmp_path)
     host.failing = (failing,)
 
     assert_refused_with_pmxcfs_running(host, order_for(host), reason)
 
 
-def test_a_node_without_corosync_conf_does_not_get_an_empty_database(tmp_path: Path) -> None:
+def test_database_repair_from_peers_is_refused_on_a_node_without_corosync_conf(tmp_path: Path) -> None:
     host = running_host(tmp_path)
     (tmp_path / HOST_COROSYNC_CONF).unlink()
 
@@ -331,14 +335,18 @@ def test_a_node_without_corosync_conf_does_not_get_an_empty_database(tmp_path: P
 @pytest.mark.parametrize(
     ("change", "reason"), [({"backup_version": 1}, "backup differs"), ({"node": "pve09"}, "no directory")]
 )
-def test_database_repair_does_not_install_a_wrong_backup(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
+def test_database_repair_refuses_a_backup_that_differs_from_the_plan_or_lacks_the_node(
+    tmp_path: Path, change: dict[str, Any], reason: str
+) -> None:
     host = running_host(tmp_path)
     order = order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES))
 
     assert_refused_with_pmxcfs_running(host, order._replace(**change), reason)
 
 
-def test_a_new_database_that_lacks_a_guest_is_not_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_repair_does_not_install_a_rebuilt_database_that_lacks_a_guest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host, write = running_host(tmp_path), files_program.database_content
     monkeypatch.setattr(
         swap_program, "database_content", lambda rows: write([row for row in rows if row.name != "200.conf"])
@@ -347,7 +355,7 @@ def test_a_new_database_that_lacks_a_guest_is_not_installed(tmp_path: Path, monk
     assert_refused_with_pmxcfs_running(host, order_for(host), "failed its verification")
 
 
-def test_the_database_is_not_replaced_under_a_pmxcfs_that_was_started_by_hand(tmp_path: Path) -> None:
+def test_database_repair_changes_nothing_while_a_manually_started_pmxcfs_holds_the_lock(tmp_path: Path) -> None:
     host = running_host(tmp_path, "low-version")
     before, pauses = read_files(host.database), []
 
@@ -359,7 +367,7 @@ def test_the_database_is_not_replaced_under_a_pmxcfs_that_was_started_by_hand(tm
     assert (read_files(host.database), sum(pauses)) == (before, 5)
 
 
-def test_a_pmxcfs_that_stays_down_is_not_reported_as_unchanged(tmp_path: Path) -> None:
+def test_database_repair_reports_an_error_instead_of_no_change_if_pmxcfs_does_not_start_again(tmp_path: Path) -> None:
     host = running_host(tmp_path)
     host.refuses_to_start = True
 
@@ -367,14 +375,16 @@ def test_a_pmxcfs_that_stays_down_is_not_reported_as_unchanged(tmp_path: Path) -
         host.execute_order(order_for(host))
 
 
-def test_a_database_that_the_peer_has_not_filled_is_rolled_back(tmp_path: Path) -> None:
+def test_database_repair_from_peers_is_rolled_back_if_the_peers_data_does_not_arrive(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
 
     with pytest.raises(Unchanged, match=r"pve04 did not appear.*back in place"):
         host.execute_order(order_for(host, "peers")._replace(peer="pve04"))
 
 
-def test_memory_and_disk_are_saved_before_pmxcfs_stops_and_again_by_a_second_attempt(tmp_path: Path) -> None:
+def test_database_repair_saves_pmxcfs_memory_and_database_before_the_stop_and_rereads_memory_on_retry(
+    tmp_path: Path,
+) -> None:
     host, path = running_host(tmp_path), f"nodes/{NODE}/qemu-server/300.conf"
     order = order_for(host)._replace(needs_memory=True)
     kill_before("_replace", host, order)
@@ -387,7 +397,7 @@ def test_memory_and_disk_are_saved_before_pmxcfs_stops_and_again_by_a_second_att
     assert files_in(host.database) == plain_files(FILES) | {path: b"new"}
 
 
-def test_changes_to_the_old_database_between_two_attempts_are_kept(tmp_path: Path) -> None:
+def test_resumed_database_repair_keeps_changes_made_to_the_old_database_between_attempts(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "low-version")
     first, order = read_files(host.database), order_for(host)
     kill_before("_start_and_verify", host, order)
@@ -400,7 +410,7 @@ def test_changes_to_the_old_database_between_two_attempts_are_kept(tmp_path: Pat
     assert read_files(host.work / "original.2/config.db") == first
 
 
-def test_changes_to_the_new_database_between_two_attempts_are_kept(tmp_path: Path) -> None:
+def test_resumed_database_repair_keeps_changes_made_to_the_new_database_between_attempts(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     order = order_for(host)
     kill_before("_start_and_verify", host, order)
@@ -411,7 +421,7 @@ def test_changes_to_the_new_database_between_two_attempts_are_kept(tmp_path: Pat
     assert files_in(host.database)["nodes/pve02/lxc/200.conf"] == b"N"
 
 
-def test_a_resumed_repair_keeps_a_damaged_database_from_the_peers(tmp_path: Path) -> None:
+def test_resumed_database_repair_moves_a_partly_synced_database_from_the_peers_aside(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     order = order_for(host, "peers")
     kill_before("_start_and_verify", host, order)
@@ -424,7 +434,7 @@ def test_a_resumed_repair_keeps_a_damaged_database_from_the_peers(tmp_path: Path
     assert list(host.database.parent.glob("config.db*")) == []
 
 
-def test_undo_of_a_repair_that_never_swapped_keeps_the_database(tmp_path: Path) -> None:
+def test_undo_of_a_database_repair_changes_nothing_if_the_database_was_never_replaced(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     before = read_files(host.database)
 
@@ -433,7 +443,9 @@ def test_undo_of_a_repair_that_never_swapped_keeps_the_database(tmp_path: Path) 
     assert (read_files(host.database), host.commands) == (before, [])
 
 
-def test_a_full_disk_stops_an_undo_but_not_a_rollback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_stops_the_undo_of_a_database_repair_but_not_its_automatic_rollback(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def save(files: Any, directory: Path) -> None:
         if directory.name == "rejected":
             raise OSError(errno.ENOSPC, "disk full")
@@ -453,7 +465,7 @@ def test_a_full_disk_stops_an_undo_but_not_a_rollback(tmp_path: Path, monkeypatc
     assert files_in(host.database) == plain_files(FILES)
 
 
-def test_versions_from_local_mode_do_not_outrank_the_cluster(tmp_path: Path) -> None:
+def test_database_repair_lowers_a_high_version_number_that_was_written_in_pmxcfs_local_mode(tmp_path: Path) -> None:
     host = Host.install(tmp_path, clustered=False)
     (tmp_path / HOST_COROSYNC_CONF).write_bytes(CONF)
     execute(host, "UPDATE tree SET version = 90000 WHERE inode = 0")
@@ -463,7 +475,7 @@ def test_versions_from_local_mode_do_not_outrank_the_cluster(tmp_path: Path) -> 
     assert load_database(host.database).version < 100
 
 
-def test_a_copy_keeps_its_own_corosync_conf_and_services_can_start_again(tmp_path: Path) -> None:
+def test_database_repair_keeps_the_corosync_conf_of_the_database_and_resets_failed_services(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
     (tmp_path / HOST_COROSYNC_CONF).write_bytes(b"outdated")
 
@@ -474,7 +486,7 @@ def test_a_copy_keeps_its_own_corosync_conf_and_services_can_start_again(tmp_pat
     assert not (host.work / "stopped-units").exists()
 
 
-def test_the_database_stays_if_its_files_cannot_be_extracted(tmp_path: Path) -> None:
+def test_database_repair_leaves_the_database_unchanged_if_its_files_cannot_be_extracted(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "duplicate-file")
     files_program.write_durably(host.work / "lost+found", b"not a directory")
 
@@ -482,7 +494,7 @@ def test_the_database_stays_if_its_files_cannot_be_extracted(tmp_path: Path) -> 
         host.execute_order(order_for(host))
 
 
-def test_a_saved_file_and_its_new_directories_survive_a_power_loss(
+def test_write_durably_syncs_the_file_and_each_new_parent_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced = record_syncs(monkeypatch)
@@ -544,7 +556,7 @@ def test_database_repair_prefers_the_chosen_backup_to_the_memory_of_a_running_pm
     assert files_in(host.database) == plain_files(files)
 
 
-def test_a_newer_backup_does_not_outrank_the_last_write_of_the_cluster(tmp_path: Path) -> None:
+def test_database_repair_from_a_newer_backup_keeps_the_mtime_below_the_clusters_last_write(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "no-name")
 
     host.execute_order(order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES, at=WRITTEN_AT + 500)))

@@ -23,7 +23,7 @@ def is_accepted(archive: Path) -> bool:
 
 
 @pytest.mark.parametrize("extension", ["tar", "tar.gz", "tgz"])
-def test_an_archive_is_rejected_wherever_it_is_truncated(tmp_path: Path, extension: str) -> None:
+def test_archive_check_rejects_a_container_backup_wherever_it_is_truncated(tmp_path: Path, extension: str) -> None:
     archive = write_archive(tmp_path, extension)
     complete = archive.read_bytes()
     assert is_accepted(archive)
@@ -35,7 +35,9 @@ def test_an_archive_is_rejected_wherever_it_is_truncated(tmp_path: Path, extensi
 
 
 @pytest.mark.parametrize("extension", ["tar", "tar.gz", "tgz"])
-def test_the_verification_is_optional_only_where_tar_finds_every_truncation(tmp_path: Path, extension: str) -> None:
+def test_archive_verification_is_optional_only_for_formats_in_which_tar_detects_every_truncation(
+    tmp_path: Path, extension: str
+) -> None:
     archive = write_archive(tmp_path, extension)
     complete = archive.read_bytes()
     extract = ["tar", "xpf", "-", *([] if extension == "tar" else ["-z"])]

@@ -46,7 +46,7 @@ def screen(report: GuestBackupsReport) -> str:
     return "\n".join(" ".join(line.split()) for line in output.getvalue().splitlines())
 
 
-def test_each_restore_point_is_listed_once_with_the_nodes_that_read_it(world: RestorePointWorld) -> None:
+def test_guest_backups_lists_each_backup_once_with_the_nodes_that_can_read_it(world: RestorePointWorld) -> None:
     report = listed(world, "100")
 
     assert (report.exit_code, report.complete) == (ExitCode.OK, True)
@@ -56,7 +56,9 @@ def test_each_restore_point_is_listed_once_with_the_nodes_that_read_it(world: Re
     ]
 
 
-def test_a_deleted_guest_is_named_by_its_archive_or_else_by_its_notes(world: RestorePointWorld) -> None:
+def test_guest_backups_takes_the_name_of_a_deleted_guest_from_its_archive_or_else_its_notes(
+    world: RestorePointWorld,
+) -> None:
     assert [(guest.vmid, guest.type, guest.name, guest.deleted) for guest in listed(world).guests] == [
         (100, "qemu", "web", False),
         (101, "qemu", "new", False),
@@ -70,7 +72,9 @@ def test_a_deleted_guest_is_named_by_its_archive_or_else_by_its_notes(world: Res
     ("selector", "vmids"),
     [("files", [200]), ("@tag-prod", [200]), ("101-201", [101, 200, 201]), ("@node-pve01", [100]), ("ma*", [201])],
 )
-def test_a_selector_also_matches_deleted_guests(world: RestorePointWorld, selector: str, vmids: list[int]) -> None:
+def test_guest_backups_selector_also_matches_deleted_guests(
+    world: RestorePointWorld, selector: str, vmids: list[int]
+) -> None:
     assert [guest.vmid for guest in listed(world, selector).guests] == vmids
 
 
@@ -78,7 +82,7 @@ def test_guest_backups_with_named_nodes_lists_only_what_those_nodes_can_read(wor
     assert {volid.partition(":")[0] for volid in listed(world, "@all", "pve02").names} == {"pbs"}
 
 
-def test_the_table_marks_deleted_guests_and_guests_without_a_backup(world: RestorePointWorld) -> None:
+def test_guest_backups_table_marks_deleted_guests_and_guests_without_a_backup(world: RestorePointWorld) -> None:
     text = screen(listed(world))
 
     assert "101 new pve02 no backup" in text
@@ -87,7 +91,9 @@ def test_the_table_marks_deleted_guests_and_guests_without_a_backup(world: Resto
     assert "5 restore points of 4 guests (3 deleted); 1 guest without a backup" in text
 
 
-def test_one_node_is_enough_to_list_a_shared_storage(world: RestorePointWorld) -> None:
+def test_guest_backups_list_is_complete_although_a_shared_storage_is_offline_on_one_node(
+    world: RestorePointWorld,
+) -> None:
     world.offline.add(("pve01", "pbs"))
 
     report = listed(world, "100")
@@ -95,7 +101,7 @@ def test_one_node_is_enough_to_list_a_shared_storage(world: RestorePointWorld) -
     assert (report.complete, report.guests[0].backups[0].nodes) == (True, NODES[1:])
 
 
-def test_an_offline_storage_is_unknown_and_not_empty(world: RestorePointWorld) -> None:
+def test_guest_backups_warns_about_an_offline_storage_instead_of_reporting_no_backup(world: RestorePointWorld) -> None:
     world.offline |= {(node, "pbs") for node in NODES}
     world.server_secrets = "no-password"
 
@@ -132,7 +138,7 @@ def test_backup_list_is_marked_incomplete_if_a_node_is_dead(world: RestorePointW
         ("expects-key", "", KeyState.MISSING),
     ],
 )
-def test_the_key_of_a_backup_is_compared_with_that_of_its_storage(
+def test_guest_backups_warns_if_the_storage_lacks_the_encryption_key_of_a_backup(
     secrets: str, encrypted: str, state: KeyState
 ) -> None:
     world = RestorePointWorld()
@@ -146,7 +152,9 @@ def test_the_key_of_a_backup_is_compared_with_that_of_its_storage(
     assert [finding.code for finding in report.findings] == ([] if is_usable else ["BKP-W-0021"])
 
 
-def test_a_renamed_archive_is_reported_but_never_passes_for_the_newest(world: RestorePointWorld) -> None:
+def test_guest_backups_reports_a_renamed_archive_in_a_note_but_does_not_count_it_as_a_backup(
+    world: RestorePointWorld,
+) -> None:
     world.add_backup("pve01", 100, age=1, volid="local:backup/vzdump-qemu-100-keep.vma.zst")
 
     report = listed(world, "100")
@@ -157,7 +165,7 @@ def test_a_renamed_archive_is_reported_but_never_passes_for_the_newest(world: Re
 
 
 @pytest.mark.parametrize("lister_fails", [False, True])
-def test_a_backup_server_is_listed_once_unless_that_listing_fails(
+def test_guest_backups_queries_a_backup_server_from_one_node_and_from_all_only_if_that_fails(
     monkeypatch: pytest.MonkeyPatch, lister_fails: bool
 ) -> None:
     world, poll, polls = with_restore_point(), Fleet.facts, []

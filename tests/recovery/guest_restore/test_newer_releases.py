@@ -40,7 +40,9 @@ def with_rules(world: RestoreWorld, option: str, used: str = "") -> RestoreWorld
     ("current", "saved", "is_refused"),
     [(UID + MAC, OTHER_UID + MAC, True), (UID + MAC, UID + OTHER_MAC, False), (UID + MAC, MAC, False)],
 )
-def test_the_uid_decides_whether_a_backup_belongs_to_the_guest(current: str, saved: str, is_refused: bool) -> None:
+def test_guest_restore_refuses_a_backup_with_another_uid_regardless_of_the_mac_address(
+    current: str, saved: str, is_refused: bool
+) -> None:
     report = plan(with_vm(current, saved), "101").report
 
     assert bool(report.refusals) == any("its uid is" in finding.message for finding in report.findings) == is_refused
@@ -53,7 +55,7 @@ def test_the_uid_decides_whether_a_backup_belongs_to_the_guest(current: str, sav
         ("enforce=1,lower=200,upper=300", "the cluster allows only VMIDs from 200 to 299"),
     ],
 )
-def test_a_restore_to_a_forbidden_vmid_is_refused_with_a_remedy(option: str, why: str) -> None:
+def test_guest_restore_to_a_vmid_that_the_next_id_option_forbids_is_refused_with_a_fix(option: str, why: str) -> None:
     report = plan(with_rules(with_vm(), option, "100-105\n"), "101").report
 
     (finding,) = report.findings
@@ -62,7 +64,7 @@ def test_a_restore_to_a_forbidden_vmid_is_refused_with_a_remedy(option: str, why
 
 
 @pytest.mark.parametrize("option", ["enforce=1", "unique=1", "enforce=0,unique=1,lower=200"])
-def test_a_rule_that_does_not_forbid_the_vmid_blocks_nothing(option: str) -> None:
+def test_guest_restore_is_allowed_if_the_next_id_option_does_not_forbid_the_vmid(option: str) -> None:
     assert not plan(with_rules(with_vm(), option, "101\n"), "101").report.refusals
 
 
@@ -89,7 +91,9 @@ def test_a_restore_test_skips_the_vmids_of_earlier_tests() -> None:
 
 
 @pytest.mark.parametrize(("as_id", "codes"), [(None, ["GRS-E-0022"]), (900, [])])
-def test_a_restore_test_needs_a_vmid_in_the_enforced_range(as_id: int | None, codes: list[str]) -> None:
+def test_restore_test_reports_an_error_unless_its_vmid_is_in_the_enforced_range(
+    as_id: int | None, codes: list[str]
+) -> None:
     world = with_rules(backed_up_world(), "enforce=1")
     procedure = make_restore_test(world, "100", as_id=as_id)
 
@@ -144,7 +148,9 @@ CHANGED = ["", "sub vdisk_list { {} }", "sub vdisk_list { [] }", "sub vdisk_list
 
 
 @pytest.mark.parametrize("function", CHANGED)
-def test_pvesm_lists_the_volumes_if_the_library_has_changed(tmp_path: Path, function: str) -> None:
+def test_volume_listing_falls_back_to_pvesm_if_the_pve_storage_library_has_changed(
+    tmp_path: Path, function: str
+) -> None:
     result = list_volumes(tmp_path, function)
 
     assert (result.returncode, result.stdout) == (0, "s:vm-101-disk-0\n")
@@ -155,7 +161,9 @@ def test_pvesm_lists_the_volumes_if_the_library_has_changed(tmp_path: Path, func
     ("function", "content", "reason"),
     [("", "rootdir", "cannot list the volumes"), ('sub vdisk_list { die "is not online\\n" }', "images", "not online")],
 )
-def test_volumes_that_cannot_be_listed_are_unknown(tmp_path: Path, function: str, content: str, reason: str) -> None:
+def test_volume_listing_fails_with_the_reason_if_the_storage_cannot_be_listed(
+    tmp_path: Path, function: str, content: str, reason: str
+) -> None:
     result = list_volumes(tmp_path, function, content)
 
     assert (bool(result.returncode), result.stdout, reason in result.stderr) == (True, "", True)

@@ -29,7 +29,7 @@ def test_restore_progress_shows_the_bytes_the_rate_and_the_remaining_time(line: 
 
 
 @pytest.mark.clocked
-def test_the_position_of_a_program_that_prints_no_progress_is_reported(tmp_path: Path) -> None:
+def test_restore_progress_is_derived_from_the_archive_read_position_if_the_program_prints_none(tmp_path: Path) -> None:
     archive = tmp_path / f"vzdump-lxc-{os.getpid()}.tar.gz"
     archive.write_bytes(os.urandom(2**22))
     # gzip stops at the full pipe, and the pipe's reader ends when the test closes the standard input.
@@ -45,11 +45,11 @@ def test_the_position_of_a_program_that_prints_no_progress_is_reported(tmp_path:
 
 
 @pytest.mark.parametrize("capture", CAPTURES, ids=lambda path: path.stem)
-def test_the_reason_of_a_failed_restore_names_the_damage(capture: Path) -> None:
+def test_captured_qmrestore_failures_are_recognized_as_archive_damage(capture: Path) -> None:
     assert is_archive_damage(failure_reason(capture.read_text().splitlines()))
 
 
-def test_a_full_storage_is_not_a_damaged_archive() -> None:
+def test_restore_failure_on_a_full_storage_is_not_classified_as_archive_damage() -> None:
     cause = "vma: restore failed - blk_pwrite to  failed (-28)"
     output = [cause, "zstd: error 70 : Write error : cannot write block : Broken pipe", "command failed: exit code 133"]
 

@@ -42,7 +42,9 @@ def notes(planned) -> tuple[str, ...]:
         ("", ("could not be listed", "could not be listed")),
     ],
 )
-def test_a_held_guest_is_not_reset_if_a_disk_may_have_survived(storage: str, listing: str, evidence: tuple) -> None:
+def test_guest_restore_refuses_a_held_guest_whose_disks_may_have_survived_unless_accepted(
+    storage: str, listing: str, evidence: tuple
+) -> None:
     world = with_vm(TWO_DISKS.format(storage))
     held_by_node_restore(world, 101)
     world["pve02"].overrides["held-volumes"] = (0, listing.format(storage), "")
@@ -55,7 +57,7 @@ def test_a_held_guest_is_not_reset_if_a_disk_may_have_survived(storage: str, lis
 
 
 @pytest.mark.parametrize("replicate", ["", "replicate=0,"])
-def test_one_surviving_zfs_disk_blocks_the_reset_of_a_held_guest(replicate: str) -> None:
+def test_guest_restore_warns_if_one_zfs_disk_of_a_held_guest_has_survived(replicate: str) -> None:
     world = with_vm(TWO_DISKS.format("local-zfs").replace("size", f"{replicate}size"))
     held_by_node_restore(world, 101)
     assert not plan(world, "@all", held=True).report.refusals
@@ -68,7 +70,7 @@ def test_one_surviving_zfs_disk_blocks_the_reset_of_a_held_guest(replicate: str)
     )
 
 
-def test_a_held_guest_whose_disks_are_all_missing_is_restored() -> None:
+def test_guest_restore_accepts_a_held_guest_whose_disks_are_all_missing() -> None:
     world = with_vm(TWO_DISKS.format("local-lvm"))
     held_by_node_restore(world, 101)
     world["pve02"].overrides["held-volumes"] = (0, "storage local-lvm\n", "")
@@ -76,7 +78,7 @@ def test_a_held_guest_whose_disks_are_all_missing_is_restored() -> None:
     assert not plan(world, "@all", held=True).report.refusals
 
 
-def test_a_storage_that_hangs_is_named_and_blocks_only_a_restore_to_it() -> None:
+def test_guest_restore_is_blocked_by_an_unresponsive_storage_only_if_it_is_the_target() -> None:
     world = with_vm(TWO_DISKS.format("san"))
     table = "Name Type Status Total Used Available %\nsan rbd unresponsive 0 0 0 -\n"
     table += f"local-zfs zfspool active 1 0 {2**30} -\n"
@@ -153,7 +155,7 @@ def test_advice_for_a_backup_with_another_key_never_overwrites_the_storages_key(
     assert not plan(world, "101").report.refusals
 
 
-def test_a_failed_verification_is_overridden_only_for_a_named_archive() -> None:
+def test_guest_restore_uses_a_backup_that_failed_verification_only_with_archive_and_no_verify() -> None:
     world = ServerWorld()
     world.copies = {"pbs": {"verification": {"state": "failed"}}}
 
@@ -165,7 +167,7 @@ def test_a_failed_verification_is_overridden_only_for_a_named_archive() -> None:
     assert not plan(world, "101", archive=world.volid("pbs"), verify=False).report.refusals
 
 
-def test_the_size_of_a_server_snapshot_is_only_an_upper_limit_on_thin_storage() -> None:
+def test_guest_restore_to_thin_storage_only_warns_if_the_pbs_snapshot_size_exceeds_the_free_space() -> None:
     world = ServerWorld("memory: 512\nscsi0: local-lvm:vm-101-disk-0,size=2T\n", size=2048 * GIB)
     free_space(world, 1536 * GIB)
 
@@ -175,7 +177,7 @@ def test_the_size_of_a_server_snapshot_is_only_an_upper_limit_on_thin_storage() 
     assert "exceed the free space on storage local-lvm" in rows(planned)[101].why
 
 
-def test_an_accepted_full_storage_still_warns_about_its_running_guests() -> None:
+def test_guest_restore_to_a_full_storage_with_running_guests_is_refused_after_accepting_only_low_space() -> None:
     world = damaged_world()
     free_space(world, GIB // 2)
     world.vm(110, "pve02", "scsi0: local-lvm:vm-110-disk-0,size=4G\n", status="running")
@@ -186,7 +188,7 @@ def test_an_accepted_full_storage_still_warns_about_its_running_guests() -> None
     assert planned.report.refusals
 
 
-def test_a_vm_without_its_data_disk_stays_stopped_and_gets_the_command_that_attaches_it() -> None:
+def test_restore_plan_keeps_a_vm_stopped_if_the_backup_lacks_a_disk_and_shows_how_to_attach_it() -> None:
     disk = "nas:101/vm-101-disk-1.raw,backup=0,size=9G"
     world = with_vm(vm_config(101, f"onboot: 1\nscsi1: {disk}\n"))
 
@@ -201,7 +203,7 @@ def test_a_vm_without_its_data_disk_stays_stopped_and_gets_the_command_that_atta
     assert rows(plan(world, "101", start=Start.ALL))[101].starts
 
 
-def test_a_container_gets_the_commands_that_attach_its_renamed_mount_point() -> None:
+def test_restore_plan_shows_how_to_reattach_a_container_mount_point_that_is_not_in_the_backup() -> None:
     world = RestoreWorld()
     config = (
         "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: local-zfs:subvol-105-disk-1,mp=/data,size=1G\n"
@@ -219,14 +221,14 @@ def test_a_container_gets_the_commands_that_attach_its_renamed_mount_point() -> 
     ]
 
 
-def test_a_bind_mount_does_not_keep_a_container_stopped() -> None:
+def test_restore_plan_starts_a_container_although_its_bind_mount_is_not_in_the_backup() -> None:
     world = RestoreWorld()
     world.backup(105, "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: /srv,mp=/srv\n")
 
     assert rows(plan(world, "105"))[105].starts
 
 
-def test_a_vm_with_a_host_device_starts_only_on_its_unchanged_node() -> None:
+def test_restore_plan_starts_a_vm_with_pci_passthrough_only_if_its_node_and_device_are_unchanged() -> None:
     config = vm_config(101, "hostpci0: 0000:01:00.0\nonboot: 1\n")
     world, changed, reinstalled = with_vm(config), with_vm(config), with_vm(config)
     changed.vm(101, "pve02", config.replace("01:00", "02:00"))
@@ -238,7 +240,7 @@ def test_a_vm_with_a_host_device_starts_only_on_its_unchanged_node() -> None:
     assert not rows(plan(reinstalled, "101"))[101].starts
 
 
-def test_a_finding_behind_an_accepted_risk_is_shown_and_can_be_accepted() -> None:
+def test_guest_restore_shows_a_second_risk_after_the_first_is_accepted_and_allows_accepting_both() -> None:
     world = with_vm(vm_config(101, "smbios1: uuid=1111\n"))
     world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=2222\n"), age=60)
     world.pools.volume("pve02", "vm-101-disk-0")

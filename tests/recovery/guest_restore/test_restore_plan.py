@@ -122,7 +122,7 @@ def test_every_blocking_restore_finding_is_covered_by_a_bad_input_case() -> None
 
 
 @pytest.mark.parametrize("case", ["other guest", "full storage"])
-def test_an_accepted_risk_lets_the_guest_be_restored(case: str) -> None:
+def test_guest_restore_is_allowed_once_a_mismatched_backup_or_a_full_storage_is_accepted(case: str) -> None:
     code, spoil, _ = BAD_INPUTS[case]
     world = damaged_world()
     spoil(world)
@@ -132,14 +132,14 @@ def test_an_accepted_risk_lets_the_guest_be_restored(case: str) -> None:
     assert (planned.report.refusals, list(rows(planned))) == ((), [101])
 
 
-def test_the_source_of_another_tools_replication_is_restored() -> None:
+def test_guest_restore_accepts_a_guest_whose_disk_is_the_source_of_a_pve_zsync_job() -> None:
     world = damaged_world()
     world.pools.snapshot("vm-101-disk-0", "rep_default_2026-11-21_03:15:01", 60, "pve02")
 
     assert list(rows(plan(world, "101"))) == [101]
 
 
-def test_a_copy_does_not_touch_another_tools_replica() -> None:
+def test_guest_restore_to_a_new_vmid_does_not_rename_a_pve_zsync_replica() -> None:
     world = damaged_world()
     replica_of_other_tool(world)
 
@@ -148,7 +148,7 @@ def test_a_copy_does_not_touch_another_tools_replica() -> None:
     assert (planned.report.refusals, "zfs rename" in commands(planned)) == ((), False)
 
 
-def test_an_unreadable_backup_offers_the_previous_one() -> None:
+def test_guest_restore_of_an_unreadable_backup_suggests_the_command_for_the_previous_backup() -> None:
     world = damaged_world()
     unreadable(world)
 
@@ -171,7 +171,7 @@ def test_archive_option_restores_an_older_backup() -> None:
     assert rows(plan(world, "101", archive=older))[101].backup == older
 
 
-def test_a_restore_is_refused_without_quorum() -> None:
+def test_guest_restore_is_refused_without_quorum() -> None:
     world = damaged_world()
     world.kill("pve01")
     world.kill("pve03")
@@ -180,7 +180,7 @@ def test_a_restore_is_refused_without_quorum() -> None:
         plan(world, "101")
 
 
-def test_deleted_guests_are_restored_only_if_named() -> None:
+def test_guest_restore_includes_deleted_guests_only_if_selected_by_vmid_or_range() -> None:
     world = damaged_world()
 
     everything = plan(world, "@all")
@@ -198,7 +198,7 @@ def test_restore_with_the_held_option_has_nothing_to_do_if_no_guest_is_held() ->
     assert (report.refusals, report.steps, report.idle) == ((), (), "no selected guest is held")
 
 
-def test_the_plan_shows_a_newer_replica_and_the_disks_that_the_backup_lacks() -> None:
+def test_restore_plan_reports_a_newer_replica_and_the_disks_that_the_backup_lacks() -> None:
     world = damaged_world()
     world.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW) - 60}__", 60, "pve01", "pve02")
     world.pools.snapshot("vm-100-disk-1", f"__replicate_100-0_{int(NOW) - 60}__", 60, "pve01", "pve02")
@@ -216,7 +216,7 @@ def test_the_plan_shows_a_newer_replica_and_the_disks_that_the_backup_lacks() ->
     assert renamed == {("pve01", "disk-0"), ("pve02", "disk-0"), ("pve02", "disk-1")}
 
 
-def test_a_disk_that_was_added_after_the_backup_is_named_as_the_only_copy() -> None:
+def test_restore_plan_warns_not_to_destroy_a_disk_that_was_added_after_the_backup() -> None:
     world = damaged_world()
     world.vm(101, "pve02", vm_config(101, "scsi1: local-zfs:vm-101-disk-1,size=4G\n"))
     world.pools.volume("pve02", "vm-101-disk-1")
@@ -228,7 +228,7 @@ def test_a_disk_that_was_added_after_the_backup_is_named_as_the_only_copy() -> N
     assert any(note.startswith(warning) for note in planned.procedure.follow_up_notes(planned.premise))
 
 
-def test_the_plan_warns_that_the_backup_job_of_a_pool_is_disabled() -> None:
+def test_restore_plan_warns_that_the_backup_job_of_the_guests_resource_pool_will_be_disabled() -> None:
     world = damaged_world()
     world.user_cfg = "pool:shop::101,110::\n"
     for node in world.nodes.values():
@@ -240,7 +240,7 @@ def test_the_plan_warns_that_the_backup_job_of_a_pool_is_disabled() -> None:
     assert report.refusals == ()
 
 
-def test_a_volume_that_another_guest_uses_keeps_its_name() -> None:
+def test_guest_restore_does_not_rename_a_volume_that_another_guest_uses() -> None:
     world = damaged_world()
     world.pools.volume("pve02", "vm-101-disk-1")
     world.vm(110, "pve02", "scsi0: local-zfs:vm-101-disk-1,size=4G\n", status="running")
@@ -248,7 +248,7 @@ def test_a_volume_that_another_guest_uses_keeps_its_name() -> None:
     assert "zfs rename" not in commands(plan(world, "101"))
 
 
-def test_a_guest_leaves_its_node_only_for_lack_of_space_or_memory() -> None:
+def test_guest_restore_chooses_another_node_only_for_lack_of_space_or_memory() -> None:
     world = damaged_world()
     assert rows(plan(world, "101"))[101].target == "pve02"
     free_space(world, GIB, "pve01", "pve02")
@@ -261,7 +261,7 @@ def test_a_guest_leaves_its_node_only_for_lack_of_space_or_memory() -> None:
     assert (row.starts, "memory" in row.why) == (False, True)
 
 
-def test_guests_that_start_last_are_left_out_of_a_full_shared_storage() -> None:
+def test_guest_restore_leaves_out_the_guests_that_start_last_if_the_shared_storage_is_too_small() -> None:
     world = damaged_world()
     free_space(world, 9 * GIB)
 
@@ -271,7 +271,7 @@ def test_guests_that_start_last_are_left_out_of_a_full_shared_storage() -> None:
     assert [use.max_parallel for lane in planned.lanes for use in lane.uses if use.name == "storage:san"] == [1, 1]
 
 
-def test_thin_storage_needs_only_the_size_of_the_backup() -> None:
+def test_guest_restore_to_thin_storage_only_warns_if_the_backup_fits_but_the_full_disks_do_not() -> None:
     world = damaged_world()
     free_space(world, 2 * GIB)
 
@@ -289,7 +289,7 @@ def test_guest_restored_as_a_copy_gets_new_mac_addresses_and_starts_only_on_requ
     assert rows(plan(world, "101", as_id=900, start=Start.ALL))[900].starts
 
 
-def test_container_volumes_return_to_their_own_storages() -> None:
+def test_container_restore_puts_each_volume_on_its_original_storage_unless_a_storage_is_given() -> None:
     world = RestoreWorld()
     root, bind = "rootfs: local-zfs:subvol-200-disk-0,size=512M\n", "mp1: /srv,mp=/srv\n"
     one = world.backup(200, root + bind)
@@ -305,7 +305,7 @@ def test_container_volumes_return_to_their_own_storages() -> None:
     )
 
 
-def test_the_journal_has_no_free_text_of_the_configuration() -> None:
+def test_guest_restore_journal_omits_the_args_and_sshkeys_of_the_guest_configuration() -> None:
     world = RestoreWorld()
     world.backup(100, vm_config(100, "args: -vnc :1,password=swordfish\nsshkeys: swordfish\n"))
     procedure = world.restore("100")
@@ -316,7 +316,7 @@ def test_the_journal_has_no_free_text_of_the_configuration() -> None:
     assert decode(RestoreGuests, json.loads(stored)) == procedure
 
 
-def test_replication_to_an_unavailable_pool_stays_disabled() -> None:
+def test_restore_plan_leaves_replication_disabled_if_the_replicas_zfs_pool_is_suspended() -> None:
     world = damaged_world()
     world.pools.unavailable["pve02", "rpool"] = "SUSPENDED"
 
@@ -326,7 +326,7 @@ def test_replication_to_an_unavailable_pool_stays_disabled() -> None:
     assert "replication job 100-0 stays disabled" in notes
 
 
-def test_replication_stays_disabled_if_the_quorum_of_the_replicas_node_is_unknown() -> None:
+def test_restore_plan_leaves_replication_disabled_if_the_quorum_of_the_replicas_node_is_unknown() -> None:
     world = damaged_world()
     world["pve02"].overrides["quorum"] = (124, "", "")
 

@@ -77,7 +77,7 @@ def assert_vm_100_is_restored(stage: RestoreStage) -> None:
 
 
 @pytest.mark.slow
-def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
+def test_guest_restore_keeps_the_old_volumes_and_starts_the_restored_guests_in_startup_order(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
 
     report = restore(stage)
@@ -119,7 +119,7 @@ def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: 
         assert failure.endswith(f": {report.next_command}")
 
 
-def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(tmp_path: Path) -> None:
+def test_guest_restore_of_a_damaged_archive_suggests_guest_backups_if_there_is_no_older_backup(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
     stage.truncate(stage.restore_world.restore("101").choice.backups[0].volid)
 
@@ -127,7 +127,9 @@ def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(
 
 
 @pytest.mark.slow
-def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
+def test_guest_restore_continues_past_a_damaged_archive_and_a_retry_restores_only_the_failed_guest(
+    tmp_path: Path,
+) -> None:
     stage = make_restore_stage(tmp_path)
     procedure = stage.restore_world.restore("100-102", start=Start.NONE)
     stage.truncate(procedure.choice.backups[1].volid)
@@ -145,7 +147,7 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
 
 
 @pytest.mark.slow
-def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
+def test_guest_restore_restores_starts_and_releases_a_guest_held_by_node_restore(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
     hold_as_node_restore(stage, 101)
 
@@ -157,7 +159,7 @@ def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_path: Path) -> None:
+def test_restoring_a_dead_nodes_guest_elsewhere_leaves_replication_disabled_and_ha_ignored(tmp_path: Path) -> None:
     world = damaged_world()
     world.kill("pve01")
     world.ha.manager["master_node"] = "pve02"
@@ -172,7 +174,7 @@ def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_pat
     assert "state ignored" in world.ha.resources
 
 
-def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) -> None:
+def test_guest_restore_does_not_replace_a_guest_that_is_started_during_the_run(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
 
     def start_once_held(_moment: int) -> None:
@@ -185,7 +187,9 @@ def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
+def test_guest_restore_reports_that_a_guest_stays_disabled_if_it_fails_to_start_and_starts_the_others(
+    tmp_path: Path,
+) -> None:
     stage = make_restore_stage(tmp_path)
     stage.fails(100)
 
@@ -244,7 +248,7 @@ def test_later_run_distinguishes_the_volume_of_an_interrupted_restore_from_the_o
     ],
     ids=["volume left", "storage offline"],
 )
-def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
+def test_failed_qmrestore_reports_only_the_volumes_that_it_created_as_leftovers(
     tmp_path: Path, failure: str, command: str
 ) -> None:
     stage = make_restore_stage(tmp_path)
@@ -258,7 +262,7 @@ def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
     assert not any("guest.start" in line for line in report.next)
 
 
-def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out() -> None:
+def test_guest_restore_reports_leftover_volumes_as_unknown_if_the_last_poll_times_out() -> None:
     world = damaged_world()
     procedure = world.restore("100")
     premise = procedure.premise(world.facts(*procedure.reads))
@@ -273,7 +277,7 @@ def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out()
 @pytest.mark.sweep
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
-def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
+def test_guest_restore_killed_at_any_point_can_be_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
     calm = make_restore_stage(tmp_path / "calm")
     procedure, points, before = calm.restore_world.restore("100"), KillPoints(calm), state(calm)
     run(points.process, procedure)
@@ -294,7 +298,7 @@ def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo
 
 @pytest.mark.sweep
 @pytest.mark.timeout(1800)
-def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
+def test_guest_restore_whose_node_scripts_are_killed_loses_no_data_and_succeeds_when_run_again(tmp_path: Path) -> None:
     calm = make_restore_stage(tmp_path / "calm")
     count = kill_script(calm, "pve01")
     procedure = calm.restore_world.restore("100")
@@ -324,7 +328,9 @@ def test_restore_releases_the_reservation_of_a_thick_old_volume_and_undo_sets_it
 
 
 @pytest.mark.slow
-def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tmp_path: Path) -> None:
+def test_undo_of_a_guest_restore_does_not_put_the_configuration_back_while_a_zfs_pool_is_suspended(
+    tmp_path: Path,
+) -> None:
     stage = make_restore_stage(tmp_path)
     interrupt_next_restore(stage)
     restore(stage, "100")

@@ -10,7 +10,7 @@ from pvefleet.engine import planning, runs
 from tests.support.restore_stage import RestoreWorld, make_restore_stage, vm_config
 
 
-def test_a_restore_on_a_standalone_host_does_not_mention_quorum(tmp_path: Path) -> None:
+def test_guest_restore_on_a_standalone_host_completes_without_a_note_about_quorum(tmp_path: Path) -> None:
     world = RestoreWorld()
     world.vm(100, "pve01", vm_config(100))
     world.backup(100)

@@ -66,7 +66,7 @@ def run(process: Process, guests: str) -> RunReport:
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
 
-def test_a_running_guest_is_tested_on_its_own_node_with_the_memory_reserve() -> None:
+def test_restore_test_is_planned_on_the_guests_own_node_with_a_spare_vmid_and_a_memory_reserve() -> None:
     planned = plan(backed_up_world(), "100,101")
 
     places = [(test.test_id, test.node, test.storage) for test in planned.premise.tests]
@@ -123,7 +123,7 @@ def test_restore_test_avoids_or_refuses_a_node_without_spare_memory() -> None:
     assert (codes(refused), refused.report.exit_code) == (["GRT-E-0003"], 3)
 
 
-def test_disks_that_could_fill_the_storage_need_an_accepted_risk() -> None:
+def test_restore_test_of_disks_that_could_fill_the_storage_is_refused_unless_the_risk_is_accepted() -> None:
     world = backed_up_world()
     world.backup(100, "name: vm100\nscsi0: local-zfs:vm-100-disk-0,size=8000G\n", age=60)
 
@@ -131,14 +131,14 @@ def test_disks_that_could_fill_the_storage_need_an_accepted_risk() -> None:
     assert plan(world, "100", Accept("GRT-W-0004", "100", "mostly empty")).report.refusals == ()
 
 
-def test_devices_and_bridges_that_the_test_removes_are_not_required() -> None:
+def test_restore_test_does_not_require_the_pci_devices_and_bridges_of_the_original_guest() -> None:
     world = backed_up_world()
     world.backup(100, "name: vm100\n" + vm_config(100, "hostpci0: 01:00\nnet0: virtio,bridge=vmbr9\n"), age=60)
 
     assert plan(world).report.refusals == ()
 
 
-def test_the_plan_names_a_backup_job_that_would_include_the_test_guest() -> None:
+def test_restore_test_plan_names_a_backup_job_that_would_include_the_test_guest() -> None:
     world = with_restore_point()
     world["pve01"].overrides["backup-jobs"] = (0, "job nightly\nall 1\njob off\nall 1\nenabled 0\n", "")
     jobs = restore_test(fleet_of(world), RestoreOptions("100"), 300).request.jobs_for_all_guests
@@ -150,7 +150,7 @@ def test_the_plan_names_a_backup_job_that_would_include_the_test_guest() -> None
     assert impact[-1].startswith("backup job nightly selects all guests")
 
 
-def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> None:
+def test_restore_test_plan_restores_a_container_without_the_mac_addresses_of_the_original() -> None:
     world = backed_up_world()
     world.backup(300, "net2: name=eth0,bridge=vnet,hwaddr=BC:24:11:00:00:01\nrootfs: local-zfs:subvol-300-disk-0\n")
 
@@ -185,7 +185,7 @@ def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_
     assert "VM 101: test passed; restored and started in 42 s" in report.notes[-1]
 
 
-def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tmp_path: Path) -> None:
+def test_restore_test_run_ends_promptly_and_reports_the_cleanup_timer_if_the_node_dies(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
     stage.call_later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
 
@@ -195,7 +195,7 @@ def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tm
     assert report.steps[-1].why == "pve01 has left the cluster; when it returns, its timer removes any test guest"
 
 
-def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_path: Path) -> None:
+def test_restore_test_fails_for_a_guest_without_a_backup_but_still_tests_the_other_guests(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
 
     report = run(stage.process("one"), "100,555")
@@ -205,7 +205,9 @@ def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_pa
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("abort", [False, True], ids=["resume", "abort"])
-def test_a_run_that_is_killed_anywhere_is_resumed_or_aborted(tmp_path: Path, abort: bool) -> None:
+def test_restore_test_killed_at_any_point_can_be_resumed_or_aborted_without_leftovers(
+    tmp_path: Path, abort: bool
+) -> None:
     points = KillPoints(make_trial_stage(tmp_path / "calm"))
     run(points.process, "100,101")
     for moment in points.each():
@@ -265,7 +267,7 @@ def test_drill_ignores_a_restore_test_record_that_it_cannot_attribute_to_the_gue
     assert (guest.restore_test, guest.measured) == (None, False)
 
 
-def test_other_commands_leave_out_a_test_guest_but_not_its_clone() -> None:
+def test_failover_drill_and_guest_start_leave_out_a_restore_test_guest_but_not_its_clone() -> None:
     world = backed_up_world()
     for vmid in (1000100, 200):
         world.vm(vmid, "pve03", f"#{marker(1000100, TOKEN)}\nmemory: 64\n")

@@ -219,7 +219,7 @@ def test_passed_restore_test_starts_only_the_isolated_guest_and_records_the_time
     assert is_clean(host)
 
 
-def test_a_container_loses_mounts_devices_and_raw_lxc_options_except_its_id_map() -> None:
+def test_restore_test_strips_a_containers_bind_mounts_devices_nics_and_raw_lxc_options_except_idmap() -> None:
     config = (
         "dev0: /dev/dri/card0\nhostname: ct\nmp0: /srv/data,mp=/data\nmp1: mp=/db,volume=tank:subvol-1000101-disk-1\n"
         "net0: name=eth0,bridge=vmbr0\nrootfs: tank:subvol-1000101-disk-0,size=8G\nunprivileged: 1\n"
@@ -264,7 +264,7 @@ def test_restore_test_that_does_not_pass_is_recorded_and_its_guest_is_removed(
     assert is_clean(host)
 
 
-def test_a_truncated_archive_fails_the_test_before_a_guest_is_created(tmp_path: Path) -> None:
+def test_restore_test_of_a_truncated_archive_is_recorded_as_failed_and_leaves_no_guest(tmp_path: Path) -> None:
     host = armed_host(tmp_path, archive_is_truncated=True)
 
     main(host, "test", PLAN.token)
@@ -284,7 +284,7 @@ def test_restore_test_record_keeps_the_newest_test_of_each_outcome(tmp_path: Pat
     assert [test["outcome"] for test in host.tests] == ["passed", "failed"]
 
 
-def test_two_guests_with_the_same_vmid_keep_their_own_results(tmp_path: Path) -> None:
+def test_restore_test_record_keeps_separate_results_for_two_guests_with_the_same_vmid(tmp_path: Path) -> None:
     host = armed_host(tmp_path)
     for identity in ("uuid=1", "uuid=2", "uuid=1"):
         host.save(TrialState(replace(PLAN, identity=(identity,))))
@@ -294,7 +294,7 @@ def test_two_guests_with_the_same_vmid_keep_their_own_results(tmp_path: Path) ->
     assert [test["identity"] for test in host.tests] == [["uuid=2"], ["uuid=1"]]
 
 
-def test_the_timer_cleans_up_after_a_kill_at_any_point(tmp_path: Path) -> None:
+def test_cleanup_timer_removes_the_test_guest_after_a_restore_test_is_killed_at_any_point(tmp_path: Path) -> None:
     for point in count():
         host = armed_host(tmp_path / str(point), kill_at=point)
         with suppress(Killed):
@@ -340,7 +340,7 @@ def test_cleanup_timer_spares_a_guest_that_is_not_from_its_run_and_removes_itsel
     assert "does not carry the marker" in host.tests[-1]["leftover"]
 
 
-def test_the_timer_waits_for_a_native_restore_that_has_outlived_the_test(tmp_path: Path) -> None:
+def test_cleanup_timer_waits_for_a_native_restore_that_outlives_the_killed_restore_test(tmp_path: Path) -> None:
     host = killed_host(tmp_path, "memory: 128")
 
     with host.config_lock(PLAN):
@@ -362,7 +362,7 @@ def test_cleanup_timer_waits_for_a_backup_of_the_restore_test_guest(tmp_path: Pa
     assert json.loads(host.state_file.read_text())["problem"] == "test guest 1000101 is locked (backup)"
 
 
-def test_volumes_that_had_the_spare_id_before_abort_the_test_and_are_kept(tmp_path: Path) -> None:
+def test_restore_test_aborts_and_keeps_existing_volumes_that_already_use_its_spare_vmid(tmp_path: Path) -> None:
     host = armed_host(tmp_path, volumes={OWN})
 
     main(host, "test", PLAN.token)
@@ -396,7 +396,7 @@ def test_restore_test_runs_only_once_and_only_for_the_run_that_armed_it(tmp_path
     assert not any(command.startswith("qm") for command in host.pve.commands)
 
 
-def test_a_guest_that_has_taken_the_spare_id_is_left_alone(tmp_path: Path) -> None:
+def test_restore_test_aborts_and_leaves_alone_a_guest_that_has_taken_its_spare_vmid(tmp_path: Path) -> None:
     host = armed_host(tmp_path)
     host.write_config("lock: create\n")
 
@@ -405,7 +405,9 @@ def test_a_guest_that_has_taken_the_spare_id_is_left_alone(tmp_path: Path) -> No
     assert (host.tests[-1]["outcome"], host.config.read_text()) == ("aborted", "lock: create\n")
 
 
-def test_a_guest_without_the_marker_is_not_stripped_or_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_test_neither_changes_nor_starts_a_guest_that_lacks_the_test_marker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host = armed_host(tmp_path)
     monkeypatch.setattr(FakeHost, "restore", lambda *_: host.write_config(VM))
 
@@ -432,7 +434,7 @@ def test_unreadable_storage_aborts_the_restore_test(
     assert is_clean(host)
 
 
-def test_restore_test_restores_nothing_unless_the_cleanup_timer_can_find_it(
+def test_restore_test_restores_nothing_if_the_state_file_for_its_cleanup_timer_cannot_be_saved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = armed_host(tmp_path)
@@ -445,7 +447,7 @@ def test_restore_test_restores_nothing_unless_the_cleanup_timer_can_find_it(
     assert not any(command.startswith("qm") for command in host.pve.commands)
 
 
-def test_the_kernel_kills_the_test_vm_first_if_memory_runs_out(tmp_path: Path) -> None:
+def test_restore_test_sets_the_maximum_oom_score_on_the_test_vm(tmp_path: Path) -> None:
     host = armed_host(tmp_path)
     for directory in ("run/qemu-server", "proc/50"):
         (tmp_path / directory).mkdir(parents=True)
@@ -464,7 +466,7 @@ def test_restore_test_waits_the_full_timeout_for_the_guest_agent(tmp_path: Path)
     assert host.pve.commands.count(f"qm guest cmd {PLAN.test_id} ping") > PLAN.agent_timeout
 
 
-def test_a_half_restored_guest_is_unmounted_before_its_volumes_are_freed(
+def test_restore_test_cleanup_unmounts_a_half_restored_guest_before_freeing_its_volumes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = killed_host(tmp_path, "memory: 128")
@@ -488,12 +490,12 @@ def test_finished_restore_test_removes_its_cleanup_timer(tmp_path: Path) -> None
     assert host.pve.commands[-2:] == ["systemctl disable --now unit.timer", "systemctl daemon-reload"]
 
 
-def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> None:
+def test_restore_test_command_replaces_a_containers_nic_with_one_that_has_no_mac_address() -> None:
     assert "--net3 name=eth3 " in " ".join(replace(PLAN, type="lxc", network_devices=("net3",)).restore_argv)
 
 
 @pytest.mark.parametrize(("display", "is_kept"), [("serial0", True), ("virtio-gl,memory=64", False)])
-def test_a_display_is_kept_unless_it_uses_the_gpu_of_the_node(display: str, is_kept: bool) -> None:
+def test_restore_test_keeps_the_vga_setting_unless_it_uses_the_gpu_of_the_node(display: str, is_kept: bool) -> None:
     assert (display in isolated_config(f"vga: {display}\n", PLAN, ())) is is_kept
 
 
@@ -521,7 +523,7 @@ def test_restore_test_stores_a_durable_heartbeat_while_a_command_runs(
     assert (state.alive_at, synced) == (host.now(), [f"{state.line}\n".encode(), ["state.json"]])
 
 
-def test_a_guest_without_an_agent_fails_if_it_crashes_soon_after_its_start(
+def test_restore_test_of_a_vm_without_a_guest_agent_fails_if_the_vm_crashes_soon_after_its_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = armed_host(tmp_path, backup_config=f"scsi0: {OWN}\n")

@@ -37,7 +37,9 @@ def synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, l
     return directories
 
 
-def test_the_old_file_is_durable_before_the_new_one_and_that_before_the_record(restore: Restore, synced) -> None:
+def test_node_restore_syncs_the_saved_old_file_then_the_new_file_then_its_state_record(
+    restore: Restore, synced
+) -> None:
     restore.payload.update(files={INTERFACES: RESTORED}, review={})
 
     restore.files()
@@ -48,7 +50,9 @@ def test_the_old_file_is_durable_before_the_new_one_and_that_before_the_record(r
     assert directories.index("etc/network") < synced.index((DIRECTORY, ["replaced", "state.json"]))
 
 
-def test_a_confirmed_network_is_not_reverted_after_a_power_loss(restore: Restore, synced) -> None:
+def test_node_restore_syncs_the_removal_of_the_fallback_interfaces_file_when_the_network_is_confirmed(
+    restore: Restore, synced
+) -> None:
     restore.payload.update(network={})
 
     restore.keep_network()
@@ -56,7 +60,7 @@ def test_a_confirmed_network_is_not_reverted_after_a_power_loss(restore: Restore
     assert synced[0] == ("etc/network", ["interfaces"])
 
 
-def test_the_rebuilt_database_is_durable_before_the_record(restore: Restore, synced, monkeypatch) -> None:
+def test_node_restore_syncs_the_rebuilt_database_before_its_state_record(restore: Restore, synced, monkeypatch) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "pve02")
     restore.payload.update(name="pve02", hosts={}, corosync={}, pve={"priv": None}, keep_own=[], version=9, now=1)
 
@@ -66,7 +70,9 @@ def test_the_rebuilt_database_is_durable_before_the_record(restore: Restore, syn
     assert synced[record - 1] == ("var/lib/pve-cluster", ["config.db"])
 
 
-def test_a_file_in_pmxcfs_is_neither_synced_nor_given_a_mode(restore: Restore, synced) -> None:
+def test_node_restore_writes_a_file_in_etc_pve_without_syncing_its_directory_or_setting_its_mode(
+    restore: Restore, synced
+) -> None:
     restore._write("etc/pve/storage.cfg", b"restored", 0o644)
 
     assert (synced, (restore.root / "etc/pve/storage.cfg").stat().st_mode & 0o777) == ([], 0o600)

@@ -71,7 +71,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     return node
 
 
-def test_join_inhibits_the_guest_services_and_keeps_the_login(node: Node) -> None:
+def test_node_restore_join_inhibits_guest_services_restarts_the_cluster_stack_and_keeps_the_ssh_key(node: Node) -> None:
     node.stage(corosync=group("etc/corosync/corosync.conf"), qdevice=True)
     node.errors = {"qdevice": "not installed"}
 
@@ -95,7 +95,9 @@ def test_join_inhibits_the_guest_services_and_keeps_the_login(node: Node) -> Non
 
 
 @pytest.mark.parametrize("failing", ["daemon-reload", "stop pvescheduler", "stop pve-cluster"])
-def test_join_keeps_the_database_if_a_service_may_still_run(node: Node, failing: str) -> None:
+def test_node_restore_join_fails_and_keeps_the_database_if_a_service_cannot_be_stopped(
+    node: Node, failing: str
+) -> None:
     node.stage()
     node.errors = {failing: "timeout"}
 
@@ -106,7 +108,9 @@ def test_join_keeps_the_database_if_a_service_may_still_run(node: Node, failing:
 
 
 @pytest.mark.parametrize(("is_resumed", "is_restored"), [(False, False), (False, True), (True, False)])
-def test_join_never_discards_a_guest_that_it_has_not_restored(node: Node, is_resumed: bool, is_restored: bool) -> None:
+def test_node_restore_join_refuses_to_discard_a_database_with_a_guest_that_it_has_not_restored(
+    node: Node, is_resumed: bool, is_restored: bool
+) -> None:
     node.stage()
     node.write(f"etc/pve/{GUEST}", "new")
     node.write("etc/pve/origin", "backup" if is_restored else "")
@@ -119,7 +123,7 @@ def test_join_never_discards_a_guest_that_it_has_not_restored(node: Node, is_res
     assert (node.read(DATABASE), node.commands) == ("fresh", [])
 
 
-def test_a_rebuilt_database_is_private_and_ignores_leftovers(node: Node) -> None:
+def test_node_restore_rebuilds_the_database_with_mode_0600_and_ignores_leftover_database_files(node: Node) -> None:
     node.stage(pve={GUEST: encoded("restored")}, keep_own=["authkey.pub"])
     for path in (f"{DATABASE}.new", f"{DATABASE}-wal", "etc/pve/authkey.pub"):
         node.write(path, "local")
@@ -136,7 +140,9 @@ def test_a_rebuilt_database_is_private_and_ignores_leftovers(node: Node) -> None
 
 
 @pytest.mark.parametrize(("hosts", "expected"), [({}, "192.0.2.2 pve05 pve02-bmc"), (group("etc/hosts"), "restored")])
-def test_join_gives_the_node_the_name_that_owns_its_guests(node: Node, hosts: object, expected: str) -> None:
+def test_node_restore_join_sets_the_old_hostname_before_it_starts_pmxcfs(
+    node: Node, hosts: object, expected: str
+) -> None:
     node.stage(name="pve05", hosts=hosts)
     node.write("etc/hosts", "192.0.2.2 pve02 pve02-bmc")
 
@@ -158,7 +164,7 @@ def test_node_restore_creates_only_the_guests_that_no_node_has(node: Node) -> No
 
 
 @pytest.mark.parametrize("spare_keys", [None, "other key\n"])
-def test_finish_starts_the_guest_services_and_can_be_repeated(node: Node, spare_keys: str | None) -> None:
+def test_node_restore_finish_starts_the_guest_services_and_can_be_repeated(node: Node, spare_keys: str | None) -> None:
     node.stage()
     node.write("root/.ssh/authorized_keys2", spare_keys or "")
     node.program.join()
@@ -177,7 +183,9 @@ def test_finish_starts_the_guest_services_and_can_be_repeated(node: Node, spare_
     assert node.read("root/.ssh/authorized_keys2") == spare_keys
 
 
-def test_host_files_are_set_aside_before_they_are_replaced(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_restore_saves_host_files_before_replacing_them_and_copies_boot_settings_for_review(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     key, grub = "etc/ssh/ssh_host_rsa_key", "etc/default/grub"
     node.stage(files=group(key), review=group(grub))
     node.write(key, "fresh")
@@ -192,7 +200,7 @@ def test_host_files_are_set_aside_before_they_are_replaced(node: Node, monkeypat
     assert node.commands == ["systemctl reload-or-restart ssh"]
 
 
-def test_the_network_is_not_changed_without_a_revert_timer(node: Node) -> None:
+def test_node_restore_does_not_change_the_network_if_the_revert_timer_cannot_be_started(node: Node) -> None:
     node.stage(network=group(INTERFACES, f"{INTERFACES}.d/sdn"))
     node.errors = {"systemd-run": "timeout"}
 
@@ -205,7 +213,9 @@ def test_the_network_is_not_changed_without_a_revert_timer(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("ending", "command"), [("revert_network", RELOAD), ("keep_network", STOP_TIMER)])
-def test_a_network_trial_is_applied_and_ends_cleanly(node: Node, ending: str, command: str) -> None:
+def test_node_restore_applies_the_network_with_a_revert_timer_and_can_then_keep_or_revert_it(
+    node: Node, ending: str, command: str
+) -> None:
     node.stage(network=group(INTERFACES))
     node.program.network()
     stop, timer, reload = node.commands
@@ -218,7 +228,7 @@ def test_a_network_trial_is_applied_and_ends_cleanly(node: Node, ending: str, co
     assert (node.commands[3], node.read(f"{INTERFACES}.new")) == (command, None)
 
 
-def test_the_trial_of_an_aborted_run_is_not_reverted_at_the_next_boot(node: Node) -> None:
+def test_new_node_restore_attempt_cancels_the_pending_network_revert_of_an_aborted_run(node: Node) -> None:
     node.stage(network=group(INTERFACES))
     node.program.network()
 
@@ -227,7 +237,9 @@ def test_the_trial_of_an_aborted_run_is_not_reverted_at_the_next_boot(node: Node
     assert (node.read(INTERFACES), node.read(f"{INTERFACES}.new")) == ("restored", None)
 
 
-def test_data_file_systems_are_added_once_and_mounted(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_restore_adds_data_file_systems_to_fstab_once_and_mounts_them(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     lines = ["UUID=1 /mnt/data xfs nofail", "UUID=2 /mnt/usb xfs noauto", "UUID=3 /srv xfs nofail"]
     present = ["#UUID=8 /mnt/data xfs defaults", "", "UUID=9 /srv xfs defaults"]
     node.stage(fstab=lines, units=group("etc/systemd/system/data.mount"))
@@ -270,7 +282,9 @@ def test_node_restore_does_not_force_a_pool_import_that_has_failed(
 
 
 @pytest.mark.parametrize("is_new_run", [False, True])
-def test_a_pool_is_mounted_if_the_program_died_after_importing_it(node: Node, is_new_run: bool) -> None:
+def test_node_restore_retry_mounts_a_zfs_pool_that_was_imported_just_before_the_program_died(
+    node: Node, is_new_run: bool
+) -> None:
     def die_after_the_import(*argv: str) -> tuple[int, str]:
         if argv[0] == "zfs":
             raise SystemExit
@@ -313,7 +327,7 @@ def test_node_restore_program_holds_its_lock_file_while_a_stage_runs(
     assert calls == [(b"payload",), ()]
 
 
-def test_missing_paths_of_vzdump_conf_are_reported(node: Node) -> None:
+def test_node_restore_reports_a_path_in_vzdump_conf_that_does_not_exist(node: Node) -> None:
     node.stage()
     node.write("etc/vzdump.conf", "#dumpdir: /old\nscript: /root/hook.sh\ntmpdir: /etc\n")
 

@@ -19,7 +19,7 @@ def public_key(byte: bytes) -> str:
     return "ssh-ed25519 " + base64.b64encode(b"\0\0\0\x0bssh-ed25519\0\0\0\x20" + byte * 32).decode()
 
 
-def test_old_host_key_stays_pinned_after_a_restore(tmp_path: Path) -> None:
+def test_old_ssh_host_key_stays_in_known_hosts_after_a_node_restore(tmp_path: Path) -> None:
     file = tmp_path / "known_hosts"
     file.write_text(f"pve02 {public_key(b'n')}\n")
 
@@ -29,7 +29,7 @@ def test_old_host_key_stays_pinned_after_a_restore(tmp_path: Path) -> None:
     assert file.read_text() == f"pve02 {public_key(b'n')}\npve02 {public_key(b'o')}\n"
 
 
-def test_declined_restore_removes_only_the_host_key_that_it_pinned(tmp_path: Path) -> None:
+def test_declined_node_restore_removes_only_the_host_key_that_it_added_to_known_hosts(tmp_path: Path) -> None:
     file, other = tmp_path / "known_hosts", f"pve03 {public_key(b'x')}\n"
     file.write_text(f"pve02 {public_key(b'n')}\n")
 
@@ -53,7 +53,7 @@ class SlowNode:
         raise TimedOut(self.name, "timed out", seconds=15)
 
 
-def test_restore_is_refused_if_no_node_can_ping_the_old_addresses() -> None:
+def test_node_restore_is_refused_if_no_node_can_ping_the_old_addresses() -> None:
     world = RebuildWorld()
     old = host_files({"etc/hosts": f"10.99.0.2 {NODE}\n"})
     procedure = make_node_restore(make_backup(world, hosts={NODE: old}))

@@ -57,14 +57,16 @@ def world() -> RebuildWorld:
     return found
 
 
-def test_guests_are_held_before_the_node_joins_a_quorate_cluster(world: RebuildWorld) -> None:
+def test_node_restore_holds_the_guests_before_the_node_joins_a_quorate_cluster(world: RebuildWorld) -> None:
     result = planned(world, make_node_restore(make_backup(world)))
 
     assert step_ids(result)[:9] == "stage files network keep-network storage hold join discard finish".split()  # noqa: SIM905
     assert (result.premise.mode, result.premise.network.nics) == (Mode.JOIN, {"eno0": "eth0", "eno1": "eth1"})
 
 
-def test_guests_are_held_before_the_services_start_if_the_node_brings_quorum(world: RebuildWorld) -> None:
+def test_node_restore_holds_the_guests_after_the_join_if_the_cluster_needs_the_node_for_quorum(
+    world: RebuildWorld,
+) -> None:
     world.kill("pve03")
     assert refusals(world, make_node_restore(make_backup(world))) == ["NRS-E-0003:pve03"]
 
@@ -72,7 +74,9 @@ def test_guests_are_held_before_the_services_start_if_the_node_brings_quorum(wor
     assert step_ids(result)[5:9] == ["join", "discard", "hold-joined", "finish"]
 
 
-def test_replication_of_a_recovered_guest_is_disabled_before_it_can_overwrite_the_old_disk(world: RebuildWorld) -> None:
+def test_node_restore_disables_replication_that_would_overwrite_the_old_disk_of_a_failed_over_guest(
+    world: RebuildWorld,
+) -> None:
     backup = make_backup(world)
     world.shared.confs["pve01", "qemu", 101] = world.shared.confs.pop((NODE, "qemu", 101))
     world.job("101-0", NODE, on="pve01", exists=False)
@@ -82,7 +86,9 @@ def test_replication_of_a_recovered_guest_is_disabled_before_it_can_overwrite_th
     assert step_ids(planned(world, make_node_restore(backup)))[6:8] == ["disable-jobs", "join"]
 
 
-def test_replication_is_also_disabled_for_a_guest_that_came_to_the_node_after_the_backup(world: RebuildWorld) -> None:
+def test_node_restore_also_disables_replication_for_a_guest_disk_that_is_newer_than_the_backup(
+    world: RebuildWorld,
+) -> None:
     backup = make_backup(world)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     world.job("102-0", NODE, on="pve01", exists=False)
@@ -91,7 +97,7 @@ def test_replication_is_also_disabled_for_a_guest_that_came_to_the_node_after_th
     assert planned(world, make_node_restore(backup)).premise.jobs == ("102-0",)
 
 
-def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quorum_returns() -> None:
+def test_node_restore_after_a_join_without_quorum_first_disables_replication_once_quorum_returns() -> None:
     world = RebuildWorld()
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     world.job("102-0", NODE, on="pve01", exists=False)
@@ -105,7 +111,7 @@ def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quoru
     assert step_ids(planned(world, RestoreNode(NODE)))[:3] == ["disable-jobs", "hold-joined", "finish"]
 
 
-def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
+def test_node_restore_holds_a_guest_again_whose_release_was_incomplete(world: RebuildWorld) -> None:
     world.hold(100, by="guest.restore", complete=False, released=True)
 
     assert planned(world, make_node_restore(make_backup(world))).premise.hold == (100, 101)
@@ -119,7 +125,7 @@ def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
     ],
     ids=["damaged", "outdated"],
 )
-def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
+def test_node_restore_rebuilds_the_cluster_from_a_damaged_or_outdated_backup_only_if_accepted(
     world: RebuildWorld, changes: dict[str, object]
 ) -> None:
     procedure = make_node_restore(make_backup(world, **changes))
@@ -130,7 +136,7 @@ def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
     assert refusals(world, procedure, "NRS-W-0013") == []
 
 
-def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
+def test_rebuilt_cluster_database_renames_the_second_configuration_of_a_duplicate_vmid(world: RebuildWorld) -> None:
     files = rebuilt_files(make_backup(world, {"nodes/pve03/qemu-server/100.conf": "memory: 1\n"}), by="", now=1)
 
     assert sorted(path.rpartition("/")[2] for path in files if "/100.conf" in path) == [
@@ -139,7 +145,7 @@ def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
     ]
 
 
-def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld) -> None:
+def test_cluster_rebuild_is_refused_if_a_node_added_after_the_backup_is_not_confirmed_off(world: RebuildWorld) -> None:
     backup = make_backup(world)
     world.reinstall(*OTHERS)
     world.add_standalone_node("pve04")
@@ -148,25 +154,27 @@ def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld
     assert refusals(world, make_node_restore(backup)) == ["NRS-E-0003:pve04"]
 
 
-def test_a_running_node_is_not_restored() -> None:
+def test_node_restore_refuses_a_running_node_that_was_not_reinstalled() -> None:
     world = RebuildWorld()
 
     assert f"NRS-E-0001:{NODE}" in refusals(world, make_node_restore(make_backup(world)))
 
 
-def test_a_member_that_still_sees_the_old_node_blocks_the_restore(world: RebuildWorld) -> None:
+def test_node_restore_is_refused_while_a_member_still_has_a_corosync_link_to_the_old_node(world: RebuildWorld) -> None:
     world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
 
     assert refusals(world, make_node_restore(make_backup(world))) == [f"EVD-E-0001:{NODE}"]
 
 
-def test_a_response_at_an_old_address_outweighs_the_operator_statement(world: RebuildWorld) -> None:
+def test_node_restore_is_refused_if_an_old_address_answers_ping_although_the_node_is_declared_off(
+    world: RebuildWorld,
+) -> None:
     procedure = make_node_restore(make_backup(world), {"signs_of_life": {NODE: ("ping",)}}, off={NODE: "unplugged"})
 
     assert refusals(world, procedure) == [f"EVD-E-0001:{NODE}"]
 
 
-def test_restore_to_other_hardware_needs_the_nics_and_a_statement_that_the_old_server_is_off(
+def test_node_restore_to_other_hardware_needs_a_nic_mapping_and_the_old_server_declared_off(
     world: RebuildWorld,
 ) -> None:
     backup, nics = make_backup(world, hosts={NODE: host_files({}, nodeid=9)}), {"eno0": "eth0", "eno1": "eth1"}
@@ -178,7 +186,9 @@ def test_restore_to_other_hardware_needs_the_nics_and_a_statement_that_the_old_s
     ]
 
 
-def test_a_corosync_address_that_changed_since_the_backup_blocks_the_old_network(world: RebuildWorld) -> None:
+def test_node_restore_refuses_the_old_network_configuration_if_the_corosync_address_has_changed(
+    world: RebuildWorld,
+) -> None:
     old = host_files({"etc/network/interfaces": "auto eno0\niface eno0 inet static\n\taddress 10.77.0.2/24\n"})
     backup = make_backup(world, hosts={NODE: old})
 
@@ -186,20 +196,22 @@ def test_a_corosync_address_that_changed_since_the_backup_blocks_the_old_network
     assert "network" not in step_ids(planned(world, make_node_restore(backup, keep_network=True)))
 
 
-def test_a_backup_of_another_cluster_is_refused_but_a_replaced_authkey_is_not(world: RebuildWorld) -> None:
+def test_node_restore_refuses_a_backup_of_another_cluster_but_accepts_one_with_a_replaced_authkey(
+    world: RebuildWorld,
+) -> None:
     foreign, rekeyed = ClusterFingerprint("b" * 64, ("d" * 64,)), ClusterFingerprint("b" * 64, ("c" * 64,))
 
     assert refusals(world, make_node_restore(make_backup(world, fingerprint=foreign))) == [f"NRS-E-0002:{NODE}"]
     assert refusals(world, make_node_restore(make_backup(world, fingerprint=rekeyed))) == []
 
 
-def test_a_backup_with_redacted_values_is_refused(world: RebuildWorld) -> None:
+def test_node_restore_refuses_a_backup_with_redacted_values(world: RebuildWorld) -> None:
     backup = make_backup(world, {"user.cfg": "user:a@pve:1:0:::<redacted-1>"})
 
     assert refusals(world, make_node_restore(backup)) == [f"NRS-E-0006:{NODE}"]
 
 
-def test_a_host_with_another_name_is_renamed_only_if_the_operator_accepts_it(world: RebuildWorld) -> None:
+def test_node_restore_refuses_a_host_with_another_name_unless_the_rename_is_accepted(world: RebuildWorld) -> None:
     world[NODE].hostname = "installer"
     world[NODE].overrides["restore-state"] = (0, "installer\n\n\n", "")
 
@@ -207,7 +219,9 @@ def test_a_host_with_another_name_is_renamed_only_if_the_operator_accepts_it(wor
     assert refusals(world, make_node_restore(make_backup(world)), "NRS-W-0008") == []
 
 
-def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildWorld) -> None:
+def test_node_restore_of_a_node_removed_from_the_cluster_restores_host_settings_but_does_not_join(
+    world: RebuildWorld,
+) -> None:
     procedure = make_node_restore(make_backup(world))
     world.standalone_nodes.add(NODE)
 
@@ -215,7 +229,9 @@ def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildW
     assert step_ids(planned(world, procedure, "NRS-W-0009"))[-2:] == ["storage", "discard"]
 
 
-def test_a_guest_of_another_node_is_never_restored_and_a_deleted_one_only_on_request(world: RebuildWorld) -> None:
+def test_node_restore_never_restores_another_nodes_guest_and_a_deleted_guest_only_on_request(
+    world: RebuildWorld,
+) -> None:
     backup = make_backup(world)
     world.shared.confs.clear()
     world.vm(100, "pve01")
@@ -243,7 +259,7 @@ def test_a_guest_of_another_node_is_never_restored_and_a_deleted_one_only_on_req
     ],
     ids=["fresh", "silent", "stated off", "has guests", "login fails", "member without corosync"],
 )
-def test_the_old_database_is_installed_only_if_no_other_member_is_left(
+def test_node_restore_rebuilds_the_database_only_if_all_other_members_are_reinstalled_or_off(
     world: RebuildWorld, spoil: Callable[[RebuildWorld], object], options: dict[str, object], expected: list[str]
 ) -> None:
     world.reinstall(*OTHERS)
@@ -254,7 +270,9 @@ def test_the_old_database_is_installed_only_if_no_other_member_is_left(
     assert refusals(world, make_node_restore(make_backup(world), **options)) == expected
 
 
-def test_missing_secrets_are_listed_and_block_only_a_rebuild(world: RebuildWorld) -> None:
+def test_secrets_missing_from_the_backup_are_a_risk_for_a_cluster_rebuild_but_not_for_a_rejoin(
+    world: RebuildWorld,
+) -> None:
     procedure = make_node_restore(make_backup(world, missing_secrets=("config.db", "etc/pve/priv/storage/pbs.enc")))
     assert refusals(world, procedure) == []
 
@@ -263,7 +281,9 @@ def test_missing_secrets_are_listed_and_block_only_a_rebuild(world: RebuildWorld
     assert (finding.code, finding.evidence) == ("NRS-W-0005", ("the encryption keys of backup storages",))
 
 
-def test_an_empty_standalone_node_that_made_the_backup_is_not_mistaken_for_a_fresh_one(world: RebuildWorld) -> None:
+def test_node_restore_refuses_an_empty_standalone_node_that_is_still_the_installation_in_the_backup(
+    world: RebuildWorld,
+) -> None:
     world.reinstall(*OTHERS)
     backup = make_backup(world, fingerprint=ClusterFingerprint("", (world[NODE].authority,)))
     backup = replace(backup, pve_files={"storage.cfg": b""})
@@ -321,7 +341,7 @@ def half_restored(world: RebuildWorld) -> None:
         (half_restored, "may be incomplete"),
     ],
 )
-def test_a_guest_is_released_only_if_its_disks_are_verified_or_accepted(
+def test_node_restore_releases_a_held_guest_only_if_its_disks_are_verified_or_the_risk_is_accepted(
     arrange: Callable[[RebuildWorld], object], reason: str
 ) -> None:
     world = RebuildWorld()
@@ -337,7 +357,9 @@ def test_a_guest_is_released_only_if_its_disks_are_verified_or_accepted(
 
 
 @pytest.mark.parametrize(("node", "expected"), [(NODE, ["GST-E-0048:101"]), ("pve03", [])])
-def test_the_plan_reports_an_import_only_on_the_node_of_a_released_guest(node: str, expected: list[str]) -> None:
+def test_node_restore_refuses_to_release_a_guest_only_if_a_disk_import_runs_on_its_own_node(
+    node: str, expected: list[str]
+) -> None:
     world = RebuildWorld()
     world.hold(101)
     world.pools.volume(NODE, "vm-101-disk-0")
@@ -347,7 +369,9 @@ def test_the_plan_reports_an_import_only_on_the_node_of_a_released_guest(node: s
 
 
 @pytest.mark.parametrize("is_mountpoint", [0, 1])
-def test_a_disk_on_an_unchecked_mount_is_not_declared_lost(is_mountpoint: int) -> None:
+def test_node_restore_suspects_an_unmounted_storage_for_a_missing_disk_unless_is_mountpoint_is_set(
+    is_mountpoint: int,
+) -> None:
     world = RebuildWorld()
     world.hold(101)
     storage = f"dir: local-zfs\n\tpath /mnt/data\n\tis_mountpoint {is_mountpoint}\n"
@@ -358,7 +382,7 @@ def test_a_disk_on_an_unchecked_mount_is_not_declared_lost(is_mountpoint: int) -
     assert message.endswith(f"does not exist on {NODE}" if is_mountpoint else "/mnt/data is not mounted")
 
 
-def test_the_ports_of_a_bond_are_matched_by_their_permanent_addresses() -> None:
+def test_node_restore_matches_the_ports_of_a_bond_by_their_permanent_mac_addresses() -> None:
     ports = [
         {"ifname": f"nic{link}", "mtu": 1500, "operstate": "UP", "addr_info": [], "link_type": "ether"}
         | {"address": mac(2, 0), **({"permaddr": mac(2, link)} if link else {})}
@@ -370,7 +394,9 @@ def test_the_ports_of_a_bond_are_matched_by_their_permanent_addresses() -> None:
     assert (network.nics, problems) == ({"eno0": "nic0", "eno1": "nic1"}, [])
 
 
-def test_an_interface_that_was_no_ethernet_nic_is_not_required(world: RebuildWorld) -> None:
+def test_node_restore_does_not_require_an_infiniband_interface_of_the_old_network_configuration(
+    world: RebuildWorld,
+) -> None:
     text = f"{NETWORK}\nauto ib0\niface ib0 inet static\n\taddress 10.9.0.2/24\n"
     procedure = make_node_restore(make_backup(world, hosts={NODE: host_files({"etc/network/interfaces": text})}))
 
@@ -387,7 +413,7 @@ def test_an_interface_that_was_no_ethernet_nic_is_not_required(world: RebuildWor
         ({"sdn/zones.cfg": "vlan: lan\n"}, {"etc/frr/daemons": "bgpd=no\n"}, ""),
     ],
 )
-def test_the_plan_names_the_routing_that_is_not_restored(
+def test_node_restore_plan_names_the_frr_and_dnsmasq_packages_that_must_be_installed_manually(
     world: RebuildWorld, cluster_files: dict[str, str], own_files: dict[str, str], packages: str
 ) -> None:
     plan = planned(world, make_node_restore(make_backup(world, cluster_files, hosts={NODE: host_files(own_files)})))

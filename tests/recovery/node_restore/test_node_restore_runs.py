@@ -57,7 +57,9 @@ def assert_rejoined(stage: RebuildStage) -> None:
 
 
 @pytest.mark.sweep
-def test_a_killed_restore_is_completed_without_the_backup_once_it_is_staged(tmp_path: Path) -> None:
+def test_killed_node_restore_resumes_if_the_backup_was_uploaded_and_otherwise_succeeds_when_rerun(
+    tmp_path: Path,
+) -> None:
     def check(stage: RebuildStage, _moment: int) -> None:
         process, was_staged = stage.process("two"), "stage" in stage.ended
         report = resume_open_run(process, RestoreNode)
@@ -78,7 +80,7 @@ def test_a_killed_restore_is_completed_without_the_backup_once_it_is_staged(tmp_
     kill_sweep.sweep(tmp_path, stage_with_reinstalled_node, restore, check)
 
 
-def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(tmp_path: Path) -> None:
+def test_cluster_rebuild_by_node_restore_holds_all_guests_and_writes_no_secret_to_a_journal(tmp_path: Path) -> None:
     stage = stage_with_reinstalled_node(tmp_path, "pve01", "pve03")
 
     assert restore(stage.process("one")).state is RunState.DONE
@@ -96,7 +98,7 @@ def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(
     assert not any(secret in journals for secret in ("swordfish", "c3dvcmRmaXNo", "old key"))
 
 
-def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
+def test_node_restore_with_a_failed_join_can_be_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
     stage = stage_with_reinstalled_node(tmp_path)
     stage.failing = "join"
     stage.world.rejoin, start_corosync = lambda _name: None, stage.world.rejoin
@@ -110,7 +112,9 @@ def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("returning", ["old node", "old peer"])
-def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Path, returning: str) -> None:
+def test_node_restore_stops_before_replacing_the_database_if_an_old_node_returns_during_the_run(
+    tmp_path: Path, returning: str
+) -> None:
     stage = stage_with_reinstalled_node(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))
 
     def come_back(_moment: int) -> None:

@@ -29,7 +29,7 @@ def answer_zfs_with(status: int) -> Callable[[RebuildWorld], None]:
         pytest.param(answer_zfs_with(124), "could not be compared", id="timeout"),
     ],
 )
-def test_a_job_stays_disabled_unless_its_target_has_a_plain_replica(
+def test_replication_to_a_restored_node_is_enabled_again_only_if_its_replica_has_no_data_of_its_own(
     change: Callable[[RebuildWorld], object], reason: str
 ) -> None:
     world = RebuildWorld()

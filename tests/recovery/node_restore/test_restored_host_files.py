@@ -29,7 +29,7 @@ nas:/iso /mnt/iso nfs _netdev,nofail
 FOREIGN = "cannot import 'tank': pool was previously in use from another system.\nLast accessed by {} (hostid=1) at now"
 
 
-def test_only_data_mounts_with_a_stable_source_are_restored_and_they_cannot_stop_the_boot() -> None:
+def test_node_restore_selects_only_fstab_data_mounts_with_a_stable_source_and_adds_nofail() -> None:
     host = host_files({"etc/fstab": FSTAB})
 
     assert selection.data_fstab_lines(host) == (
@@ -47,7 +47,7 @@ def test_node_restore_never_applies_boot_settings_or_an_incomplete_key_pair() ->
     assert set(selection.safe_files(host_files(dict.fromkeys((*unsafe, *safe), "")))) == set(safe)
 
 
-def test_swapped_nics_are_renamed_at_once_and_longer_names_are_left_alone() -> None:
+def test_nic_renaming_can_swap_two_names_and_leaves_longer_names_with_the_same_prefix_alone() -> None:
     files = {"interfaces": BackupFile(b"bond-slaves eno1 eno2 eno10\nbridge-ports eno1.20\n")}
 
     renamed = with_new_names(files, {"eno1": "eno2", "eno2": "eno1"})
@@ -62,7 +62,7 @@ def staged(root: Path, run: object, **payload: object) -> Restore:
     return restore
 
 
-def test_the_jobs_of_pve_zsync_and_sanoid_are_saved_for_review_but_not_reactivated(tmp_path: Path) -> None:
+def test_node_restore_saves_pve_zsync_and_sanoid_jobs_for_review_but_does_not_reactivate_them(tmp_path: Path) -> None:
     jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
     host = host_files(dict.fromkeys(jobs, "job"))
     files, review = (
@@ -87,7 +87,7 @@ def test_the_jobs_of_pve_zsync_and_sanoid_are_saved_for_review_but_not_reactivat
         ("pve02", "/", True, "over a system directory"),
     ],
 )
-def test_a_pool_is_imported_only_if_this_node_used_it_last(
+def test_node_restore_forces_a_zfs_pool_import_only_if_this_node_used_the_pool_last(
     tmp_path: Path, last_user: str, mountpoint: str, forced: bool, note: str
 ) -> None:
     commands: list[str] = []
@@ -107,7 +107,7 @@ def test_a_pool_is_imported_only_if_this_node_used_it_last(
     assert note in "".join(restore.state["notes"])
 
 
-def test_a_reverted_network_cannot_be_confirmed_and_a_confirmed_one_is_not_reverted(tmp_path: Path) -> None:
+def test_node_restore_cannot_confirm_a_reverted_network_and_does_not_revert_a_confirmed_one(tmp_path: Path) -> None:
     file, included = tmp_path / "etc/network/interfaces", tmp_path / "etc/network/interfaces.d/sdn"
     file.parent.mkdir(parents=True)
     file.write_text("installer")

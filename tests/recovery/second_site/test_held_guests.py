@@ -26,7 +26,7 @@ from tests.support.standby import (
 from tests.support.world import NOW
 
 
-def test_starting_a_held_guest_later_needs_evidence_that_the_source_cluster_is_off() -> None:
+def test_starting_a_guest_restored_on_the_standby_needs_evidence_that_the_source_cluster_is_off() -> None:
     standby = restored_without_start()
     assert command_report(standby, "guest.start 100").refusals == ("SBY-E-0005:prod",)
     standby.other.lose()
@@ -38,7 +38,7 @@ def test_starting_a_held_guest_later_needs_evidence_that_the_source_cluster_is_o
     assert report.confirmation.startswith("prod-pve01 is off")
 
 
-def test_a_start_is_refused_if_hosts_toml_lacks_the_other_cluster() -> None:
+def test_guest_start_refuses_a_guest_held_for_a_cluster_that_is_not_in_hosts_toml() -> None:
     standby = restored_without_start()
     standby.other, standby.standby = None, ()
 
@@ -60,7 +60,7 @@ def test_standby_clusters_own_guest_starts_while_the_source_is_unresponsive() ->
     assert command_report(standby, "guest.start 300").refusals == ()
 
 
-def test_a_container_with_a_new_mac_address_is_still_checked() -> None:
+def test_guest_start_refuses_a_standby_container_whose_original_runs_even_after_a_mac_address_change() -> None:
     standby = two_clusters()
     standby.take_over(102, 902)
     standby.hold(902, site="prod", from_backup=True)
@@ -69,7 +69,7 @@ def test_a_container_with_a_new_mac_address_is_still_checked() -> None:
     assert command_report(standby, "guest.start 902").refusals == ("SBY-E-0005:prod",)
 
 
-def test_an_original_is_outdated_once_the_standby_has_run_the_guest() -> None:
+def test_guest_start_refuses_the_original_guest_as_outdated_once_the_standby_has_run_its_copy() -> None:
     standby = restored_without_start()
     standby.other.hold(100, site="dr", age=60)
     assert command_report(standby.other, "guest.start 100").refusals == ()
@@ -90,7 +90,9 @@ def test_unrelated_guest_with_the_same_vmid_on_the_other_cluster_does_not_block_
 
 @pytest.mark.parametrize("holds", ["known", "unknown"])
 @pytest.mark.parametrize("command", ["ha.add 100 --state started", "guest.resume 100", "snapshot.rollback 100 old"])
-def test_no_other_command_starts_a_held_guest(command: str, holds: str) -> None:
+def test_ha_add_resume_and_snapshot_rollback_refuse_a_guest_that_may_be_held_for_another_cluster(
+    command: str, holds: str
+) -> None:
     standby = restored_without_start()
     lock = "lock: suspended\n" if "resume" in command else ""
     disk = "scsi0: local-zfs:vm-100-disk-0,size=4G\n"
@@ -103,7 +105,7 @@ def test_no_other_command_starts_a_held_guest(command: str, holds: str) -> None:
     assert reason in " ".join(refusals_for_command(standby, f"{PROGRAM} {command}"))
 
 
-def test_a_failover_moves_a_held_guest_but_does_not_start_it() -> None:
+def test_failover_moves_a_guest_held_for_another_cluster_but_does_not_start_it() -> None:
     standby = two_clusters()
     for vmid in (300, 301):
         standby.vm(vmid, "pve02", f"memory: 512\nscsi0: nas:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n")
@@ -115,7 +117,7 @@ def test_a_failover_moves_a_held_guest_but_does_not_start_it() -> None:
     assert {row.guest: row.starts for row in report.guests} == {300: False, 301: True}
 
 
-def test_the_start_of_a_cluster_skips_a_guest_that_was_held_after_the_shutdown() -> None:
+def test_cluster_start_skips_a_guest_that_was_held_for_another_cluster_after_the_shutdown() -> None:
     prod = two_clusters().other
     prod.hold(100, site="dr")
     ran = (ClusterGuest(100, "qemu", "pve01", "web"), ClusterGuest(102, "lxc", "pve01", "dns"))
@@ -126,7 +128,7 @@ def test_the_start_of_a_cluster_skips_a_guest_that_was_held_after_the_shutdown()
     assert [guest.vmid for guest in (*premise.guests, *premise.kept_off)] == [102, 102]
 
 
-def test_the_end_of_a_drain_skips_a_guest_that_was_held_meanwhile() -> None:
+def test_undrain_does_not_start_a_guest_that_was_held_for_another_cluster_during_the_drain() -> None:
     prod = two_clusters().other
     prod.hold(100, site="dr")
     procedure = Undrain("pve01", stopped=(StoppedGuest(100, "qemu", "web"), StoppedGuest(102, "lxc", "dns")))
@@ -134,13 +136,13 @@ def test_the_end_of_a_drain_skips_a_guest_that_was_held_meanwhile() -> None:
     assert [guest.vmid for guest in procedure.premise(prod.facts(*procedure.reads)).starts] == [102]
 
 
-def test_node_restore_does_not_release_a_held_guest() -> None:
+def test_node_restore_does_not_release_a_guest_held_for_another_cluster() -> None:
     facts = restored_without_start().facts(HELD_GUESTS, GUEST_CONFIGS)
 
     assert "held for cluster prod" in disk_problem(facts, facts.nodes[0], 100)
 
 
-def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
+def test_guest_shutdown_with_hold_for_also_holds_stopped_guests_and_those_of_a_dead_node() -> None:
     prod = two_clusters().other
     prod.set_status("stopped", 102)
     prod.add_guest(103, vm_config_with_identity(103), node="pve03")
@@ -156,13 +158,13 @@ def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
     assert not [command for step in report.steps for command in step.commands if "ha-manager" in command]
 
 
-def test_hold_for_has_nothing_to_do_for_a_held_guest() -> None:
+def test_guest_shutdown_with_hold_for_has_nothing_to_do_for_an_already_held_guest() -> None:
     report = command_report(restored_without_start(), "guest.shutdown 100 --hold-for prod")
 
     assert (report.refusals, report.steps) == ((), ())
 
 
-def test_hold_for_needs_quorum_and_the_refused_start_names_the_alternative() -> None:
+def test_refused_standby_start_also_suggests_the_off_option_if_the_source_lacks_quorum_for_a_hold() -> None:
     standby = restored_without_start()
     standby.other.lose("pve02", "pve03", bmc=Power.OFF)
 

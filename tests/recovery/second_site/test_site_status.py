@@ -37,7 +37,7 @@ def rejects_login(prod: SiteWorld) -> None:
     prod["pve02"].unreachable = UnreachableReason.HOST_KEY_CHANGED
 
 
-def test_a_standby_and_its_source_report_nothing_before_a_takeover() -> None:
+def test_status_reports_no_standby_findings_on_either_cluster_before_a_takeover() -> None:
     standby = two_clusters()
 
     assert findings(standby) == findings(standby.other) == {}
@@ -58,7 +58,7 @@ OLD_SITE: dict[str, tuple[Callable[[SiteWorld], object], str]] = {
 
 
 @pytest.mark.parametrize("state", OLD_SITE)
-def test_the_standby_names_the_guests_that_it_has_taken_over_and_checks_the_old_site(state: str) -> None:
+def test_status_on_the_standby_lists_taken_over_guests_and_reports_if_the_old_site_may_run_them(state: str) -> None:
     prepare, code = OLD_SITE[state]
     standby = taken_over()
     prepare(standby.other)
@@ -69,7 +69,7 @@ def test_the_standby_names_the_guests_that_it_has_taken_over_and_checks_the_old_
     assert found["SBY-I-0020"].message == "taken over from prod: guest 100"
 
 
-def test_the_advice_stops_the_original_under_its_own_vmid() -> None:
+def test_status_advice_for_a_guest_running_at_both_sites_shuts_down_the_original_by_its_own_vmid() -> None:
     standby = taken_over(100, 900)
     standby.add_guest(100, vm_config_with_identity(100, uuid=OTHER_UUID))
 
@@ -79,14 +79,14 @@ def test_the_advice_stops_the_original_under_its_own_vmid() -> None:
     assert finding.commands[-1].endswith("-H @prod guest.shutdown 100 --hold-for dr")
 
 
-def test_a_container_stays_taken_over_when_its_mac_address_changes() -> None:
+def test_status_detects_a_container_running_at_both_sites_even_after_its_mac_address_changes() -> None:
     standby = taken_over(102)
     standby.edit(102, "BC:24:11", "02:00:00")
 
     assert "SBY-E-0006" in findings(standby)
 
 
-def test_a_new_guest_does_not_inherit_the_record_of_its_vmid() -> None:
+def test_status_ignores_the_takeover_record_of_a_vmid_that_a_new_guest_reuses() -> None:
     standby = taken_over()
     standby.add_guest(100, f"name: web\n{vm_config_with_identity(100, uuid=OTHER_UUID)}")
 
@@ -96,7 +96,9 @@ def test_a_new_guest_does_not_inherit_the_record_of_its_vmid() -> None:
 @pytest.mark.parametrize(
     "sources", [("takeovers",), ("guest-configs", "guest-configs-all")], ids=lambda names: names[0]
 )
-def test_unread_sources_of_the_standby_do_not_hide_a_guest_at_both_sites(sources: tuple[str, ...]) -> None:
+def test_status_on_the_standby_still_warns_if_takeover_records_or_guest_configs_cannot_be_read(
+    sources: tuple[str, ...],
+) -> None:
     standby = taken_over()
     for source in sources:
         standby.answer_all(source, "", 124)
@@ -104,7 +106,7 @@ def test_unread_sources_of_the_standby_do_not_hide_a_guest_at_both_sites(sources
     assert [finding for finding in command_report(standby, "cluster.status").findings if "-I-" not in finding.code]
 
 
-def test_a_held_guest_is_a_warning_only_if_no_site_is_known_to_run_it() -> None:
+def test_status_warns_about_a_held_standby_guest_only_if_no_site_is_known_to_run_it() -> None:
     standby = restored_without_start()
     assert findings(standby).keys() == {"SBY-I-0021"}
 
@@ -113,14 +115,14 @@ def test_a_held_guest_is_a_warning_only_if_no_site_is_known_to_run_it() -> None:
     assert findings(standby).keys() == {"SBY-W-0011"}
 
 
-def test_a_held_guest_that_was_started_by_hand_is_the_one_to_stop() -> None:
+def test_status_advises_shutting_down_the_standby_copy_that_was_started_manually_despite_its_hold() -> None:
     standby = restored_without_start()
     standby.set_status("running", 100)
 
     assert findings(standby)["SBY-E-0006"].commands[-1].endswith("-H @dr guest.shutdown 100 --hold-for prod")
 
 
-def test_a_template_never_runs_at_both_sites() -> None:
+def test_status_does_not_report_a_taken_over_template_as_running_at_both_sites() -> None:
     standby = taken_over()
     for world in (standby, standby.other):
         world.set_status("stopped", 100)
@@ -140,7 +142,7 @@ def test_status_of_an_unresponsive_cluster_suggests_a_takeover_by_its_standby() 
 
 
 @pytest.mark.parametrize(("cluster", "interactive"), [("prod", True), ("prod", False), ("dr", True)])
-def test_a_terminal_gets_a_note_if_the_advice_would_act_on_another_cluster(
+def test_note_about_a_different_default_cluster_is_printed_only_on_an_interactive_terminal(
     cluster: str, interactive: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with task_result(two_clusters(), "fab guest.list") as (fleet, _, _):

@@ -28,7 +28,7 @@ config_backup = "backups/prod"
 """
 
 
-def test_standby_table_declares_the_standby_cluster_and_its_mappings(tmp_path: Path) -> None:
+def test_standby_table_in_hosts_toml_declares_the_standby_cluster_and_its_mappings(tmp_path: Path) -> None:
     (path := tmp_path / "hosts.toml").write_text(HOSTS)
 
     inventory = load_inventory(path)
@@ -52,7 +52,7 @@ def test_standby_table_declares_the_standby_cluster_and_its_mappings(tmp_path: P
         ("bridges =", "bridge =", "bridges"),
     ],
 )
-def test_mistake_in_the_standby_table_is_named_in_the_error(
+def test_loading_hosts_toml_fails_with_an_error_that_names_the_mistake_in_the_standby_table(
     tmp_path: Path, correct: str, mistake: str, error: str
 ) -> None:
     (path := tmp_path / "hosts.toml").write_text(HOSTS.replace(correct, mistake))
@@ -63,7 +63,7 @@ def test_mistake_in_the_standby_table_is_named_in_the_error(
     assert error in f"{raised.value.message} {raised.value.hint}"
 
 
-def test_takeover_source_distinguishes_no_records_from_an_unmounted_etc_pve(tmp_path: Path) -> None:
+def test_reading_takeover_records_distinguishes_no_records_from_an_unmounted_etc_pve(tmp_path: Path) -> None:
     def read() -> tuple[int, str]:
         script = f"read_them() {{\n{TAKEOVERS.sources[0].shell}\n}}; read_them".replace("/etc/pve", str(tmp_path))
         result = subprocess.run(

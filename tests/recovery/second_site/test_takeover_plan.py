@@ -58,7 +58,7 @@ def add_own_guest(standby: SiteWorld, name: str = "name: monitor\n", status: str
     standby.add_guest(100, name + vm_config_with_identity(100, bridge="vmbr0", uuid=OTHER_UUID), status=status)
 
 
-def test_the_guests_start_in_their_order_with_the_mapped_bridge_and_without_onboot() -> None:
+def test_takeover_plan_restores_guests_with_mapped_bridges_and_onboot_off_and_starts_them_in_order() -> None:
     standby = two_clusters()
     standby.other.hold(100, 101, 102, site="dr")
 
@@ -73,7 +73,7 @@ def test_the_guests_start_in_their_order_with_the_mapped_bridge_and_without_onbo
     assert "pvefleet cannot stop prod from starting its guests when it returns" in report.impact
 
 
-def test_an_operator_without_a_standby_table_gives_the_mappings_as_options() -> None:
+def test_takeover_accepts_storage_and_bridge_mappings_as_options_without_a_standby_table() -> None:
     standby = site_lost()
     standby.standby = ()
 
@@ -104,7 +104,7 @@ def test_takeover_counts_data_loss_only_until_the_original_was_shut_down(held_si
     assert report.refusals == (("SBY-W-0010:prod",) if held_since and lost else ())
 
 
-def test_a_guest_without_a_backup_is_reported_and_a_deleted_guest_is_skipped() -> None:
+def test_takeover_reports_a_guest_without_a_backup_and_skips_a_guest_deleted_at_the_source() -> None:
     standby = two_clusters()
     standby.other.add_guest(103, vm_config_with_identity(103))
     standby.backup(104, vm_config_with_identity(104))
@@ -116,7 +116,7 @@ def test_a_guest_without_a_backup_is_reported_and_a_deleted_guest_is_skipped() -
     assert starts(report) == {100: False, 101: False, 102: False}
 
 
-def test_standbys_own_backups_are_never_mistaken_for_those_of_the_source_cluster() -> None:
+def test_takeover_uses_the_source_clusters_backup_although_the_standby_has_a_newer_one_of_that_vmid() -> None:
     standby = site_lost()
     standby.backup(100, vm_config_with_identity(100, uuid=OTHER_UUID), age=60, node="pve01")
 
@@ -140,7 +140,9 @@ def write_config_backup(path: Path) -> Path:
 
 
 @pytest.mark.parametrize("is_directory", [False, True])
-def test_a_configuration_backup_lists_the_guests_of_a_lost_site(tmp_path: Path, is_directory: bool) -> None:
+def test_takeover_reads_the_guest_list_of_a_lost_site_from_its_configuration_backup(
+    tmp_path: Path, is_directory: bool
+) -> None:
     file = write_config_backup(tmp_path / "pve01.tar.gz")
 
     report = command_report(site_lost(), f"{TAKEOVER} --config-backup {tmp_path if is_directory else file}")
@@ -238,7 +240,7 @@ SOURCES: dict[str, tuple[Callable[[SiteWorld], object], str, str]] = {
 
 
 @pytest.mark.parametrize("state", SOURCES)
-def test_a_guest_starts_only_if_the_source_cannot_run_it(state: str) -> None:
+def test_takeover_starts_a_guest_only_if_the_source_cluster_cannot_run_it(state: str) -> None:
     prepare, options, code = SOURCES[state]
     standby = two_clusters()
     prepare(standby.other)
@@ -257,7 +259,7 @@ def test_takeover_confirmation_repeats_the_statements_that_the_source_nodes_are_
     )
 
 
-def test_a_restore_without_a_start_needs_no_evidence_and_keeps_the_hold() -> None:
+def test_takeover_with_start_none_needs_no_proof_that_the_source_is_off_and_keeps_the_guest_held() -> None:
     report = command_report(two_clusters(), f"{ONE} --start none")
 
     assert (report.refusals, [step.id for step in report.steps]) == ((), ["hold/100", "restore/100"])
@@ -276,7 +278,7 @@ COLLISIONS: dict[str, Callable[[SiteWorld], object]] = {
 
 
 @pytest.mark.parametrize("case", COLLISIONS)
-def test_a_vmid_collision_excludes_the_guest_and_leads_to_another_vmid(case: str) -> None:
+def test_takeover_skips_a_guest_whose_vmid_is_in_use_and_the_advised_command_uses_another_vmid(case: str) -> None:
     standby = site_lost()
     COLLISIONS[case](standby)
 
@@ -290,7 +292,7 @@ def test_a_vmid_collision_excludes_the_guest_and_leads_to_another_vmid(case: str
     assert not [step.id for step in renamed.steps if step.id.endswith("/100")]
 
 
-def test_a_guest_with_an_unreadable_configuration_is_never_replaced() -> None:
+def test_takeover_is_refused_if_the_configuration_of_the_guest_with_that_vmid_is_unreadable() -> None:
     standby = site_lost()
     standby.take_over(100)
     add_own_guest(standby)
@@ -303,7 +305,7 @@ def test_a_guest_with_an_unreadable_configuration_is_never_replaced() -> None:
     assert not report.guests
 
 
-def test_a_repeated_takeover_leaves_the_guests_alone() -> None:
+def test_repeated_takeover_skips_the_guests_that_were_already_taken_over() -> None:
     standby = site_lost()
     standby.take_over(100)
 
@@ -327,7 +329,7 @@ def test_a_guest_that_was_taken_over_under_another_vmid_is_not_restored_twice() 
     assert advice(second, "SBY-E-0004") == "guest.restore 100 --from prod --as 900"
 
 
-def test_a_clone_with_the_same_uuid_is_a_guest_of_its_own() -> None:
+def test_takeover_restores_a_clone_that_shares_its_uuid_with_an_already_taken_over_guest() -> None:
     standby = site_lost()
     standby.take_over(100)
     standby.backup(105, CONFIGS[100].replace("-100-", "-105-"))
@@ -335,7 +337,7 @@ def test_a_clone_with_the_same_uuid_is_a_guest_of_its_own() -> None:
     assert starts(command_report(standby, TAKEOVER))[105]
 
 
-def test_unread_takeover_records_refuse_the_takeover() -> None:
+def test_takeover_is_refused_if_the_records_of_earlier_takeovers_cannot_be_read() -> None:
     standby = site_lost()
     standby.take_over(100, 900)
     standby.answer_all("takeovers", "", 124)
@@ -366,7 +368,9 @@ def test_takeover_reports_all_bad_input_together() -> None:
     ("options", "expected"),
     [("--from prod --backups usb", {"SBY-E-0002"}), ("--from prdo", {"SBY-E-0001", "SBY-E-0002"})],
 )
-def test_an_unknown_backup_storage_is_refused(options: str, expected: set[str], test: str) -> None:
+def test_takeover_is_refused_if_the_backup_storage_or_the_source_cluster_is_unknown(
+    options: str, expected: set[str], test: str
+) -> None:
     report = command_report(site_lost(), f"guest.restore @all {options} {test}")
 
     assert {refusal.partition(":")[0] for refusal in report.refusals} >= expected == problem_codes(report)
@@ -392,7 +396,7 @@ def test_invalid_takeover_option_is_a_usage_error(arguments: str, error: str) ->
         command_report(site_lost(), arguments)
 
 
-def test_a_restore_test_needs_no_evidence_and_ignores_a_collision() -> None:
+def test_restore_test_on_the_standby_is_allowed_while_the_source_runs_and_the_vmid_is_in_use() -> None:
     standby = two_clusters()
     add_own_guest(standby, status="running")
     standby.standby = (Standby("prod", "nas", (("local-zfs", "local-lvm"),)),)
@@ -404,7 +408,7 @@ def test_a_restore_test_needs_no_evidence_and_ignores_a_collision() -> None:
     assert "--storage local-lvm" in commands(report, "test/100")
 
 
-def test_restore_without_from_option_holds_a_guest_from_the_declared_backup_storage() -> None:
+def test_restore_without_from_option_does_not_start_a_guest_from_another_clusters_backup_storage() -> None:
     report = command_report(site_lost(), "guest.restore 100 --start all")
 
     assert (report.refusals, starts(report), report.steps[-1].id) == ((), {100: False}, "restore/100")
@@ -418,7 +422,7 @@ def test_restore_without_from_option_does_not_start_a_copy_of_another_clusters_g
     assert starts(command_report(standby, "guest.restore 100 --as 900 --start all")) == {900: False}
 
 
-def test_restore_without_from_option_holds_a_guest_that_another_cluster_has() -> None:
+def test_restore_without_from_option_does_not_start_a_guest_that_exists_in_another_cluster() -> None:
     standby = two_clusters()
     standby.standby, standby.bridge = (), "vmbr1"
 
@@ -426,7 +430,9 @@ def test_restore_without_from_option_holds_a_guest_that_another_cluster_has() ->
 
 
 @pytest.mark.parametrize("other_site", ["responds", "is silent", "has a copy that is held"])
-def test_the_clusters_own_deleted_guest_is_restored_and_started(other_site: str) -> None:
+def test_guest_restore_starts_the_standbys_own_deleted_guest_whatever_the_state_of_the_other_site(
+    other_site: str,
+) -> None:
     standby, config = two_clusters(), vm_config_with_identity(100, "onboot: 1\n", bridge="vmbr0", uuid=OTHER_UUID)
     standby.backup(100, config, age=2 * HOUR, node="pve01")
     if other_site == "is silent":
@@ -497,7 +503,7 @@ def test_failback_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
     assert (renamed.refusals, starts(renamed)) == ((), {100: True})
 
 
-def test_template_is_released_at_once_by_a_takeover_and_left_alone_by_a_failback() -> None:
+def test_template_is_restored_and_released_by_a_takeover_and_skipped_by_a_failback() -> None:
     standby, config = two_clusters(), vm_config_with_identity(103, "template: 1\n")
     standby.other.add_guest(103, config, status="stopped")
     standby.backup(103, config)
@@ -511,21 +517,21 @@ def test_template_is_released_at_once_by_a_takeover_and_left_alone_by_a_failback
     assert (back.refusals, problem_codes(back), back.steps) == ((), set(), ())
 
 
-def test_a_backup_from_during_the_shutdown_of_the_original_is_not_current() -> None:
+def test_takeover_refuses_a_backup_as_outdated_if_the_originals_shutdown_is_not_yet_recorded() -> None:
     standby = two_clusters()
     standby.other.hold(100, site="dr", age=int(NOW))
 
     assert command_report(standby, ONE).refusals == ("SBY-W-0010:prod",)
 
 
-def test_the_backup_of_a_vmid_that_the_source_has_reused_is_refused() -> None:
+def test_takeover_warns_about_a_backup_whose_vmid_the_source_cluster_has_reused() -> None:
     standby = two_clusters()
     standby.other.edit(100, r"uuid=\S+", f"uuid={OTHER_UUID}")
 
     assert "but that of the guest in prod is" in message(command_report(standby, f"{ONE} --start none"), "GRS-W-0010")
 
 
-def test_an_offline_backup_storage_is_not_mistaken_for_an_empty_one() -> None:
+def test_takeover_is_refused_if_the_backup_storage_is_offline() -> None:
     standby = site_lost()
     standby.answer_all("restore-points", "storage nas nfs 1\nerror storage 'nas' is not online\n")
 
@@ -533,7 +539,9 @@ def test_an_offline_backup_storage_is_not_mistaken_for_an_empty_one() -> None:
 
 
 @pytest.mark.parametrize(("pinging", "refusals"), [((), ()), (("pve02",), ("EVD-E-0001:prod-pve02",))])
-def test_an_unpinned_host_key_is_no_sign_of_life(pinging: tuple[str, ...], refusals: tuple[str, ...]) -> None:
+def test_takeover_treats_a_source_node_with_an_unknown_host_key_as_alive_only_if_it_answers_ping(
+    pinging: tuple[str, ...], refusals: tuple[str, ...]
+) -> None:
     standby = site_lost()
     standby.other.pinging = set(pinging)
     for node in standby.other.nodes.values():

@@ -78,7 +78,9 @@ def test_a_takeover_starts_the_guests_in_order_and_leaves_a_colliding_guest_alon
 
 
 @pytest.mark.parametrize("command", ["guest.start 100", ONE])
-def test_a_guest_that_was_restored_without_a_start_is_started_later(tmp_path: Path, command: str) -> None:
+def test_guest_taken_over_with_start_none_can_be_started_later_without_a_second_restore(
+    tmp_path: Path, command: str
+) -> None:
     stage = make_standby_stage(tmp_path, standby := two_clusters())
     complete(stage, f"{ONE} --start none")
     assert (standby.running, "onboot: 0" in standby.config(100), list(standby.holds)) == (set(), True, [100])
@@ -90,7 +92,7 @@ def test_a_guest_that_was_restored_without_a_start_is_started_later(tmp_path: Pa
     assert asked(stage, "qmrestore") == [100]
 
 
-def test_a_site_that_returns_during_the_restore_prevents_the_start(tmp_path: Path) -> None:
+def test_takeover_does_not_start_the_guest_if_the_source_site_returns_during_the_restore(tmp_path: Path) -> None:
     stage = make_standby_stage(tmp_path, standby := site_lost())
     process = stage.process(
         "operator", on_kill_point=lambda _: standby.other.power_on_node() if stage.commands_run else None
@@ -138,7 +140,7 @@ def test_failback_without_a_start_is_completed_by_guest_start(tmp_path: Path) ->
     assert command_report(world_of(home), "guest.start 100").refusals == ()
 
 
-def test_original_guest_stays_outdated_after_a_failed_failback(tmp_path: Path) -> None:
+def test_failed_failback_keeps_the_original_disk_and_guest_start_still_refuses_it_as_outdated(tmp_path: Path) -> None:
     home, backup = ready_to_return(tmp_path)
     home.truncate(backup)
 
@@ -151,7 +153,9 @@ def test_original_guest_stays_outdated_after_a_failed_failback(tmp_path: Path) -
     assert command_report(world_of(home), "guest.start 100").refusals == ("SBY-W-0010:dr",)
 
 
-def test_an_ha_guest_is_held_and_gets_its_ha_state_back(tmp_path: Path) -> None:
+def test_shutdown_with_hold_for_sets_an_ha_guest_to_ignored_and_guest_start_restores_its_ha_state(
+    tmp_path: Path,
+) -> None:
     stage = make_standby_stage(tmp_path, prod := two_clusters().other)
     resources = prod.ha.resources
 
@@ -184,7 +188,7 @@ def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecke
 
 
 @pytest.mark.sweep
-def test_a_killed_shutdown_resumes_and_holds_the_guest(tmp_path: Path) -> None:
+def test_killed_guest_shutdown_with_hold_for_completes_on_resume_and_disables_onboot(tmp_path: Path) -> None:
     command = "guest.shutdown 100 --hold-for dr"
 
     def check(stage: RestoreStage, _moment: int) -> None:
@@ -203,7 +207,7 @@ def test_a_killed_shutdown_resumes_and_holds_the_guest(tmp_path: Path) -> None:
 
 
 @pytest.mark.sweep
-def test_a_killed_start_resumes_and_releases_the_guest(tmp_path: Path) -> None:
+def test_killed_start_of_a_held_guest_completes_on_resume_and_releases_the_hold(tmp_path: Path) -> None:
     def fresh(path: Path) -> RestoreStage:
         standby = restored_without_start()
         standby.other.lose(bmc=Power.OFF)
