@@ -29,13 +29,17 @@ _SHARDS = 8
 @pytest.mark.parametrize(
     "fault", [pytest.param(fault, id=fault.name, marks=[pytest.mark.slow] * fault.slow) for fault in FAULTS]
 )
-def test_the_advice_repairs_a_fault(fault: Fault, tmp_path: Path) -> None:
+def test_following_the_printed_advice_repairs_each_single_fault_of_an_in_memory_cluster(
+    fault: Fault, tmp_path: Path
+) -> None:
     repair(tmp_path, fault)
 
 
 @pytest.mark.sweep
 @pytest.mark.parametrize("shard", range(_SHARDS))
-def test_the_advice_repairs_two_faults_at_once(shard: int, tmp_path: Path) -> None:
+def test_following_the_printed_advice_repairs_two_simultaneous_faults_of_an_in_memory_cluster(
+    shard: int, tmp_path: Path
+) -> None:
     pairs = PAIRS[shard::_SHARDS]
     for index in sample_kill_points(len(pairs)):
         first, second = pairs[index]
@@ -44,12 +48,16 @@ def test_the_advice_repairs_two_faults_at_once(shard: int, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("layout", Layout, ids=lambda layout: layout.name)
-def test_a_cluster_without_a_fault_stays_healthy(layout: Layout, tmp_path: Path) -> None:
+def test_following_the_printed_advice_runs_no_command_on_a_cluster_without_a_fault(
+    layout: Layout, tmp_path: Path
+) -> None:
     cluster = Cluster(tmp_path, layout)
     assert not follow_advice(cluster, inject(cluster, ())).commands
 
 
 @pytest.mark.parametrize("command", ["pvecm updatecerts", "qm destroy 103", "uptime >/etc/hosts"])
-def test_a_native_command_that_is_not_modeled_fails_the_test(command: str, tmp_path: Path) -> None:
+def test_in_memory_cluster_raises_unknown_command_for_a_shell_command_that_it_does_not_model(
+    command: str, tmp_path: Path
+) -> None:
     with pytest.raises(UnknownCommand):
         Cluster(tmp_path, Layout.TWO_NODES).native("pve01", command)

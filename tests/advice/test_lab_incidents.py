@@ -42,7 +42,7 @@ def labs(tmp_path_factory: pytest.TempPathFactory) -> Labs:
     return Labs(tmp_path_factory)
 
 
-def test_a_member_rejoins_after_a_script_has_disabled_corosync(labs: Labs) -> None:
+def test_following_the_advice_restores_quorum_on_a_node_where_corosync_was_disabled(labs: Labs) -> None:
     """https://github.com/community-scripts/ProxmoxVE/issues/3362"""
     cluster = labs.healthy(THREE_NODES)
     cluster.shell("pve02", "systemctl disable --now pve-ha-lrm pve-ha-crm corosync")
@@ -53,7 +53,7 @@ def test_a_member_rejoins_after_a_script_has_disabled_corosync(labs: Labs) -> No
     cluster.shell("pve02", "systemctl enable --now pve-ha-lrm pve-ha-crm corosync")
 
 
-def test_a_member_rejoins_after_corosync_has_started_before_the_network(labs: Labs) -> None:
+def test_following_the_advice_restores_quorum_on_a_node_where_corosync_failed_to_start_at_boot(labs: Labs) -> None:
     """https://github.com/lae/ansible-role-proxmox/issues/56
 
     Unlike the version in the report, corosync 3 waits for its addresses. A failing start stands in for the race.
@@ -70,7 +70,7 @@ def test_a_member_rejoins_after_corosync_has_started_before_the_network(labs: La
     cluster.lab.wait_quorate()
 
 
-def test_a_half_deleted_snapshot_is_removed_after_a_storage_error(labs: Labs) -> None:
+def test_following_the_advice_cleans_up_a_snapshot_deletion_that_failed_with_a_storage_error(labs: Labs) -> None:
     """https://github.com/PegaProx/project-pegaprox/issues/422. A hold stands in for the stale NFS file handle."""
     cluster = labs.healthy(THREE_NODES)
     snapshot = "rpool/data/vm-103-disk-0@transfer"
@@ -80,7 +80,7 @@ def test_a_half_deleted_snapshot_is_removed_after_a_storage_error(labs: Labs) ->
     cluster.follow_advice()
 
 
-def test_a_vm_runs_again_after_its_node_has_died_during_a_migration(labs: Labs) -> None:
+def test_following_the_advice_restarts_a_vm_whose_node_lost_power_during_a_live_migration(labs: Labs) -> None:
     """https://github.com/yuhongwei380/Promox-docs/issues/23"""
     cluster = labs.healthy(THREE_NODES)
     mark_lab_for_replacement()
@@ -94,7 +94,7 @@ def test_a_vm_runs_again_after_its_node_has_died_during_a_migration(labs: Labs) 
     cluster.follow_advice()
 
 
-def test_a_full_pool_gets_room_when_a_second_replica_is_removed(labs: Labs) -> None:
+def test_following_the_advice_frees_a_full_zfs_pool_by_deleting_one_of_a_guests_two_replicas(labs: Labs) -> None:
     """https://github.com/osm-fr/infrastructure/issues/652"""
     cluster = labs.healthy(THREE_NODES)
     mark_lab_for_replacement()
@@ -114,7 +114,7 @@ def test_a_full_pool_gets_room_when_a_second_replica_is_removed(labs: Labs) -> N
     cluster.shell("pve01", "zfs list rpool/data/vm-120-disk-0")
 
 
-def test_a_container_starts_after_its_hookscript_has_failed_at_boot(labs: Labs) -> None:
+def test_following_the_advice_starts_a_container_whose_hookscript_failed_at_boot(labs: Labs) -> None:
     """https://github.com/MacRimi/ProxMenux/issues/91"""
     cluster = labs.healthy(THREE_NODES)
     script = "/var/lib/vz/snippets/check-mounts"
@@ -131,7 +131,7 @@ def test_a_container_starts_after_its_hookscript_has_failed_at_boot(labs: Labs) 
     cluster.shell("pve03", "pct set 102 --delete hookscript")
 
 
-def test_all_nodes_leave_maintenance_mode_after_a_failed_rolling_update(labs: Labs) -> None:
+def test_following_the_advice_ends_ha_maintenance_mode_when_all_nodes_were_left_in_it(labs: Labs) -> None:
     """https://github.com/PegaProx/project-pegaprox/issues/141"""
     cluster = labs.healthy(WITH_HA)
     mark_lab_for_replacement()
@@ -144,7 +144,7 @@ def test_all_nodes_leave_maintenance_mode_after_a_failed_rolling_update(labs: La
     cluster.wait_for("pve01", "! ha-manager status | grep 'maintenance mode'")
 
 
-def test_the_qdevice_votes_again_after_qnetd_has_lost_its_certificate_database(labs: Labs) -> None:
+def test_following_the_advice_restores_the_qdevice_vote_after_qnetd_lost_its_certificate_database(labs: Labs) -> None:
     """https://github.com/bcleonard/proxmox-qdevice/issues/28, but with a QDevice that was already in use."""
     cluster = labs.healthy(WITH_QDEVICE)
     mark_lab_for_replacement()
@@ -159,7 +159,7 @@ def test_the_qdevice_votes_again_after_qnetd_has_lost_its_certificate_database(l
     cluster.wait_for("pve01", "corosync-quorumtool -s | grep 'Total votes: *3'")
 
 
-def test_guests_start_after_their_pool_was_unavailable_at_boot(labs: Labs) -> None:
+def test_following_the_advice_starts_the_guests_whose_zfs_pool_was_unavailable_at_boot(labs: Labs) -> None:
     """https://github.com/SaumonNet/proxmox-nixos/issues/122"""
     cluster = labs.healthy(STANDALONE)
     drop_in = f"{UNITS}/pve-guests.service.d/late-pool.conf"
@@ -171,7 +171,7 @@ def test_guests_start_after_their_pool_was_unavailable_at_boot(labs: Labs) -> No
     cluster.follow_advice()
 
 
-def test_pmxcfs_starts_after_a_restore_has_filled_its_mount_point(labs: Labs) -> None:
+def test_following_the_advice_starts_pmxcfs_after_a_restore_left_files_in_its_mount_point(labs: Labs) -> None:
     """https://github.com/DerDanilo/proxmox-stuff/issues/5. The cause is inferred from the restore script."""
     cluster = labs.healthy(STANDALONE)
     mark_lab_for_replacement()

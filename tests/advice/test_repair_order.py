@@ -29,5 +29,7 @@ from tests.advice.injection import Fault, repair
     ],
     ids=lambda fault: fault.name,
 )
-def test_the_fault_that_blocks_the_other_fix_is_repaired_first(first: Fault, second: Fault, tmp_path: Path) -> None:
+def test_following_the_advice_repairs_two_faults_when_one_blocks_the_fix_for_the_other(
+    first: Fault, second: Fault, tmp_path: Path
+) -> None:
     repair(tmp_path, first, second)

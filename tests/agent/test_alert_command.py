@@ -148,7 +148,9 @@ def test_alert_is_not_repeated_while_one_copy_of_the_alert_state_is_intact(clust
     assert len(cluster.alerts()) == 1
 
 
-def test_alerts_go_out_with_unwritable_disks_a_hung_pmxcfs_and_damaged_waivers(cluster: Cluster) -> None:
+def test_alert_is_sent_once_despite_unwritable_state_files_a_hung_pmxcfs_and_a_damaged_waivers_file(
+    cluster: Cluster,
+) -> None:
     for name in cluster.world.nodes:
         (cluster.root / name / "alerts/state").mkdir()
         (cluster.root / name / "alerts/webhook").touch()

@@ -63,7 +63,7 @@ def test_agent_timer_only_writes_the_black_box_if_alerts_are_not_configured(tmp_
         ("287 0", -3600, 900, True),
     ],
 )
-def test_alert_check_is_due_in_turn_and_does_not_wait_for_a_former_member(
+def test_agent_timer_staggers_alert_checks_by_node_and_does_not_wait_for_a_former_corosync_member(
     node: Path, schedule: str, checked: int, formed: int, is_due: bool
 ) -> None:
     write_file(node / "run/schedule", f"{schedule}\n")
@@ -73,7 +73,7 @@ def test_alert_check_is_due_in_turn_and_does_not_wait_for_a_former_member(
     assert ("node.record --alerts" in run_timer_script(node)) is is_due
 
 
-def test_agent_timer_retries_a_queued_alert_outside_the_nodes_turn(node: Path) -> None:
+def test_agent_timer_retries_a_queued_alert_even_if_no_alert_check_is_due(node: Path) -> None:
     write_file(node / "run/begun")
     write_file(node / "lib/pvefleet/alerts/webhook/000000000001.json")
 
@@ -81,13 +81,13 @@ def test_agent_timer_retries_a_queued_alert_outside_the_nodes_turn(node: Path) -
 
 
 @pytest.mark.parametrize("slow", ["node.record", "node.record --alerts"])
-def test_recording_and_alerting_do_not_wait_for_each_other(node: Path, slow: str) -> None:
+def test_agent_timer_runs_the_black_box_recording_and_the_alert_check_concurrently(node: Path, slow: str) -> None:
     wait_for_the_other = f'[ "$*" != "{slow}" ] || timeout 20 sh -c "until [ -s {node}/calls ]; do sleep 0.02; done"'
 
     assert run_timer_script(node, wait_for_the_other)[1:] == [slow]
 
 
-def test_alerts_are_checked_although_the_black_box_is_unwritable(node: Path) -> None:
+def test_agent_timer_runs_the_alert_check_although_the_black_box_is_unwritable(node: Path) -> None:
     (node / "lib/pvefleet/agent").mkdir()
     (node / "lib/pvefleet/agent/begun").symlink_to("/nonexistent/begun")
 

@@ -63,7 +63,7 @@ def test_black_box_deletes_the_oldest_recordings_to_stay_within_its_size_limit(b
 
 
 @pytest.mark.parametrize(("size", "lost", "why"), [(10, 1, "checksum mismatch"), (11_000_000, 0, "is 11 MB")])
-def test_corrupt_or_oversized_recording_is_rejected_and_the_previous_one_is_kept(
+def test_black_box_rejects_a_corrupt_or_oversized_recording_and_keeps_the_previous_one(
     box: Path, size: int, lost: int, why: str
 ) -> None:
     keep(box, make_payload(b"one", "a"))
@@ -114,7 +114,7 @@ def test_black_box_files_are_replaced_atomically_despite_a_leftover_temporary_fi
     ],
 )
 @pytest.mark.clocked
-def test_recording_is_due_in_turn_after_five_minutes_or_a_membership_change(
+def test_agent_timer_runs_node_record_after_five_minutes_or_a_membership_change_staggered_by_node(
     box: Path, turn: int, written: int | None, formed: int, due: bool
 ) -> None:
     """The times are ages in seconds. In the last case, the clock was set back."""

@@ -27,7 +27,7 @@ class NodeWithBlackBox(NetworkedNode):
         return super().run(argv, timeout=timeout, stdin=stdin)
 
 
-def test_record_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
+def test_node_record_is_refused_and_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
     world = World(3)
     for node in world.nodes.values():
         node.overrides["agent"] = TIMEOUT
@@ -38,14 +38,14 @@ def test_record_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
     assert "node.install" not in refused.value.hint
 
 
-def test_record_advises_the_installation_if_every_node_answered() -> None:
+def test_node_record_advises_node_install_if_all_nodes_respond_and_none_has_the_agent() -> None:
     with pytest.raises(Refused, match="the agent is not installed") as refused:
         record_black_boxes(fleet_of(World(3)))
 
     assert refused.value.hint == "install it: fab node.install"
 
 
-def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() -> None:
+def test_node_record_fails_for_a_node_whose_agent_lookup_timed_out_and_still_writes_to_another_node() -> None:
     world = World(3)
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {NOW:.0f}\n", "")
     world["pve02"].overrides["agent"] = TIMEOUT
@@ -58,7 +58,7 @@ def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() 
     assert report.exit_code != 0
 
 
-def test_the_last_known_replicas_are_kept_if_the_replication_state_timed_out() -> None:
+def test_black_box_gets_no_new_summary_of_a_node_whose_replication_state_query_timed_out() -> None:
     world = ReplicationWorld(3)
     world["pve02"].overrides["replication-state"] = TIMEOUT
 

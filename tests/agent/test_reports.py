@@ -92,7 +92,9 @@ def test_unparsable_black_box_is_reported_and_the_other_black_box_is_still_used(
     assert last_known.endswith("the black box on pve03")
 
 
-def test_status_reports_an_outdated_agent_and_a_stale_black_box(world: ReplicationWorld) -> None:
+def test_cluster_status_reports_an_outdated_agent_and_a_black_box_that_is_no_longer_updated(
+    world: ReplicationWorld,
+) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.1.9 {NOW:.0f}\n", "")
     for name in ("pve02", "pve03"):
         world[name].overrides["agent"] = (0, f"{VERSION} {NOW - 7260:.0f}\n", "")

@@ -24,7 +24,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     metafunc.parametrize(("storage", "seed"), histories)
 
 
-def test_a_crash_loses_no_acknowledged_record(storage: str, seed: int, tmp_path: Path) -> None:
+def test_recovery_from_a_seeded_random_node_crash_preserves_the_guests_acknowledged_writes(
+    storage: str, seed: int, tmp_path: Path
+) -> None:
     print(f"to repeat this history: .venv/bin/pytest tests/campaign/test_histories.py -k {storage} --seed {seed} -s")
     history = history_of(seed)
     with new_cluster(tmp_path, zfs=storage == "real", ha=history.has_ha) as cluster:

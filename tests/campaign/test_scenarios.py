@@ -45,7 +45,9 @@ def recovery_of(cluster: Cluster, *guests: Guest) -> Recovery:
     return Recovery(cluster, guests)
 
 
-def test_the_printed_fix_prevents_the_rollback_of_guests_that_ha_recovered(cluster: Cluster) -> None:
+def test_following_the_advice_keeps_a_pending_zfs_receive_from_rolling_back_guests_that_ha_recovered(
+    cluster: Cluster,
+) -> None:
     protected = (replace(VM, ha=True), replace(CT, ha=True))
     control = replace(VM, vmid=202, ha=True, replicas=(THIRD,))
     second_control = replace(VM, vmid=203, ha=True)
@@ -71,7 +73,9 @@ def test_the_printed_fix_prevents_the_rollback_of_guests_that_ha_recovered(clust
     assert set(kept) == set(snapshots.split()[:2]), "ending the import first destroys newer snapshots"
 
 
-def test_a_rollback_before_pvefleet_is_run_is_counted_separately(cluster: Cluster) -> None:
+def test_crash_test_counts_writes_lost_after_ha_recovery_separately_if_pvefleet_had_not_yet_run(
+    cluster: Cluster,
+) -> None:
     guest = replace(VM, ha=True)
     play = Play(History(0, (guest,), "replication", HOME, guest, 0.5, "before the operator"), cluster)
 
@@ -82,7 +86,9 @@ def test_a_rollback_before_pvefleet_is_run_is_counted_separately(cluster: Cluste
     assert [violation.split()[:2] for violation in play.recovery.violations()] == [["vm-200-disk-0", "lost"]]
 
 
-def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(cluster: Cluster) -> None:
+def test_sshd_client_alive_setting_ends_the_import_from_a_dead_node_before_ha_could_recover_the_guest(
+    cluster: Cluster,
+) -> None:
     settings = "ClientAliveInterval 10\nClientAliveCountMax 3\n"
     shell(cluster.lab, PARTNER, "cat >/etc/ssh/sshd_config.d/alive.conf && systemctl reload ssh", stdin=settings)
     recovery = recovery_of(cluster, VM, replace(VM, vmid=202, replicas=(THIRD,)))
@@ -98,7 +104,9 @@ def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(clust
 
 
 @pytest.mark.parametrize("way", RECOVERY_METHODS)
-def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster, way: str) -> None:
+def test_lost_node_runbook_preserves_all_acknowledged_writes_despite_pending_zfs_receives(
+    cluster: Cluster, way: str
+) -> None:
     recovery = recovery_of(cluster, VM, replace(CT, ha=True))
 
     def expire_when_the_node_returns() -> None:
@@ -124,7 +132,9 @@ def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster,
     assert list(recovery.violations()) == []
 
 
-def test_a_snapshot_rollback_restores_the_data_and_respects_bookmarks(cluster: Cluster) -> None:
+def test_snapshot_rollback_restores_the_guest_data_and_is_refused_while_a_newer_zfs_bookmark_exists(
+    cluster: Cluster,
+) -> None:
     recovery = recovery_of(cluster, VM, CT)
     before = cluster.writes()
     recovery.require("snapshot.create", "200,201", "good", "--yes")
@@ -147,7 +157,7 @@ def test_a_snapshot_rollback_restores_the_data_and_respects_bookmarks(cluster: C
     assert (before - live, after & live) == (set(), set())
 
 
-def test_a_suspended_pool_is_not_mistaken_for_an_empty_pool(cluster: Cluster) -> None:
+def test_salvage_replication_enable_and_failback_are_refused_while_the_zfs_pool_is_suspended(cluster: Cluster) -> None:
     lab, recovery = cluster.lab, recovery_of(cluster, VM)
     cluster.cut_power(HOME)
     recovery.wait_for_ha(HOME)

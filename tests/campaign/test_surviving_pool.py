@@ -44,7 +44,9 @@ def in_storage_vm(site: RestoreLab, script: str) -> str:
     return scenes.shell(site.lab, HOST, 'storage-vm sh -ec "$1"', script, seconds=120)
 
 
-def test_a_pool_that_was_not_exported_is_imported_and_its_guest_is_released(site: RestoreLab) -> None:
+def test_node_restore_imports_a_zfs_pool_that_was_not_exported_and_restores_its_guest_with_onboot(
+    site: RestoreLab,
+) -> None:
     in_storage_vm(site, CREATE_POOL)
     site.sh(HOST, "mkdir -p /etc/network; cat >/etc/network/interfaces", INTERFACES)
     site.sh(HOST, "cat >>/etc/pve/storage.cfg", "\nzfspool: tank\n\tpool tank\n\tcontent images\n\tsparse 1\n")

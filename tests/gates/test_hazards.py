@@ -23,7 +23,9 @@ ROWS = tuple(read_rows(TABLE.read_text()))
 
 
 @pytest.mark.parametrize("procedure", sorted(PROCEDURES))
-def test_every_check_stops_its_hazard(tmp_path: Path, procedure: str) -> None:
+def test_every_pre_check_of_a_procedure_step_blocks_that_step_under_an_injected_fault(
+    tmp_path: Path, procedure: str
+) -> None:
     scenarios = {name for name, scenario in SCENARIOS.items() if scenario.procedure.name == procedure}
     assert scenarios, f"add {procedure} to tests/released/changes.py"
 
@@ -32,7 +34,7 @@ def test_every_check_stops_its_hazard(tmp_path: Path, procedure: str) -> None:
     assert not found, "\n".join((*found, f"Suggest missing rows: python -m tests.gates.suggest '{procedure}'"))
 
 
-def test_the_scenarios_build_every_gate_in_the_source(tmp_path: Path) -> None:
+def test_fault_injection_scenarios_reach_every_step_pre_check_in_the_source_code(tmp_path: Path) -> None:
     numbered = enumerate(SCENARIOS.values())
     plans = [scenario.plan(scenario.make_stage(tmp_path / str(number))) for number, scenario in numbered]
 
@@ -41,7 +43,7 @@ def test_the_scenarios_build_every_gate_in_the_source(tmp_path: Path) -> None:
     assert not missed, "\n".join(("add a variant to tests/gates/scenarios.py that reaches:", *missed))
 
 
-def test_no_row_fault_or_reason_is_unused() -> None:
+def test_pre_check_fault_table_uses_only_known_scenarios_and_every_fault_and_redundancy_reason() -> None:
     functions = inspect.getmembers(faults, inspect.isfunction)
     defined = {name for name, function in functions if function.__module__ == faults.__name__ and name[0] != "_"}
 
@@ -61,14 +63,16 @@ def test_no_row_fault_or_reason_is_unused() -> None:
         ("node.shutdown", {"off"}),
     ],
 )
-def test_the_gates_of_disruptive_steps_get_a_fresh_poll(tmp_path: Path, name: str, kinds: set[str]) -> None:
+def test_pre_checks_of_disruptive_steps_never_use_cached_cluster_facts(
+    tmp_path: Path, name: str, kinds: set[str]
+) -> None:
     plan = SCENARIOS[name].plan(SCENARIOS[name].make_stage(tmp_path))
     steps = {(step.id.partition("/")[0], step.allow_cached_facts) for lane in plan.lanes for step in lane.steps}
 
     assert {(kind, cached) for kind, cached in steps if kind in kinds} == {(kind, False) for kind in kinds}
 
 
-def test_a_guest_is_not_restored_if_its_node_shows_a_sign_of_life_during_the_run(tmp_path: Path) -> None:
+def test_guest_restore_is_refused_midway_if_the_guests_node_is_no_longer_confirmed_down(tmp_path: Path) -> None:
     scenario = SCENARIOS["guest.restore, dead node"]
     stage = scenario.make_stage(tmp_path)
 

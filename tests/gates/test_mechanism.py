@@ -31,13 +31,13 @@ def changed(gates: Gates, **fields: Any) -> Gates:
     return {KEY: replace(gates[KEY], step=replace(gates[KEY].step, **fields))}
 
 
-def test_hazard_table_detects_a_check_that_was_removed_from_a_gate(gates: Gates) -> None:
+def test_fault_injection_detects_a_pre_check_that_was_removed_from_a_step(gates: Gates) -> None:
     (problem,) = problems(changed(gates, gate=gates[KEY].step.gate[1:]), ROWS)
 
     assert problem.endswith("task_is_running pve01 guest-100: the step would act despite the fault")
 
 
-def test_new_gate_check_needs_a_hazard_row_and_gets_a_suggested_one(gates: Gates) -> None:
+def test_new_pre_check_without_a_row_in_the_fault_table_is_reported_and_a_valid_row_is_suggested(gates: Gates) -> None:
     step = gates[KEY].step
     extended = changed(gates, gate=(*step.gate, all_links_connected), reads=step.reads | {BASE})
 
@@ -47,13 +47,13 @@ def test_new_gate_check_needs_a_hazard_row_and_gets_a_suggested_one(gates: Gates
     assert list(problems(extended, [*ROWS, row])) == []
 
 
-def test_hazard_table_detects_a_gate_check_whose_fact_section_is_not_read(gates: Gates) -> None:
+def test_fault_injection_detects_a_pre_check_whose_facts_are_not_collected(gates: Gates) -> None:
     found = problems(changed(gates, gate_reads=frozenset()), ROWS)
 
     assert any("also refuses without the last fault" in problem for problem in found)
 
 
-def test_hazard_table_detects_a_gate_check_that_is_wrongly_declared_redundant(gates: Gates) -> None:
+def test_fault_injection_detects_a_pre_check_that_is_wrongly_declared_redundant(gates: Gates) -> None:
     first, second, *others = ROWS
     claim = replace(first, redundant_with=second.check)
 
@@ -75,7 +75,7 @@ def test_hazard_table_detects_a_gate_check_that_is_wrongly_declared_redundant(ga
         "def guard(step: Step): return dict(gate=(len,))\n    guard(len)\n    if option: guard(abs)",
     ],
 )
-def test_gate_check_in_a_branch_that_no_scenario_reaches_is_reported(tmp_path: Path, body: str) -> None:
+def test_coverage_trace_reports_a_pre_check_in_a_code_branch_that_was_never_executed(tmp_path: Path, body: str) -> None:
     module = tmp_path / "steps.py"
     module.write_text(f"{IMPORTS}def build(option):\n    {body}\n")
     build, trace = runpy.run_path(str(module))["build"], Trace(str(tmp_path))

@@ -144,7 +144,7 @@ def run(backend: MemoryBackend, line: str) -> Reply:
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_healthy_installation_gives_no_warning(profile: str, tmp_path: Path) -> None:
+def test_report_commands_exit_0_on_each_type_of_healthy_installation(profile: str, tmp_path: Path) -> None:
     backend = installed(tmp_path, PROFILES[profile])
 
     replies = {line: run(backend, line) for line in REPORTS}
@@ -153,7 +153,7 @@ def test_a_healthy_installation_gives_no_warning(profile: str, tmp_path: Path) -
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_each_command_works_on_each_installation_profile_or_says_why_it_does_not_apply(
+def test_each_command_plans_successfully_or_gives_the_expected_refusal_on_each_installation_type(
     profile: str, tmp_path: Path
 ) -> None:
     backend, unexpected = installed(tmp_path, PROFILES[profile]), {}
@@ -171,7 +171,9 @@ def test_each_command_works_on_each_installation_profile_or_says_why_it_does_not
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_snapshot_of_a_linked_clone_can_be_deleted_or_restored(profile: str, tmp_path: Path) -> None:
+def test_snapshot_config_delete_and_rollback_accept_a_linked_clone_on_each_installation_type(
+    profile: str, tmp_path: Path
+) -> None:
     backend = installed(tmp_path, PROFILES[profile])
     backend.model.add_snapshot(LINKED_CLONE, "before")
 
@@ -181,7 +183,9 @@ def test_a_snapshot_of_a_linked_clone_can_be_deleted_or_restored(profile: str, t
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_ha_rule_commands_work_on_each_installation_profile_that_has_ha_guests(profile: str, tmp_path: Path) -> None:
+def test_ha_set_rule_and_remove_rule_plan_successfully_only_on_installation_types_with_ha_guests(
+    profile: str, tmp_path: Path
+) -> None:
     backend = installed(tmp_path, PROFILES[profile])
     backend.pvefleet(["ha.add-rule", "near", "--guests", "100", "--prefer", "pve01", "--yes"])
 
@@ -191,14 +195,16 @@ def test_ha_rule_commands_work_on_each_installation_profile_that_has_ha_guests(p
         assert "HA rule near does not exist" in reply.stderr if profile in NO_HA else reply.exit_code == 0
 
 
-def test_every_command_is_run_against_the_profiles() -> None:
+def test_every_command_is_covered_by_the_installation_type_tests_or_explicitly_exempt() -> None:
     lines = (*REPORTS, *COMMANDS, *WITH_A_SNAPSHOT, *WITH_A_RULE, *ON_THE_LAB, "cluster.discover", *RUNBOOK_TASKS)
 
     assert {line.split()[0] for line in lines} ^ set(ns.task_names) == NOT_PLANNED
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_runbook_is_filled_in_or_says_that_it_does_not_apply(profile: str, tmp_path: Path) -> None:
+def test_runbook_show_renders_each_runbook_or_says_that_it_does_not_apply_to_the_installation_type(
+    profile: str, tmp_path: Path
+) -> None:
     backend, refusals = installed(tmp_path, PROFILES[profile]), {}
 
     for name in RUNBOOKS:

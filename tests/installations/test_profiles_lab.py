@@ -46,7 +46,7 @@ def operator(lab: Lab) -> Operator:
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_a_command_works_or_gives_the_true_reason(
+def test_commands_succeed_or_give_the_expected_refusal_on_a_lab_of_each_installation_type(
     profile: str, lab: Lab, operator: Operator, operator_without_inventory: OperatorWithoutInventory, tmp_path: Path
 ) -> None:
     names = list(tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"])

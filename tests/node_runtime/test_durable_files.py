@@ -27,7 +27,7 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
-def test_the_content_is_synced_before_the_rename_and_the_directory_after_it(
+def test_replace_file_syncs_the_content_before_the_rename_and_the_directory_after_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced = record_syncs(monkeypatch)
@@ -38,13 +38,13 @@ def test_the_content_is_synced_before_the_rename_and_the_directory_after_it(
 
 
 @pytest.mark.parametrize(("mode", "expected"), [(0o400, 0o400), (0o644, 0o644), (None, 0o640)])
-def test_only_a_file_without_a_mode_follows_the_umask(file: Path, mode: int | None, expected: int) -> None:
+def test_replace_file_applies_the_umask_only_if_the_mode_is_none(file: Path, mode: int | None, expected: int) -> None:
     replace_file(file, b"new", mode=mode)
 
     assert file.stat().st_mode & 0o777 == expected
 
 
-def test_a_private_file_is_written_where_chmod_and_chown_are_rejected(
+def test_replace_file_still_writes_a_file_with_mode_600_if_chmod_and_chown_are_denied(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fchmod", Mock(side_effect=PermissionError))
@@ -55,7 +55,9 @@ def test_a_private_file_is_written_where_chmod_and_chown_are_rejected(
     assert (file.read_bytes(), file.stat().st_mode & 0o777, chown.call_args.args[1:]) == (b"new", 0o600, (1, 2))
 
 
-def test_a_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replace_file_on_a_full_disk_raises_and_leaves_only_the_unchanged_old_file(
+    file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
 
     with pytest.raises(OSError, match="No space left"):
@@ -64,7 +66,7 @@ def test_a_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.Mo
     assert contents(file.parent) == {"file": b"old"}
 
 
-def test_a_leftover_temporary_file_is_removed_and_not_written_through(file: Path) -> None:
+def test_replace_file_removes_a_leftover_temporary_symlink_without_writing_to_its_target(file: Path) -> None:
     (leftover := file.with_name("leftover")).symlink_to(file)
 
     replace_file(file.with_name("other"), b"new", temporary=leftover)
@@ -72,7 +74,7 @@ def test_a_leftover_temporary_file_is_removed_and_not_written_through(file: Path
     assert contents(file.parent) == {"file": b"old", "other": b"new"}
 
 
-def test_a_failed_directory_sync_is_an_error_unless_the_caller_tolerates_it(
+def test_replace_file_raises_on_a_failed_directory_sync_unless_that_sync_is_optional(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fsync", Mock(side_effect=[None, OSError(errno.EINVAL, "Invalid argument")] * 2))

@@ -42,18 +42,18 @@ def bare_python(*arguments: str | Path, stdin: str = "") -> str:
     return subprocess.check_output(argv, input=stdin, text=True, timeout=HANG_TIMEOUT_SECONDS)
 
 
-def test_a_module_without_imports_from_pvefleet_is_sent_unchanged() -> None:
+def test_bundling_a_module_without_pvefleet_imports_leaves_its_source_unchanged() -> None:
     source = (PRODUCT / "engine/tasks_on_node.py").read_text()
 
     assert python_program("pvefleet.engine.tasks_on_node", "main()") == f"{source}main()"
 
 
-def test_a_missing_module_is_an_error() -> None:
+def test_bundling_a_nonexistent_module_as_a_node_program_raises_os_error() -> None:
     with pytest.raises(OSError, match="missing"):
         python_program("pvefleet.facts.missing")
 
 
-def test_modules_from_a_zip_file_import_each_other_and_keep_their_own_names(tmp_path: Path) -> None:
+def test_modules_bundled_from_a_zip_application_import_each_other_and_keep_their_module_names(tmp_path: Path) -> None:
     files = {
         "__init__.py": "",
         "programs.py": Path(programs.__file__).read_text(),
@@ -77,7 +77,9 @@ def test_modules_from_a_zip_file_import_each_other_and_keep_their_own_names(tmp_
 
 
 @pytest.mark.parametrize("module", MAIN_MODULES)
-def test_a_program_needs_only_the_standard_library_and_fits_into_an_argument(module: str) -> None:
+def test_each_bundled_node_program_loads_with_only_the_standard_library_and_fits_in_one_shell_argument(
+    module: str,
+) -> None:
     """The program is loaded under another name than ``__main__``, so it does nothing."""
     load = "import sys; probe = sys.modules['probe'] = type(sys)('probe'); exec(sys.stdin.read(), vars(probe))"
     program = python_program(f"pvefleet.{module}", "print('loaded')")
@@ -86,7 +88,7 @@ def test_a_program_needs_only_the_standard_library_and_fits_into_an_argument(mod
     assert len(shlex.quote(shlex.quote(program)).encode()) < MAX_ARGUMENT_BYTES
 
 
-def test_the_black_box_program_reports_a_damaged_transfer(tmp_path: Path) -> None:
+def test_bundled_black_box_program_reports_a_checksum_mismatch_for_corrupted_input(tmp_path: Path) -> None:
     program = python_program("pvefleet.agent.black_box_on_node", record_command._CALL)
     argv = [sys.executable, "-ISB", "-c", program, str(tmp_path)]
 
@@ -97,7 +99,7 @@ def test_the_black_box_program_reports_a_damaged_transfer(tmp_path: Path) -> Non
     assert result.stderr == b"the data was corrupted in transfer (checksum mismatch)\n"
 
 
-def test_the_emergency_job_runs_from_its_bundle() -> None:
+def test_bundled_emergency_shutdown_job_runs_on_bare_python_and_refuses_a_host_name_mismatch() -> None:
     """No host has this name, so the job is refused before it changes anything."""
     order = Order("run", {"pve01": "not a host name"}, {}, "", supports_disarm=True, mark=())
 
@@ -106,7 +108,7 @@ def test_the_emergency_job_runs_from_its_bundle() -> None:
     assert list(json.loads(response)) == ["mismatch"]
 
 
-def test_the_restore_test_program_runs_under_the_name_of_a_zip_file(tmp_path: Path) -> None:
+def test_bundled_guest_restore_test_program_runs_as_a_script_although_its_file_name_ends_in_zip(tmp_path: Path) -> None:
     """The arguments of ``main`` are printed instead of being passed to it."""
     call = trial_steps._CALL.replace("sys.exit(main(", "print((main.__name__, ")
     (tmp_path / "program.zip").write_text(python_program("pvefleet.recovery.guest_restore.trial_program", call))

@@ -38,7 +38,7 @@ def install_key(root: Path, *, failing: str = "") -> int:
     return run(root, "/bin/sh", "-c", script, "pvefleet-prepare", "root", "FILES", failing=failing)
 
 
-def test_timer_replaces_an_earlier_timer_before_the_change_and_reverts_the_change(tmp_path: Path) -> None:
+def test_ssh_key_installation_arms_a_new_revert_timer_that_restores_the_previous_sshd_config(tmp_path: Path) -> None:
     unit = local_key.REVERT_UNIT
 
     assert install_key(tmp_path) == 0
@@ -55,14 +55,18 @@ def test_timer_replaces_an_earlier_timer_before_the_change_and_reverts_the_chang
 
 
 @pytest.mark.parametrize("failing", ["systemd-run", "is-active"])
-def test_change_is_not_applied_unless_the_timer_is_active(tmp_path: Path, failing: str) -> None:
+def test_ssh_key_installation_leaves_the_sshd_config_unchanged_if_the_revert_timer_does_not_start(
+    tmp_path: Path, failing: str
+) -> None:
     assert install_key(tmp_path, failing=failing) == 3
 
     assert (tmp_path / _DROP_IN).read_text() == "previous"
     assert "reload ssh" not in (tmp_path / "calls").read_text()
 
 
-def test_revert_after_the_timer_has_fired_keeps_the_previous_setting(tmp_path: Path) -> None:
+def test_reverting_an_ssh_key_installation_after_its_timer_has_fired_keeps_the_restored_sshd_config(
+    tmp_path: Path,
+) -> None:
     install_key(tmp_path)
     arguments = (tmp_path / "timer").read_text().splitlines()
     run(tmp_path, *arguments[arguments.index("/bin/sh") :])

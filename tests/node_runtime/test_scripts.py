@@ -17,7 +17,9 @@ PRODUCT = Path(__file__).parents[2] / "pvefleet"
 
 
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
-def test_script_receives_named_arguments_unchanged_and_can_call_fragments(tmp_path, monkeypatch, newline):
+def test_loaded_shell_script_receives_its_arguments_unchanged_and_can_call_prepended_functions(
+    tmp_path, monkeypatch, newline
+):
     (tmp_path / "scripted").mkdir()
     (tmp_path / "scripted/__init__.py").touch()
     (tmp_path / "scripted/greet.sh").write_text('# Print TEXT and $1.\n\nshow "$TEXT"\nshow "$1"\n', newline=newline)
@@ -32,7 +34,7 @@ def test_script_receives_named_arguments_unchanged_and_can_call_fragments(tmp_pa
 
 
 @pytest.mark.slow
-def test_every_script_file_is_loaded_with_exactly_the_named_arguments_that_it_uses():
+def test_every_shell_script_file_is_loaded_with_exactly_the_variables_that_it_uses():
     """ShellCheck takes an unassigned uppercase variable for an environment variable, so it misses a forgotten one."""
     environment = {"HOME", "IFS", "LC_ALL", "PATH", "PPID", "PWD", "TZ"}
     loaded, mismatches = {PRODUCT / "fleet/ssh/askpass.sh"}, {}

@@ -31,7 +31,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
         pytest.param(False, FRESH, True, False, id="another-runbook"),
     ],
 )
-def test_run_of_a_rebuild_runbook_belongs_to_the_cluster_whose_nodes_have_its_journal(
+def test_run_of_a_cluster_rebuild_runbook_is_attributed_to_the_new_cluster_only_if_its_nodes_have_the_journal(
     tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
 ) -> None:
     context = Stage(tmp_path, World(3), apply_corosync_restart).process("one").run_context()

@@ -79,7 +79,7 @@ def with_replicated_guest(*, exists: bool = True) -> DrainWorld:
         (CT_ARCHIVE, f"pct restore 200 {CT_ARCHIVE}", "pve-container@200"),
     ],
 )
-def test_guest_from_backup_restores_a_deleted_guest_as_vm_or_container_according_to_its_archive(
+def test_guest_from_backup_runbook_restores_a_deleted_guest_as_vm_or_container_according_to_its_archive(
     archive: str, restore: str, unit: str
 ) -> None:
     runbook_steps = restore_page(with_backup(archive), "guest=200", "storage=local-zfs")
@@ -91,7 +91,7 @@ def test_guest_from_backup_restores_a_deleted_guest_as_vm_or_container_according
 
 
 @pytest.mark.parametrize("language", ["en", "fr"])
-def test_guest_from_backup_run_uses_pvefleet_tasks_instead_of_native_restore_commands(language: str) -> None:
+def test_guest_from_backup_runbook_uses_pvefleet_tasks_instead_of_native_restore_commands(language: str) -> None:
     world = with_replicated_guest()
     world["pve02"].vms[200] = "running"
 
@@ -107,7 +107,7 @@ def test_guest_from_backup_run_uses_pvefleet_tasks_instead_of_native_restore_com
     assert not any(word in line for line in commands(runbook_steps) for word in ("qmrestore", " mv ", "zfs rename"))
 
 
-def test_guest_from_backup_passes_the_storage_parameter_to_guest_restore() -> None:
+def test_guest_from_backup_runbook_passes_the_storage_parameter_to_guest_restore() -> None:
     runbook_steps = steps(with_replicated_guest(), "guest-from-backup", "guest=200", "storage=local-lvm")
 
     restores = [
@@ -116,7 +116,7 @@ def test_guest_from_backup_passes_the_storage_parameter_to_guest_restore() -> No
     assert ["--storage local-lvm" in command for command in restores] == [True]
 
 
-def test_guest_from_backup_does_not_start_a_guest_with_a_disk_excluded_from_backups() -> None:
+def test_guest_from_backup_runbook_does_not_start_a_guest_with_a_disk_excluded_from_backups() -> None:
     world = with_replicated_guest()
     world.shared.confs["pve02", "qemu", 200] += "scsi9: local-zfs:vm-200-disk-9,backup=0,size=4G\n"
 
@@ -128,24 +128,26 @@ def test_guest_from_backup_does_not_start_a_guest_with_a_disk_excluded_from_back
 @pytest.mark.parametrize(
     "archive", ["/mnt/usb/vzdump-qemu-200-2026_01_02-03_04_05.vma", "nas:backup/vzdump-qemu-x.vma"]
 )
-def test_guest_from_backup_uses_qmrestore_for_an_archive_that_is_not_a_listed_restore_point(archive: str) -> None:
+def test_guest_from_backup_runbook_uses_qmrestore_for_an_archive_that_is_not_a_listed_restore_point(
+    archive: str,
+) -> None:
     runbook_steps = steps(with_replicated_guest(), "guest-from-backup", "guest=200", f"archive={archive}")
 
     assert commands([step_titled(runbook_steps, "Restore")]) == [f"pve02# qmrestore {archive} 200"]
 
 
-def test_guest_from_backup_refuses_a_vmid_that_has_neither_a_guest_nor_a_backup() -> None:
+def test_guest_from_backup_runbook_refuses_a_vmid_that_has_neither_a_guest_nor_a_backup() -> None:
     with pytest.raises(UsageError, match="neither a guest with this VMID nor a backup"):
         steps(with_backup(VM_ARCHIVE), "guest-from-backup", "guest=201")
 
 
-def test_guest_from_backup_defaults_to_the_original_node_and_storages() -> None:
+def test_guest_from_backup_runbook_defaults_to_the_original_node_and_storages() -> None:
     restore = step_titled(restore_page(with_replicated_guest(), "guest=200"), "Restore")
 
     assert commands([restore]) == [f"pve02# qmrestore {VM_ARCHIVE} 200"]
 
 
-def test_guest_from_backup_reads_the_config_from_the_archive_before_any_change() -> None:
+def test_guest_from_backup_runbook_reads_the_config_from_the_archive_before_any_change() -> None:
     first, second, *_ = restore_page(with_replicated_guest(), "guest=200")
 
     assert commands([first])[-1] == f"pve02# pvesm extractconfig {VM_ARCHIVE}"
@@ -153,7 +155,7 @@ def test_guest_from_backup_reads_the_config_from_the_archive_before_any_change()
 
 
 @pytest.mark.parametrize(("volume", "removed"), [("200/vm-200-cloudinit.qcow2", True), ("vm-200-disk-0", False)])
-def test_guest_from_backup_removes_an_old_cloud_init_volume_before_the_restore(
+def test_guest_from_backup_runbook_removes_an_old_cloud_init_volume_before_the_restore(
     holds: Holds, volume: str, *, removed: bool
 ) -> None:
     runbook_steps = restore_page(with_replicated_guest(), "guest=200")
@@ -163,7 +165,7 @@ def test_guest_from_backup_removes_an_old_cloud_init_volume_before_the_restore(
     assert int(step.id) + 1 == int(step_titled(runbook_steps, "Restore").id)
 
 
-def test_guest_from_backup_keeps_the_ha_resource_and_mentions_disks_excluded_from_backups() -> None:
+def test_guest_from_backup_runbook_keeps_the_ha_resource_and_mentions_disks_excluded_from_backups() -> None:
     runbook_steps = restore_page(with_replicated_guest(), "guest=200")
 
     assert [line for line in commands(runbook_steps) if "ha-manager" in line] == [
@@ -174,7 +176,7 @@ def test_guest_from_backup_keeps_the_ha_resource_and_mentions_disks_excluded_fro
 
 @pytest.mark.parametrize("exists", [True, False])
 @pytest.mark.parametrize(("to", "target"), [("pve02", "pve03"), ("pve03", "pve02")])
-def test_guest_from_backup_enables_replication_only_after_the_old_replica_is_renamed(
+def test_guest_from_backup_runbook_enables_replication_only_after_the_old_replica_is_renamed(
     to: str, target: str, *, exists: bool
 ) -> None:
     world = with_replicated_guest(exists=exists)
@@ -188,7 +190,7 @@ def test_guest_from_backup_enables_replication_only_after_the_old_replica_is_ren
 
 
 @pytest.mark.parametrize("enabled", ["yes", "no"])
-def test_guest_from_backup_requires_replication_disabled_to_restore_and_enabled_to_return_to_ha(
+def test_guest_from_backup_runbook_requires_replication_disabled_to_restore_and_enabled_to_return_to_ha(
     holds: Holds, enabled: str
 ) -> None:
     runbook_steps = restore_page(with_replicated_guest(), "guest=200")

@@ -63,7 +63,7 @@ def shell_with_import(directory: Path, vmid: int) -> Shell:
 
 
 @pytest.mark.parametrize(("vmid", "starts"), [(100, False), (102, False), (101, True), (1000, True)])
-def test_cluster_lost_runbook_skips_startall_only_if_a_local_guest_has_a_running_import(
+def test_runbook_for_a_lost_cluster_skips_startall_only_if_a_local_guest_has_a_running_pvesm_import(
     tmp_path: Path, vmid: int, *, starts: bool
 ) -> None:
     shell = shell_with_import(tmp_path, vmid)

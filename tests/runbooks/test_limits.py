@@ -71,7 +71,7 @@ def test_expensive_runbook_template_is_refused_before_it_uses_much_memory(templa
     assert peak < 20_000_000
 
 
-def test_repetitions_of_a_runbook_step_share_one_limit_on_template_operations() -> None:
+def test_runbook_step_repeated_20000_times_is_refused_for_exceeding_the_template_operation_limit() -> None:
     with pytest.raises(RunbookError, match=OPERATIONS):
         fill_test_runbook(parse_test_runbook("## a\n- each: n in range(20000)\n- human: Wait.\n"))
 

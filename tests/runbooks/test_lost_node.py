@@ -48,7 +48,7 @@ def test_lost_node_runbook_protects_unreplicated_data_of_a_guest_that_ha_has_alr
     ]
 
 
-def test_lost_node_native_commands_suspend_failback_for_an_ha_guest_still_on_the_dead_node() -> None:
+def test_lost_node_runbook_commands_suspend_failback_for_an_ha_guest_still_on_the_dead_node() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
     world.add("vm:200", "pve02")
@@ -117,7 +117,9 @@ def test_status_uses_the_black_box_to_identify_a_recovered_guest_if_the_job_stat
 
 
 @pytest.mark.parametrize("language", ["en", "fr"])
-def test_lost_node_with_start_was_running_follows_the_black_box_and_asks_about_unlisted_guests(language: str) -> None:
+def test_lost_node_runbook_starts_guests_recorded_as_running_and_asks_about_unrecorded_ones_without_onboot(
+    language: str,
+) -> None:
     world = FailoverWorld()
     for vmid, onboot in ((200, 1), (201, 0), (202, 0), (203, 1), (204, 0)):
         world.guest(vmid, {"pve03": 60}, f"onboot: {onboot}\n")
@@ -148,7 +150,7 @@ def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_ru
     assert not [step for step in steps(world, "start=all") if step.ask]
 
 
-def test_lost_node_failback_step_verifies_that_each_guest_config_is_back_on_the_node() -> None:
+def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is_back_on_the_node() -> None:
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
 
@@ -179,7 +181,7 @@ def test_salvage_keeps_a_small_unreplicated_write_of_a_recovered_container_with_
 
 
 @pytest.mark.parametrize("source", ["replication-cfg", "replication-storages", "guest-configs"])
-def test_salvage_does_not_report_nothing_to_do_when_a_source_timed_out(source: str) -> None:
+def test_guest_salvage_is_refused_if_reading_the_replication_storage_or_guest_config_times_out(source: str) -> None:
     world = with_returned_node()
     for node in world.nodes.values():
         node.overrides[source] = (124, "", "")

@@ -25,7 +25,7 @@ def test_lost_quorum_runbook_sets_qdevice_votes_to_zero_before_it_lowers_expecte
     assert lines[lines.index("pvecm expected 1") - 1] == "corosync-cmapctl -s quorum.device.votes u32 0"
 
 
-def test_disk_full_runbook_write_test_times_out_even_if_pmxcfs_hangs() -> None:
+def test_disk_full_runbook_wraps_its_pmxcfs_write_test_in_a_sigkill_timeout() -> None:
     """The hanging process ignores signals and keeps its output open. Only SIGKILL makes timeout itself return."""
     (step,) = (step for step in steps("disk-full", "node=pve02") if "cluster file system" in step.title)
 

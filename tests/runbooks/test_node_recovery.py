@@ -65,7 +65,7 @@ def with_a_replicated_guest(*, ha: bool) -> FailoverWorld:
 
 
 @pytest.mark.parametrize(("owner", "renamed"), [("pve03", True), ("pve02", False)])
-def test_lost_node_does_not_rename_the_disk_of_a_guest_that_has_failed_back(
+def test_lost_node_runbook_does_not_rename_the_disk_of_a_guest_that_has_failed_back(
     tmp_path: Path, owner: str, *, renamed: bool
 ) -> None:
     write(tmp_path / f"etc/pve/nodes/{owner}/qemu-server/200.conf")
@@ -74,13 +74,13 @@ def test_lost_node_does_not_rename_the_disk_of_a_guest_that_has_failed_back(
     assert (run(line, tmp_path, zfs='echo "$1"', ssh="true", pgrep="false").stdout == "set\nrename\n") is renamed
 
 
-def test_lost_node_suspends_failback_from_before_the_power_on_until_the_data_is_saved() -> None:
+def test_lost_node_runbook_suspends_failback_from_before_the_power_on_until_the_data_is_saved() -> None:
     lines = actions(with_a_replicated_guest(ha=True), "lost-node")
 
     assert_order(lines, "pvesr disable 200-0", "--failback 0", "power it on", "zfs rename", "migrate", "--failback 1")
 
 
-def test_lost_node_suspends_failback_of_a_guest_with_positive_affinity_to_a_replicated_guest() -> None:
+def test_lost_node_runbook_suspends_failback_of_a_guest_with_positive_affinity_to_a_replicated_guest() -> None:
     world = with_a_replicated_guest(ha=True)
     world.vm(201, "pve02", "scsi0: nas:201/vm-201-disk-0.raw,size=4G\n")
     world.add("vm:201", "pve02")
@@ -91,7 +91,7 @@ def test_lost_node_suspends_failback_of_a_guest_with_positive_affinity_to_a_repl
 
 @pytest.mark.parametrize("saved", [True, False])
 @pytest.mark.parametrize(("ha", "command"), [(False, "pvesr enable"), (True, "ha-manager migrate")])
-def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_saved(
+def test_lost_node_runbook_replicates_to_the_repaired_node_only_after_its_volumes_are_saved(
     tmp_path: Path, command: str, *, ha: bool, saved: bool
 ) -> None:
     (line,) = (line for line in actions(with_a_replicated_guest(ha=ha), "lost-node") if command in line)
@@ -104,7 +104,7 @@ def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_sa
     assert (result.stdout == "replicating\n") is saved
 
 
-def test_replace_node_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_the_new_node() -> None:
+def test_replace_node_runbook_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_the_new_node() -> None:
     lines = actions(make_ceph_world(), "replace-node")
 
     assert_order(lines, "ceph-dead-host", "pvecm delnode", "pvecm add", "pveceph install", "pveceph mon create")
@@ -112,13 +112,13 @@ def test_replace_node_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_
     assert not [line for line in actions(make_drain_world(), "replace-node") if "ceph" in line]
 
 
-def test_replace_node_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -> None:
+def test_replace_node_runbook_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -> None:
     lines = actions(with_a_replicated_guest(ha=True), "replace-node")
 
     assert_order(lines, "home --nodes pve03:1", "pvecm delnode", "pvecm add", "home --nodes pve02:2,pve03:1")
 
 
-def test_replace_node_removes_only_the_ssh_key_of_the_old_node_from_authorized_keys(tmp_path: Path) -> None:
+def test_replace_node_runbook_removes_only_the_ssh_key_of_the_old_node_from_authorized_keys(tmp_path: Path) -> None:
     kept = "ssh-rsa AAAA root@pve01\nssh-rsa BBBB root@pve02-new\n"
     keys = write(tmp_path / "etc/pve/priv/authorized_keys", f"ssh-rsa CCCC root@pve02\n{kept}")
     (line,) = (line for line in actions(make_drain_world(), "replace-node") if "authorized_keys" in line)
@@ -151,7 +151,7 @@ def test_node_join_runbooks_neither_remove_nor_reset_a_node_that_owns_a_guest(
     assert {run(test, tmp_path).returncode for test in tests} == {int(has_guest)}
 
 
-def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_installation() -> None:
+def test_restore_node_runbook_warns_that_the_installation_erases_guest_disks_on_the_system_disk() -> None:
     power_off, first, second, *_ = steps(make_drain_world(), "restore-node", "node=pve02")
 
     assert re.search("local-lvm.*local-zfs.*erases", first.prose[0])
@@ -168,7 +168,7 @@ def test_restore_node_runbook_replaces_the_manual_steps_only_if_a_backup_file_is
     assert ("pve02.tar.gz.enc" in shown, "systemctl mask" in shown) == (bool(settings), not settings)
 
 
-def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
+def test_restore_node_runbook_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
     lines = actions(make_ceph_world(), "restore-node", on_paper=True)
 
     assert_order(lines, "/etc/network/interfaces", "ifreload -a", "zpool import", "systemctl start corosync")
@@ -180,7 +180,7 @@ def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_
 @pytest.mark.parametrize(
     ("replies", "restored"), [("echo 0", True), ('case "$5" in *.1) echo 0 ;; *) echo 1 ;; esac', False)]
 )
-def test_restore_node_restores_the_database_only_if_no_other_node_responds(
+def test_restore_node_runbook_restores_the_pmxcfs_database_only_if_no_other_node_responds(
     tmp_path: Path, replies: str, *, restored: bool
 ) -> None:
     page = printed_steps(make_drain_world(), "restore-node", "node=pve02")
@@ -219,7 +219,7 @@ def test_runbooks_disable_ha_auto_rebalancing_while_a_repaired_or_replaced_node_
 
 
 @pytest.mark.parametrize(("expected", "disarmed"), [(1, True), (3, False)])
-def test_replace_node_disarms_ha_if_expected_votes_were_lowered_to_force_quorum(
+def test_replace_node_runbook_disarms_ha_if_expected_votes_were_lowered_to_force_quorum(
     tmp_path: Path, expected: int, *, disarmed: bool
 ) -> None:
     world = with_a_replicated_guest(ha=True)
@@ -231,7 +231,7 @@ def test_replace_node_disarms_ha_if_expected_votes_were_lowered_to_force_quorum(
 
 
 @pytest.mark.parametrize(("state", "may_boot"), [("SYNCING", False), ("ssh: Connection timed out", True)])
-def test_lost_node_waits_for_a_running_replication_before_the_power_on(
+def test_lost_node_runbook_waits_for_a_running_replication_before_the_power_on(
     tmp_path: Path, state: str, *, may_boot: bool
 ) -> None:
     shown = steps(with_a_replicated_guest(ha=True), "lost-node", "node=pve02")

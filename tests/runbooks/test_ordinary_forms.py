@@ -74,7 +74,7 @@ def test_runbook_parser_reads_a_pvefleet_command_with_any_common_shell_prompt(fe
     assert only_step(f"```{fence}\n{text}\n```\n").pvefleet == (("guest.list", "100"),)
 
 
-def test_template_value_in_a_continuation_line_is_quoted_in_the_context_of_the_whole_command() -> None:
+def test_runbook_template_value_on_a_shell_continuation_line_is_quoted_and_not_executed() -> None:
     body = '```console\npve01# printf %s "a \\\n{{ word }}" |\n  cat\n```\n'
 
     (command,) = only_step(body, '[parameters.word]\nabout = "x"\n', word="$(exit 7)").native
@@ -149,7 +149,7 @@ def test_bold_precondition_in_a_release_0_2_runbook_can_use_parameters_and_loop_
 @pytest.mark.parametrize(
     "line", ["false && true # a comment", "test -e /nonexistent", "[ a = ' #' ]", "! true", "echo a | grep -Fq b"]
 )
-def test_printed_runbook_command_that_fails_without_output_prints_stop(line: str) -> None:
+def test_printed_runbook_command_that_fails_silently_prints_the_word_stop(line: str) -> None:
     (command,) = only_step(f"```console\npve01# {line}\n```\n").native
 
     printed_line = _line_to_type(command).removeprefix("pve01# ")

@@ -268,7 +268,7 @@ def test_certificates_runbook_renews_node_certificates_only_if_the_ca_key_is_val
 
 
 @pytest.mark.parametrize(("listed", "allowed"), [("pve03", True), ("pve03-new", False)])
-def test_corosync_runbook_does_not_start_corosync_on_a_node_removed_from_the_nodelist(
+def test_corosync_start_failure_runbook_stops_for_a_node_that_was_removed_from_the_nodelist(
     node: Node, listed: str, *, allowed: bool
 ) -> None:
     node.file("etc/pve/corosync.conf", f"    name: pve01\n    name: {listed}\n")
@@ -278,7 +278,7 @@ def test_corosync_runbook_does_not_start_corosync_on_a_node_removed_from_the_nod
     assert node.meets(first.before, "belongs to the cluster") is allowed
 
 
-def test_corosync_runbook_does_not_require_a_quorate_peer_in_a_two_node_cluster() -> None:
+def test_corosync_start_failure_runbook_does_not_require_a_quorate_peer_in_a_two_node_cluster() -> None:
     runbook_steps = steps(make_drain_world(2), "corosync-will-not-start", "node=pve02")
 
     assert "pve01 has quorum" not in [condition.words for step in runbook_steps for condition in step.before]

@@ -50,7 +50,7 @@ def lint(body: str, front: str = "") -> list[str]:
         "{% for copy in [word] %}printf %s '<{{ copy }}>'{% endfor +%}",
     ],
 )
-def test_template_value_inside_shell_quotes_is_not_executed(template: str, tmp_path: Path) -> None:
+def test_runbook_template_value_inside_shell_quotes_is_not_executed(template: str, tmp_path: Path) -> None:
     for value in VALUES:
         for shell in ("sh", "bash"):
             result = subprocess.run([shell, "-c", native_line(template, value)], cwd=tmp_path, capture_output=True)
@@ -59,7 +59,7 @@ def test_template_value_inside_shell_quotes_is_not_executed(template: str, tmp_p
 
 
 @pytest.mark.parametrize("quote", ["'", '"'])
-def test_quoted_template_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> None:
+def test_quoted_runbook_template_value_stays_one_argument_of_a_pvefleet_command(quote: str) -> None:
     runbook = parse_test_runbook(f"## a\n```sh\nfab explain {quote}<{{{{ word }}}}>{quote}\n```\n", WORD)
 
     for value in VALUES:
@@ -79,7 +79,7 @@ def test_quoted_template_value_stays_one_argument_of_a_pvefleet_command(quote: s
         "sed 's/a/{{ word }}/' file",
     ],
 )
-def test_template_value_that_could_run_as_shell_code_is_refused(template: str) -> None:
+def test_runbook_template_value_that_could_run_as_shell_code_is_refused(template: str) -> None:
     with pytest.raises(RunbookError, match=r"own\.md: line 11: the value"):
         native_line(template, "x; touch MARK")
 
@@ -93,7 +93,9 @@ def test_template_value_that_could_run_as_shell_code_is_refused(template: str) -
         ("sed 's/a/{{ word }}/' file", " 10.0.0.1", "sed 's/a/ 10.0.0.1/' file"),
     ],
 )
-def test_harmless_template_value_inside_shell_quotes_is_still_rendered(template: str, value: str, line: str) -> None:
+def test_harmless_runbook_template_value_inside_shell_quotes_is_still_rendered(
+    template: str, value: str, line: str
+) -> None:
     assert native_line(template, value) == line
 
 

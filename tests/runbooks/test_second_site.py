@@ -126,7 +126,7 @@ def step_of(runbook: FilledRunbook, title: str) -> FilledStep:
     return next(step for step in runbook.steps if step.title.startswith(title))
 
 
-def test_site_lost_takes_its_defaults_from_the_standby_table() -> None:
+def test_site_lost_runbook_takes_its_default_restore_options_from_the_standby_configuration() -> None:
     options = (
         "--from prod --backups nas --map-storage local-zfs=tank --map-bridge vmbr0=vmbr1 "
         "--off '@prod=power cut at the site'"
@@ -138,7 +138,7 @@ def test_site_lost_takes_its_defaults_from_the_standby_table() -> None:
     assert list(command_errors(runbook, ChildCommands(ns).parse, ["pve01", "pve02"])) == []
 
 
-def test_site_lost_without_a_standby_table_needs_only_the_source_and_backups_parameters() -> None:
+def test_site_lost_runbook_without_a_standby_configuration_needs_only_the_source_and_backups_parameters() -> None:
     sites = Sites(None).lose_prod()
     context = load_runbook_context(sites.fleet(), "site-lost", (), "en")
 
@@ -166,7 +166,7 @@ def test_site_lost_and_site_return_runbooks_refuse_invalid_parameters(
         Sites().shown(name, *settings)
 
 
-def test_printed_site_lost_maps_vmid_storage_and_bridge_and_sets_onboot_only_after_the_start() -> None:
+def test_printed_site_lost_runbook_maps_vmid_storage_and_bridge_and_sets_onboot_only_after_the_start() -> None:
     page = Sites().printed("site-lost", "new_vmids=103=203")
 
     assert lines(page, "create 203")[0].endswith(
@@ -182,7 +182,9 @@ def test_printed_site_lost_maps_vmid_storage_and_bridge_and_sets_onboot_only_aft
     assert lines(page, "ping") == ["! ping -c 3 192.0.2.1"]
 
 
-def test_printed_site_lost_neither_overwrites_nor_starts_a_standby_guest_with_the_same_vmid(tmp_path: Path) -> None:
+def test_printed_site_lost_runbook_neither_overwrites_nor_starts_a_standby_guest_with_the_same_vmid(
+    tmp_path: Path,
+) -> None:
     page, shell = Sites().printed("site-lost"), Shell(tmp_path)
     shell.file("etc/pve/.vmlist", '{"version": 100, "ids": {\n"103": { "node": "dr01" }}}')
     shell.program("qm", f"echo smbios1: uuid={uuid(999)}")
@@ -192,7 +194,7 @@ def test_printed_site_lost_neither_overwrites_nor_starts_a_standby_guest_with_th
     assert not shell.passes(step_of(page, "Start guest 103"), "the restored one")
 
 
-def test_printed_site_lost_reports_a_missing_backup_and_a_missing_backup_storage() -> None:
+def test_printed_site_lost_runbook_reports_a_missing_backup_and_a_missing_backup_storage() -> None:
     sites = Sites()
     sites.prod.vm(104, "pve01", vm(104))
 
@@ -200,7 +202,7 @@ def test_printed_site_lost_reports_a_missing_backup_and_a_missing_backup_storage
     assert "has an enabled backup storage gone" in " ".join(sites.printed("site-lost", "backups=gone").intro)
 
 
-def test_site_return_touches_only_the_guests_that_have_run_on_the_standby() -> None:
+def test_site_return_runbook_moves_back_only_the_guests_that_have_run_on_the_standby_cluster() -> None:
     runbook = Sites().take_over().shown("site-return", *RETURN)
 
     assert commands(runbook) == [
@@ -213,7 +215,9 @@ def test_site_return_touches_only_the_guests_that_have_run_on_the_standby() -> N
     assert list(command_errors(runbook, ChildCommands(ns).parse, ["pve01", "pve02"])) == []
 
 
-def test_site_return_stops_at_its_first_step_for_a_guest_that_belongs_to_the_standby(tmp_path: Path) -> None:
+def test_site_return_runbook_stops_at_its_first_step_for_a_guest_that_belongs_to_the_standby_cluster(
+    tmp_path: Path,
+) -> None:
     runbook, shell = Sites().take_over().shown("site-return", "vmids=103", *RETURN), Shell(tmp_path)
     shell.program("qm", f"echo smbios1: uuid={uuid(999)}")
 
@@ -221,14 +225,14 @@ def test_site_return_stops_at_its_first_step_for_a_guest_that_belongs_to_the_sta
 
 
 @pytest.mark.parametrize("settings", [(), ("vmids=VMIDS",)])
-def test_site_return_requires_the_vmids_parameter_if_no_guest_was_taken_over(settings: Sequence[str]) -> None:
+def test_site_return_runbook_requires_the_vmids_parameter_if_no_guest_was_taken_over(settings: Sequence[str]) -> None:
     context = load_runbook_context(Sites().fleet(), "site-return", (*settings, *RETURN), "en")
 
     with pytest.raises(UsageError, match="requires the parameter vmids"):
         require_all_parameters(context.runbook, context.resolve_parameters())
 
 
-def test_site_return_is_refused_when_the_list_of_held_guests_cannot_be_read() -> None:
+def test_site_return_runbook_is_refused_when_the_list_of_guests_blocked_from_starting_cannot_be_read() -> None:
     sites = Sites().take_over()
     sites.answer("held-guests", "", 124)
 
@@ -236,7 +240,7 @@ def test_site_return_is_refused_when_the_list_of_held_guests_cannot_be_read() ->
         sites.shown("site-return", *RETURN)
 
 
-def test_printed_site_return_renames_the_old_disks_and_replicas_before_the_restore() -> None:
+def test_printed_site_return_runbook_renames_the_old_disks_and_replicas_before_the_restore() -> None:
     step = step_of(Sites().printed("site-return", *RETURN), "Restore guest 100")
 
     actions = ["mv /etc/pve/local", "zfs rename", "zfs rename", "qm create", "pvesr enable", "qm start", "ha-manager"]
@@ -245,7 +249,7 @@ def test_printed_site_return_renames_the_old_disks_and_replicas_before_the_resto
     assert step.native[3].line.endswith("--storage local-zfs --onboot 0 --net0 virtio=BC:24:11:00:01:00,bridge=vmbr0")
 
 
-def test_printed_site_return_uses_a_node_placeholder_while_the_original_site_is_offline() -> None:
+def test_printed_site_return_runbook_uses_a_node_placeholder_while_the_original_site_is_offline() -> None:
     step = step_of(Sites().take_over().lose_prod().printed("site-return", *RETURN), "Restore guest 103")
 
     assert "prod could not be read" in " ".join(step.prose)
@@ -256,7 +260,7 @@ def test_printed_site_return_uses_a_node_placeholder_while_the_original_site_is_
     ("config", "zstd", "status"),
     [(f"{MAC} onboot:_0", 0, 0), (f"{MAC} onboot:_0", 1, 1), (f"{MAC} onboot:_1", 0, 1), ("other onboot:_0", 0, 1)],
 )
-def test_printed_site_return_rejects_an_archive_that_is_corrupt_foreign_or_has_onboot_set(
+def test_printed_site_return_runbook_rejects_an_archive_that_is_corrupt_foreign_or_has_onboot_set(
     tmp_path: Path, config: str, zstd: int, status: int
 ) -> None:
     (line,) = lines(Sites().printed("site-return", "vmids=102", *RETURN), "zstd -qt")
@@ -269,7 +273,7 @@ def test_printed_site_return_rejects_an_archive_that_is_corrupt_foreign_or_has_o
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "settings"), [("site-lost", ()), ("site-return", RETURN)])
-def test_shellcheck_accepts_the_printed_commands_of_site_lost_and_site_return(
+def test_shellcheck_accepts_the_printed_commands_of_the_site_lost_and_site_return_runbooks(
     name: str, settings: Sequence[str]
 ) -> None:
     sites, shellcheck = Sites(), ShellCheck({"PATH": "/usr/bin:/bin"})

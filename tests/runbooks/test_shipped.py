@@ -73,7 +73,7 @@ def test_rejected_ssh_key_suggests_the_disk_full_runbook_starting_with_the_login
         ("pve03", 5, ["replication-broken", "disk-full"]),
     ],
 )
-def test_disk_full_is_suggested_before_replication_broken_if_the_job_source_or_target_is_full(
+def test_disk_full_runbook_is_suggested_before_the_replication_runbook_if_the_job_source_or_target_is_full(
     full: str, order: list[str], fails: int
 ) -> None:
     world = ReplicationWorld(3)
@@ -108,7 +108,7 @@ def test_storage_hangs_runbook_is_suggested_for_an_inactive_nfs_storage() -> Non
     assert suggested_commands(world) == ["fab runbook.run storage-hangs --set storage=nas"]
 
 
-def test_native_failover_commands_of_lost_node_move_only_the_guests_that_have_a_replica() -> None:
+def test_native_failover_commands_of_the_lost_node_runbook_move_only_the_guests_that_have_a_replica() -> None:
     steps = show_runbook(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
 
     (step,) = (candidate for candidate in steps if candidate.pvefleet and candidate.pvefleet[0][0] == "guest.failover")

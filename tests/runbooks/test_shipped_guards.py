@@ -56,7 +56,7 @@ def test_every_destructive_command_in_a_shipped_runbook_tests_a_precondition_fir
 @pytest.mark.parametrize(
     ("owner", "owner_has_disk", "renamed"), [("pve03", True, True), ("pve03", False, False), ("pve02", True, False)]
 )
-def test_lost_node_renames_an_old_disk_only_if_the_guest_has_its_disk_on_another_node(
+def test_lost_node_runbook_renames_an_old_disk_only_if_the_guest_has_its_disk_on_another_node(
     shell: Shell, owner: str, *, owner_has_disk: bool, renamed: bool
 ) -> None:
     world = FailoverWorld()
@@ -81,14 +81,14 @@ def replicated_guest(*, ha: bool = False) -> FailoverWorld:
 
 
 @pytest.mark.parametrize("ha", [False, True])
-def test_lost_node_ends_the_imports_on_all_replica_nodes_right_after_the_power_off(*, ha: bool) -> None:
+def test_lost_node_runbook_kills_pending_imports_on_all_replica_nodes_right_after_the_power_off(*, ha: bool) -> None:
     after_power_off = steps(replicated_guest(ha=ha), "lost-node", "node=pve02")[2:4]
 
     assert {step.native[0].node for step in after_power_off if "pkill" in step.native[0].line} == {"pve01", "pve03"}
 
 
 @pytest.mark.parametrize(("status", "killed"), [(0, "-STOP pvesm\n-9 zfs\n-9 pvesm\n"), (1, "-STOP pvesm\n")])
-def test_lost_node_kills_zfs_receive_only_while_its_pvesm_import_is_paused(
+def test_lost_node_runbook_kills_zfs_receive_only_while_its_pvesm_import_is_paused(
     shell: Shell, status: int, killed: str
 ) -> None:
     shell.program("pkill", f"printf '%s ' \"$1\"; echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
@@ -102,7 +102,7 @@ def test_lost_node_kills_zfs_receive_only_while_its_pvesm_import_is_paused(
     ("pgrep", "key", "result"),
     [("false", "available", "moved"), ("true", "-", "STOP"), ("false", "unavailable", "STOP")],
 )
-def test_lost_node_moves_a_guest_only_if_its_zfs_key_is_loaded_and_no_import_is_running(
+def test_lost_node_runbook_moves_a_guest_only_if_its_zfs_key_is_loaded_and_no_import_is_running(
     shell: Shell, pgrep: str, key: str, result: str
 ) -> None:
     programs = {"corosync-quorumtool": "true", "pgrep": pgrep, "zfs": f"echo disk {key}", "mv": "echo moved"}
@@ -116,7 +116,7 @@ def test_lost_node_moves_a_guest_only_if_its_zfs_key_is_loaded_and_no_import_is_
 @pytest.mark.parametrize(
     ("listing", "result"), [("rpool/data", "ran"), ("", "STOP"), ("rpool/data rpool/data/vm-200-disk-0", "STOP")]
 )
-def test_lost_node_failback_stops_if_the_pool_cannot_be_listed_or_still_has_the_old_disk(
+def test_lost_node_runbook_stops_the_failback_if_the_pool_cannot_be_listed_or_still_has_the_old_disk(
     shell: Shell, command: str, listing: str, result: str
 ) -> None:
     shell.program("zfs", f"printf '%s\\n' {listing}")
@@ -127,7 +127,7 @@ def test_lost_node_failback_stops_if_the_pool_cannot_be_listed_or_still_has_the_
     assert shell.run(line).stdout.strip() == result
 
 
-def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
+def test_runbook_for_hanging_storage_is_not_suggested_for_a_local_zfs_pool_and_refuses_it() -> None:
     world = make_drain_world()
     status = "Name Type Status Total Used Available %\nlocal-zfs zfspool inactive 0 0 0 0.00%\n"
     world["pve01"].overrides["room-storages"] = (0, status, "")

@@ -214,7 +214,7 @@ def test_site_drill_table_fits_80_columns_and_matches_the_html_and_json_output(
     assert '"guests_from": "nodes"' in document
 
 
-def test_site_drill_options_replace_the_standby_table_and_appear_in_the_advised_commands(sites: Sites) -> None:
+def test_site_drill_options_replace_the_standby_configuration_and_appear_in_the_advised_commands(sites: Sites) -> None:
     sites.table = None
     set_restore_test_records(sites.standby, {100: [restore_test_result("failed", identity=[uuid(100)])]})
 

@@ -57,7 +57,7 @@ def test_plan_of_a_runbook_run_is_refused_when_a_required_source_times_out() -> 
 
 
 @pytest.mark.parametrize("source", ["room-machinery", "room-storages", "zfs-snapshots"])
-def test_lost_node_keeps_the_failover_step_and_notes_the_reason_when_a_timeout_is_accepted(source: str) -> None:
+def test_lost_node_runbook_keeps_the_failover_step_and_notes_the_reason_when_a_timeout_is_accepted(source: str) -> None:
     fleet = fleet_of(timing_out(source))
 
     report = show_runbook(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
@@ -67,7 +67,7 @@ def test_lost_node_keeps_the_failover_step_and_notes_the_reason_when_a_timeout_i
     assert report.next_command.endswith("--accept RBK-W-0001=overloaded")
 
 
-def test_lost_node_does_not_move_a_guest_with_a_local_lvm_disk_when_a_storage_timeout_is_accepted() -> None:
+def test_lost_node_runbook_does_not_move_a_guest_with_a_local_lvm_disk_when_a_storage_timeout_is_accepted() -> None:
     world = with_a_dead_node()
     world.vm(210, "pve02", "scsi0: local-lvm:vm-210-disk-0,size=4G\n")
     world.vm(211, "pve02", "scsi0: nas:211/vm-211-disk-0.raw,size=4G\n")
@@ -80,7 +80,7 @@ def test_lost_node_does_not_move_a_guest_with_a_local_lvm_disk_when_a_storage_ti
     assert ("210.conf" in failover, "211.conf" in failover) == (False, True)
 
 
-def test_runbook_cannot_accept_the_timeout_of_a_source_that_is_needed_to_protect_data() -> None:
+def test_runbook_show_rejects_accept_for_a_timeout_while_reading_the_replication_config() -> None:
     fleet = fleet_of(timing_out("replication-cfg"))
 
     with pytest.raises(UsageError, match="cannot be overridden with --accept"):

@@ -131,7 +131,7 @@ def test_runbook_owned_by_another_user_in_a_world_writable_directory_is_refused_
     assert site.run(str(site.file), plan=True).exit_code is ExitCode.OK
 
 
-def test_runbook_added_to_a_checkout_is_not_trusted_like_a_shipped_runbook(
+def test_plan_runs_no_precondition_command_of_a_user_runbook_placed_next_to_the_shipped_runbooks(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(library_command, "project_root", lambda: site.file.parents[1])

@@ -74,7 +74,7 @@ def run_pytest(*arguments: str) -> str:
     ).stdout
 
 
-def test_each_kind_of_test_belongs_to_the_expected_suites() -> None:
+def test_each_combination_of_pytest_markers_is_collected_by_the_expected_test_suites() -> None:
     expected = {
         "": "quick lowest",
         "slow": "slow lowest",
@@ -103,7 +103,7 @@ def test_each_kind_of_test_belongs_to_the_expected_suites() -> None:
     } == expected
 
 
-def test_ci_always_adds_one_rotating_shard_and_reaches_all_of_them() -> None:
+def test_ci_adds_one_rotating_test_shard_per_commit_and_covers_all_rotating_shards_over_many_commits() -> None:
     runs = [ci_shards(f"{commit:08x}") for commit in range(600)]
 
     assert all(shards[:-1] == shards_of(*EVERY_COMMIT) for shards in runs)
@@ -131,7 +131,7 @@ def test_pytest_runs_the_quick_tests_unless_others_are_selected(arguments: str, 
     assert attempts() == expected.split()
 
 
-def test_a_failure_prints_the_command_that_repeats_its_sample() -> None:
+def test_failing_sampled_test_prints_a_pytest_command_that_repeats_the_same_random_sample() -> None:
     write_tests(sweep=("sweep", "not attempt(str(sample_kill_points(10**9, 1)))"))
 
     output = run_pytest("-m", "sweep", "-n", "1")
@@ -143,7 +143,7 @@ def test_a_failure_prints_the_command_that_repeats_its_sample() -> None:
     assert first == repeated != other_seed
 
 
-def test_a_test_that_takes_a_sample_must_be_marked_as_a_sweep() -> None:
+def test_pytest_fails_a_test_that_samples_kill_points_without_the_sweep_marker() -> None:
     write_tests(unmarked=("", "sample_kill_points(10)"), marked=("sweep", "len(sample_kill_points(10)) == 10"))
 
     output = run_pytest("tests/test_example.py", "--every-moment")
@@ -152,7 +152,9 @@ def test_a_test_that_takes_a_sample_must_be_marked_as_a_sweep() -> None:
     assert "@pytest.mark.sweep" in output
 
 
-def test_only_lab_tests_are_retried_and_the_summary_names_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_runner_retries_only_failed_lab_tests_and_lists_those_that_passed_only_on_the_retry(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b') > 1"), c=("lab", "attempt('c')"))
 
     assert runner.main(["all"]) == 1
@@ -163,14 +165,14 @@ def test_only_lab_tests_are_retried_and_the_summary_names_them(capsys: pytest.Ca
 
 
 @pytest.mark.parametrize("expression", ["False", "syntax error", "attempt('a') > 1 and pytest.skip()"])
-def test_a_lab_test_that_does_not_pass_its_retry_fails_the_shard(expression: str) -> None:
+def test_runner_exits_1_if_a_failed_lab_test_does_not_pass_its_retry(expression: str) -> None:
     write_tests(a=("lab", expression))
 
     assert runner.main(["run", "lab"]) == 1
     assert len(stored_result("lab").outcomes) == 1
 
 
-def test_a_chained_test_is_retried_with_its_whole_file() -> None:
+def test_runner_reruns_the_whole_file_to_retry_a_failed_test_that_depends_on_earlier_tests() -> None:
     chained = "lab chained"
     write_tests(a=(chained, "attempt('a')"), b=(chained, "attempt('b') > 1"), c=(chained, "attempt('c')"))
 
@@ -178,7 +180,7 @@ def test_a_chained_test_is_retried_with_its_whole_file() -> None:
     assert attempts() == ["a", "b", "a", "b", "c"]
 
 
-def test_a_complete_run_skips_the_shards_that_passed_on_the_same_code() -> None:
+def test_runner_skips_the_test_shards_that_have_already_passed_on_the_same_code() -> None:
     write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b')"))
     assert [runner.main(["all"]) for _ in range(3)] == [1, 0, 0]
     assert attempts() == ["a", "b", "a"]
@@ -189,7 +191,7 @@ def test_a_complete_run_skips_the_shards_that_passed_on_the_same_code() -> None:
     assert (runner.main(["all"]), attempts()[3:]) == (0, ["c", "d"])
 
 
-def test_shards_are_split_by_recorded_duration(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runner_splits_tests_into_shards_by_their_recorded_durations(monkeypatch: pytest.MonkeyPatch) -> None:
     suite = Suite("lab", "lab", workers="0", shard_count=2, lab=True)
     use_suites(monkeypatch, suite)
     write_tests(**{name: ("lab", f"attempt('{name}')") for name in "abcd"})
@@ -202,7 +204,7 @@ def test_shards_are_split_by_recorded_duration(monkeypatch: pytest.MonkeyPatch) 
     assert [name.rpartition("_")[2] for name in json.loads(suite.durations.read_text())] == list("abcd")
 
 
-def test_a_failure_in_the_background_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runner_exits_1_if_a_test_fails_in_a_suite_that_runs_in_the_background(monkeypatch: pytest.MonkeyPatch) -> None:
     use_suites(monkeypatch, next(suite for suite in SUITES if suite.background), ON_LAB)
     # At idle priority, the inner run would wait for the outer one.
     monkeypatch.setattr(execution, "_AT_IDLE_PRIORITY", ())

@@ -66,7 +66,9 @@ def is_honest(result: Result, complete: Result) -> bool:
 @pytest.mark.sweep
 @pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
 @pytest.mark.parametrize("name", CHANGES)
-def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts) -> None:
+def test_query_timeout_leaves_a_plan_unchanged_or_the_plan_reports_what_could_not_be_read(
+    name: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts
+) -> None:
     change = CHANGES[name]
     stage = change.stage(tmp_path)
     if dead_node:
@@ -91,13 +93,17 @@ def codes(result: Result) -> list[str]:
     return [finding.code for finding in result.findings if finding.code.startswith("OUT")]
 
 
-def test_a_shutdown_is_refused_while_it_is_unknown_which_guests_run(tmp_path: Path, timeouts: Timeouts) -> None:
+def test_cluster_shutdown_is_refused_if_the_query_for_running_guests_times_out(
+    tmp_path: Path, timeouts: Timeouts
+) -> None:
     result = with_timeout("cluster.shutdown", Timeout("guest-processes", ("pve02",)), tmp_path, timeouts)
 
     assert (result.exit_code, codes(result)) == (ExitCode.REFUSED, ["OUT-W-0004"])
 
 
-def test_the_operator_can_accept_a_source_that_timed_out(tmp_path: Path, timeouts: Timeouts) -> None:
+def test_cluster_shutdown_plan_succeeds_if_the_operator_accepts_a_pveversion_timeout(
+    tmp_path: Path, timeouts: Timeouts
+) -> None:
     accept = Accept("OUT-W-0004", "", "the battery is running out")
 
     result = with_timeout("cluster.shutdown", Timeout("pveversion", ("pve02",)), tmp_path, timeouts, accept)
@@ -105,13 +111,17 @@ def test_the_operator_can_accept_a_source_that_timed_out(tmp_path: Path, timeout
     assert result.exit_code == ExitCode.OK
 
 
-def test_a_source_that_the_plan_does_not_depend_on_is_only_named(tmp_path: Path, timeouts: Timeouts) -> None:
+def test_failover_plan_reports_a_timeout_of_the_corosync_link_query_but_is_not_refused(
+    tmp_path: Path, timeouts: Timeouts
+) -> None:
     result = with_timeout("guest.failover", Timeout("links", ("pve03",)), tmp_path, timeouts)
 
     assert (result.exit_code, codes(result)) == (ExitCode.OK, ["OUT-W-0002"])
 
 
-def test_a_failover_without_the_replication_jobs_cannot_be_accepted(tmp_path: Path, timeouts: Timeouts) -> None:
+def test_failover_is_refused_even_with_accept_if_reading_the_replication_config_times_out(
+    tmp_path: Path, timeouts: Timeouts
+) -> None:
     timeout = Timeout("replication-cfg", ("pve01", "pve03"))
 
     refused = with_timeout("guest.failover", timeout, tmp_path / "a", timeouts)

@@ -99,7 +99,7 @@ def is_honest(result: Result, complete: Result) -> bool:
 @pytest.mark.sweep
 @on_both_clusters
 @pytest.mark.parametrize("task", REPORTS)
-def test_a_timeout_never_gives_a_different_report(
+def test_query_timeout_leaves_a_report_unchanged_or_the_report_warns_of_what_could_not_be_read(
     task: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts
 ) -> None:
     run = partial(reported, task, cluster(tmp_path, dead_node=dead_node), **OPTIONS.get(task, {}))
@@ -113,7 +113,7 @@ def test_a_timeout_never_gives_a_different_report(
 
 @pytest.mark.sweep
 @on_both_clusters
-def test_a_timeout_never_gives_a_different_runbook(
+def test_query_timeout_leaves_a_rendered_runbook_unchanged_or_runbook_show_reports_the_timeout(
     dead_node: bool, tmp_path: Path, timeouts: Timeouts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Covers runbook.print and runbook.run too: all three fill a runbook in by the same function."""

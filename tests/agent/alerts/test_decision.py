@@ -51,7 +51,9 @@ def test_healthy_cluster_sends_no_alert_and_is_checked_every_five_minutes(agent:
     assert (agent.state.tracked, agent.next_check) == ({}, CHECK_INTERVAL)
 
 
-def test_a_finding_is_sent_once_after_it_has_persisted(world: World, agent: Watcher) -> None:
+def test_alert_for_a_dead_node_is_sent_once_after_the_finding_has_persisted_for_20_seconds(
+    world: World, agent: Watcher
+) -> None:
     world.kill("pve02")
 
     assert (agent.check(), agent.next_check) == ([], 20)
@@ -61,7 +63,9 @@ def test_a_finding_is_sent_once_after_it_has_persisted(world: World, agent: Watc
     assert agent.events[0].at - agent.events[0].since == 20
 
 
-def test_a_warning_must_persist_longer_than_a_critical_finding(world: World, agent: Watcher) -> None:
+def test_alert_for_a_warning_is_sent_only_after_the_finding_has_persisted_for_60_seconds(
+    world: World, agent: Watcher
+) -> None:
     world.cut.add(("pve02", 1))
 
     assert agent.check() + agent.check(59) == []
@@ -78,7 +82,7 @@ def test_alert_delay_restarts_if_the_finding_disappears_between_checks(world: Wo
     assert (agent.events, agent.state.tracked) == ([], {})
 
 
-def test_a_finding_from_before_an_outage_must_persist_again_after_it(world: World, agent: Watcher) -> None:
+def test_delay_of_a_pending_alert_restarts_after_an_outage_of_the_affected_node(world: World, agent: Watcher) -> None:
     world["pve02"].version = "9.0.3"
     agent.check()
     world.kill("pve02")
@@ -89,7 +93,9 @@ def test_a_finding_from_before_an_outage_must_persist_again_after_it(world: Worl
     assert len(agent.check(60)) == 1
 
 
-def test_an_alert_is_resolved_once_after_it_has_stayed_absent(world: World, alerted: Watcher) -> None:
+def test_alert_is_resolved_once_after_its_finding_has_been_absent_for_60_seconds(
+    world: World, alerted: Watcher
+) -> None:
     revive(world, "pve02")
 
     assert (alerted.check(300), alerted.next_check) == ([], 60)
@@ -105,7 +111,9 @@ def test_brief_recovery_does_not_resolve_a_firing_alert(world: World, alerted: W
     assert alerted.settle() == []
 
 
-def test_a_flapping_alert_stays_firing_until_it_has_been_absent_for_long(world: World, alerted: Watcher) -> None:
+def test_flapping_alert_stays_firing_until_its_finding_has_been_absent_for_an_extended_period(
+    world: World, alerted: Watcher
+) -> None:
     for _ in range(3):
         revive(world, "pve02")
         alerted.settle()
@@ -146,7 +154,7 @@ def test_alert_check_with_older_facts_than_the_last_check_leaves_the_state_uncha
     assert decide(agent.state, overtaken, {"pve01": False}).state is agent.state
 
 
-def test_the_consequences_of_a_dead_node_are_listed_in_its_alert() -> None:
+def test_dead_node_raises_one_alert_that_lists_its_consequences_as_related_findings() -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.node_affinity("home", "vm:100", "pve02", strict=True)
@@ -158,14 +166,16 @@ def test_the_consequences_of_a_dead_node_are_listed_in_its_alert() -> None:
     assert agent.events[-1].related
 
 
-def test_a_failed_recovery_is_not_hidden_behind_the_dead_node(alerted: Watcher) -> None:
+def test_overdue_fencing_and_a_missing_crm_master_raise_their_own_alerts_while_a_node_is_down(alerted: Watcher) -> None:
     alerted.raised = [FENCING_OVERDUE.finding("pve02", "not fenced"), NO_CRM_MASTER.finding("lab", "no master")]
 
     assert alerted.check() + alerted.check(20) == [("firing", FENCING_OVERDUE, "pve02")]
     assert alerted.check(300) + alerted.check(20) == [("firing", NO_CRM_MASTER, "lab")]
 
 
-def test_lost_quorum_is_one_alert_and_the_node_that_stays_down_is_another(world: World, agent: Watcher) -> None:
+def test_lost_quorum_raises_one_alert_and_a_node_still_down_after_quorum_returns_raises_another(
+    world: World, agent: Watcher
+) -> None:
     world.kill("pve02")
     world.kill("pve03")
     assert agent.settle() == [("firing", "QUO-E-0001", "lab")]
@@ -175,7 +185,7 @@ def test_lost_quorum_is_one_alert_and_the_node_that_stays_down_is_another(world:
     assert sorted(agent.settle() + agent.settle()) == [DOWN, ("resolved", "QUO-E-0001", "lab")]
 
 
-def test_one_fault_on_several_nodes_is_one_alert_until_its_first_node_recovers() -> None:
+def test_two_dead_nodes_share_one_alert_and_the_second_gets_its_own_when_the_first_recovers() -> None:
     world = World(5)
     agent = Watcher(world)
     world.kill("pve02")
@@ -210,7 +220,7 @@ def test_an_alert_is_sent_again_when_it_spreads_to_another_guest(agent: Watcher)
     assert sent == [1, 1, 0, 0]
 
 
-def test_an_old_backup_is_not_resolved_while_its_age_is_unknown(agent: Watcher) -> None:
+def test_alert_for_an_outdated_backup_is_not_resolved_while_the_backup_age_is_unknown(agent: Watcher) -> None:
     agent.raised = [BACKUP_OLDER_THAN_RPO.finding("lab", "old backups")]
     agent.settle()
     agent.raised = [BACKUP_RPO_UNKNOWN.finding("lab", "unknown age")]
@@ -218,7 +228,9 @@ def test_an_old_backup_is_not_resolved_while_its_age_is_unknown(agent: Watcher) 
     assert agent.settle() == [("firing", BACKUP_RPO_UNKNOWN, "lab")]
 
 
-def test_the_log_entries_of_a_repaired_link_are_no_new_alert(world: World, agent: Watcher) -> None:
+def test_link_flap_log_entries_raise_no_new_alert_for_a_link_that_was_just_repaired(
+    world: World, agent: Watcher
+) -> None:
     world.cut.add(("pve02", 1))
     agent.settle()
     world.cut.clear()
@@ -233,7 +245,7 @@ def test_the_log_entries_of_a_repaired_link_are_no_new_alert(world: World, agent
 
 
 @pytest.mark.parametrize("answer", [TIMEOUT, (1, "", "failed"), (0, "nonsense\n", "")])
-def test_an_alert_is_not_resolved_while_its_source_is_unknown(
+def test_link_alert_is_not_resolved_while_the_corosync_link_status_cannot_be_read(
     world: World, agent: Watcher, answer: tuple[int, str, str]
 ) -> None:
     world.cut.add(("pve02", 1))
@@ -249,7 +261,7 @@ def test_an_alert_is_not_resolved_while_its_source_is_unknown(
 
 
 @pytest.mark.parametrize("fault", ["read-only pmxcfs", "older version"])
-def test_an_alert_is_not_resolved_because_its_node_has_died(world: World, agent: Watcher, fault: str) -> None:
+def test_alert_about_a_node_stays_firing_when_that_node_dies(world: World, agent: Watcher, fault: str) -> None:
     if fault == "older version":
         world["pve02"].version = "9.0.3"
     else:
@@ -260,7 +272,9 @@ def test_an_alert_is_not_resolved_because_its_node_has_died(world: World, agent:
     assert agent.settle() == [DOWN]
 
 
-def test_a_node_does_not_resolve_the_alert_about_logins_to_itself(world: World, agent: Watcher) -> None:
+def test_alert_for_a_refused_ssh_connection_is_resolved_only_by_a_check_from_another_node(
+    world: World, agent: Watcher
+) -> None:
     world["pve02"].unreachable = UnreachableReason.REFUSED
     assert agent.settle() == [("firing", "NOD-W-0002", "pve02")]
     world["pve02"].unreachable, agent.observer = None, "pve02"
@@ -270,7 +284,7 @@ def test_a_node_does_not_resolve_the_alert_about_logins_to_itself(world: World, 
     assert agent.settle() == [("resolved", "NOD-W-0002", "pve02")]
 
 
-def test_a_waiver_silences_a_finding_until_it_expires(world: World, agent: Watcher) -> None:
+def test_waiver_suppresses_the_alert_for_a_finding_until_the_waiver_expires(world: World, agent: Watcher) -> None:
     world.kill("pve02")
     agent.waivers = [Waiver("NOD-E-0001", "pve02", "ops", "in repair", "2026-12-31")]
     assert agent.settle() == []
@@ -279,7 +293,7 @@ def test_a_waiver_silences_a_finding_until_it_expires(world: World, agent: Watch
     assert agent.settle() == [DOWN]
 
 
-def test_a_waiver_does_not_resolve_an_alert(alerted: Watcher) -> None:
+def test_adding_a_waiver_does_not_resolve_an_alert_that_is_already_firing(alerted: Watcher) -> None:
     alerted.waivers = [Waiver("NOD-E-0001", "pve02", "ops", "in repair", "2026-12-31")]
 
     assert alerted.settle() == []
@@ -293,7 +307,9 @@ def test_finding_that_the_agent_raises_itself_fires_and_resolves_an_alert(agent:
     assert agent.settle() == [("resolved", RUN_IN_PROGRESS, "start")]
 
 
-def test_a_node_that_has_just_booted_alone_waits_for_its_network(world: World, agent: Watcher) -> None:
+def test_lost_quorum_alert_is_delayed_for_two_minutes_on_a_node_that_has_just_booted_alone(
+    world: World, agent: Watcher
+) -> None:
     world.kill("pve02")
     world.kill("pve03")
     world["pve01"].uptime = 60
@@ -339,7 +355,7 @@ def test_node_with_stopped_corosync_does_not_count_as_a_partition_for_alerts(wor
     assert side_of(world.facts(), "pve03") == ("pve01", "pve02", "pve03")
 
 
-def test_a_node_that_can_read_only_itself_sends_no_heartbeat(world: World) -> None:
+def test_cluster_counts_as_unreadable_for_the_heartbeat_if_all_other_nodes_reject_the_ssh_login(world: World) -> None:
     world["pve02"].unreachable = world["pve03"].unreachable = UnreachableReason.AUTH_REJECTED
 
     assert not is_cluster_readable(world.facts(), "pve01")
@@ -389,7 +405,9 @@ def test_damaged_alert_state_is_rejected_by_its_parser(alerted: Watcher) -> None
 
 
 @pytest.mark.parametrize("is_observer", [True, False])
-def test_a_node_that_is_cut_off_gives_one_alert(is_observer: bool) -> None:
+def test_node_isolated_by_renamed_nics_raises_one_network_alert_whichever_node_runs_the_check(
+    is_observer: bool,
+) -> None:
     world = GuestWorld()
     rename_nics(world)
     for name in ("pve02", "pve03") if is_observer else ():

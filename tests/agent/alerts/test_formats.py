@@ -39,7 +39,7 @@ def document_with(text: str) -> dict[str, Any]:
     return event_document(replace(EVENT, cluster=text, finding=finding, related=(finding,)))
 
 
-def test_a_message_names_the_disk_its_serial_number_and_the_guests_at_risk() -> None:
+def test_alert_for_a_failing_disk_names_the_disk_its_serial_number_and_the_guests_at_risk() -> None:
     agent = Watcher(world := host_with_disks())
     set_disk_state(world, "sdf", smart=ata_smart_output(pending=8))
     agent.settle()
@@ -50,7 +50,7 @@ def test_a_message_names_the_disk_its_serial_number_and_the_guests_at_risk() -> 
     assert "\n  serial number or WWN: 5PHAUL7F\n  guests at risk: 100 (storage" in document["content"]
 
 
-def test_a_message_lists_a_second_disk_of_the_same_node_and_its_guests() -> None:
+def test_alert_for_a_dead_disk_also_lists_a_second_dead_disk_of_the_same_node_and_its_guests() -> None:
     second = replace(FINDING, message="disk sdb on pve02 is dead", affected=("1000", "102"))
     agent = Watcher(World(3), raised=[FINDING, second])
     agent.settle()
@@ -70,7 +70,7 @@ def test_long_evidence_displaces_neither_the_guests_nor_the_fix_from_an_alert() 
 
 @pytest.mark.parametrize("text", MARKUP)
 @pytest.mark.parametrize("key", ["text", "content"])
-def test_text_from_the_cluster_is_not_markup_in_the_default_body(key: str, text: str) -> None:
+def test_text_from_the_cluster_is_not_rendered_as_markdown_in_the_default_webhook_body(key: str, text: str) -> None:
     shown = document_with(text)[key]
     blocks = MarkdownIt("commonmark").enable("strikethrough").parse(shown)
 
@@ -80,11 +80,11 @@ def test_text_from_the_cluster_is_not_markup_in_the_default_body(key: str, text:
     assert len(shown.split("\n")) == 5
 
 
-def test_command_in_an_alerts_inline_code_can_be_pasted() -> None:
+def test_fix_command_with_special_characters_appears_unescaped_as_inline_code_in_an_alert() -> None:
     assert "\n`Fix: rm /a/* && sync`\n" in document_with("rm /a/* && sync")["text"]
 
 
-def test_inline_code_fits_within_discords_limit() -> None:
+def test_alert_with_many_inline_code_lines_stays_within_discords_2000_character_limit() -> None:
     finding = replace(FINDING, message="*" * 60, evidence=("*",) * 50)
 
     assert len(event_document(replace(EVENT, finding=finding, related=(finding,) * 99))["content"]) <= 2000
@@ -94,7 +94,9 @@ def test_inline_code_fits_within_discords_limit() -> None:
     ("state", "severity", "priority"),
     [("firing", "critical", 8), ("firing", "warning", 5), ("test", "info", 5), ("resolved", "critical", 2)],
 )
-def test_gotify_gets_plain_text_with_a_priority(state: str, severity: str, priority: int) -> None:
+def test_gotify_alert_is_plain_text_with_a_priority_that_depends_on_state_and_severity(
+    state: str, severity: str, priority: int
+) -> None:
     event = replace(EVENT, state=EventState(state), finding=replace(FINDING, severity=Severity(severity)))
     document = event_document(event)
 
@@ -107,7 +109,7 @@ def test_gotify_gets_plain_text_with_a_priority(state: str, severity: str, prior
 
 
 @pytest.mark.parametrize("text", MARKUP)
-def test_teams_gets_an_adaptive_card_without_markdown(text: str) -> None:
+def test_microsoft_teams_alert_is_an_adaptive_card_without_markdown(text: str) -> None:
     document = document_with(text)
     body = webhook_body(document, WebhookFormat.TEAMS)
     (attachment,) = body["attachments"]
@@ -121,7 +123,7 @@ def test_teams_gets_an_adaptive_card_without_markdown(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", MARKUP)
-def test_telegram_gets_one_preformatted_block(text: str) -> None:
+def test_telegram_alert_is_one_preformatted_html_block_with_the_unchanged_text(text: str) -> None:
     document = document_with(text)
     body = webhook_body(document, WebhookFormat.TELEGRAM, "-100123")
     block = ElementTree.fromstring(body["text"])

@@ -46,7 +46,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_test_alert_goes_to_the_recipients_in_the_settings(root: Path) -> None:
+def test_sending_a_test_alert_by_mail_calls_sendmail_with_the_configured_sender_and_recipients(root: Path) -> None:
     settings = AlertSettings(mail=Mail(("root", "ops@example.net"), "pve@example.net", HANG_TIMEOUT_SECONDS))
 
     (row,) = try_channels(settings, Outbox(settings, lambda: 1, root), EVENT)
@@ -81,7 +81,7 @@ def test_text_from_the_cluster_cannot_add_a_header_to_an_alert_mail(text: str) -
     assert sent.get_content() == f"{document['title']}\n{document['message']}\n".replace("```", "'''")
 
 
-def test_no_wrapped_line_ends_a_forwarded_mail() -> None:
+def test_alert_mail_never_contains_a_line_with_only_a_dot_even_after_line_wrapping() -> None:
     for length in range(70, 82):
         document = {**DOCUMENT, "message": f"{'x' * length}.\n.\nlast line"}
         raw = mail_message(document, TO_ROOT)
@@ -104,7 +104,7 @@ def test_alerts_wait_in_the_outbox_while_postfix_is_stopped(root: Path) -> None:
     assert ((root / "arguments").read_text(), outbox.has_pending()) == ("-i -- root\n", False)
 
 
-def test_mail_for_root_alone_waits_for_pmxcfs(root: Path) -> None:
+def test_alert_mail_addressed_only_to_root_is_not_sent_while_pmxcfs_is_unavailable(root: Path) -> None:
     (root / "etc/pve/.version").unlink()
 
     assert "while /etc/pve is unavailable" in send_mail(TO_ROOT, DOCUMENT, root).error
@@ -120,14 +120,16 @@ def test_mail_for_root_alone_waits_for_pmxcfs(root: Path) -> None:
         ("root/.forward", ""),
     ],
 )
-def test_mail_for_root_with_another_destination_needs_no_pmxcfs(root: Path, path: str, text: str) -> None:
+def test_alert_mail_to_root_is_sent_without_pmxcfs_unless_it_goes_only_to_proxmox_mail_forward(
+    root: Path, path: str, text: str
+) -> None:
     (root / "etc/pve/.version").unlink()
     write(root, path, text)
 
     assert not send_mail(TO_ROOT, DOCUMENT, root).error
 
 
-def test_a_failing_or_missing_sendmail_is_an_error(root: Path) -> None:
+def test_sending_an_alert_mail_returns_an_error_if_sendmail_fails_or_is_missing(root: Path) -> None:
     (root / "usr/sbin/postfix").unlink()
     write(root, "usr/sbin/sendmail", "echo queue file write error >&2; exit 75")
     attempt = send_mail(TO_ROOT, DOCUMENT, root)

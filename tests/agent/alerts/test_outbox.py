@@ -71,7 +71,7 @@ def events(*subjects: str) -> list[AlertEvent]:
     return [AlertEvent(EventState.FIRING, "prod", "pve01", 1, finding) for finding in findings]
 
 
-def test_alerts_survive_an_outage_and_a_restart_and_arrive_once_in_order(node: Node) -> None:
+def test_queued_alerts_survive_a_webhook_outage_and_a_restart_and_arrive_once_in_order(node: Node) -> None:
     node.receiver.respond("503")
     node.outbox.enqueue(events(*"abcdefghij"))
     problem = "alert channel webhook: HTTP 503 Service Unavailable"
@@ -89,7 +89,7 @@ def test_alerts_survive_an_outage_and_a_restart_and_arrive_once_in_order(node: N
     assert (node.polled().pending, node.polled().statuses["webhook"].failures) == ({"webhook": 0}, 0)
 
 
-def test_the_timer_and_the_outbox_back_off_to_five_minutes(node: Node) -> None:
+def test_retry_delay_of_a_failed_alert_delivery_doubles_from_15_seconds_up_to_five_minutes(node: Node) -> None:
     node.receiver.respond("500")
     node.outbox.enqueue(events("a"))
     for attempts, delay in enumerate((15, 30, 60, 120, 240, 300, 300), 1):
@@ -101,7 +101,7 @@ def test_the_timer_and_the_outbox_back_off_to_five_minutes(node: Node) -> None:
         node.now += 1
 
 
-def test_a_clock_that_is_set_back_does_not_postpone_the_retry(node: Node) -> None:
+def test_setting_the_clock_back_does_not_postpone_the_retry_of_a_failed_alert_delivery(node: Node) -> None:
     node.receiver.respond("500")
     node.outbox.enqueue(events("a"))
     node.outbox.flush()
@@ -119,7 +119,7 @@ def test_failing_alert_channel_does_not_delay_the_other_channel(node: Node) -> N
     assert [(delivery.delivered, delivery.pending) for delivery in node.outbox.flush()] == [(1, 0), (0, 1)]
 
 
-def test_a_full_queue_drops_and_counts_its_oldest_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_alert_queue_drops_and_counts_its_oldest_alerts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox_module, "MAX_MESSAGES", 2)
     node.outbox.enqueue(events(*"abcde"))
     node.outbox.flush()
@@ -128,7 +128,9 @@ def test_a_full_queue_drops_and_counts_its_oldest_alerts(node: Node, monkeypatch
 
 
 @pytest.mark.parametrize(("response", "remaining"), [("400", ["b"]), ("401", ["a", "b"]), ("429", ["a", "b"])])
-def test_only_an_alert_that_is_rejected_as_invalid_is_dropped(node: Node, response: str, remaining: list[str]) -> None:
+def test_queued_alert_is_dropped_after_repeated_http_400_but_kept_after_http_401_or_429(
+    node: Node, response: str, remaining: list[str]
+) -> None:
     node.receiver.respond(response)
     node.outbox.enqueue(events("a", "b"))
     for _ in range(3):
@@ -139,7 +141,7 @@ def test_only_an_alert_that_is_rejected_as_invalid_is_dropped(node: Node, respon
     assert node.received() == remaining
 
 
-def test_a_damaged_message_does_not_block_the_queue(node: Node) -> None:
+def test_alert_queue_drops_a_damaged_message_and_delivers_the_next_one(node: Node) -> None:
     node.outbox.enqueue(events("a", "b"))
     min((node.directory / "webhook").iterdir()).write_bytes(b"\0\xff")
     node.outbox.flush()
@@ -167,7 +169,7 @@ def test_a_failed_heartbeat_is_tried_twice_and_never_queued(node: Node) -> None:
     assert (len(node.receiver.heartbeats()), node.outbox.has_pending()) == (2, False)
 
 
-def test_a_test_alert_reports_and_records_each_channel(node: Node) -> None:
+def test_sending_a_test_alert_reports_and_stores_the_delivery_result_of_each_channel(node: Node) -> None:
     file = node.directory / "missing/pvefleet.prom"
     hook = Hook(("/bin/sh", "-c", f"echo {CANARY} >&2; exit 1"), HANG_TIMEOUT_SECONDS)
     node.settings = replace(node.settings, command=hook, prometheus_file=str(file))

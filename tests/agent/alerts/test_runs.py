@@ -48,7 +48,7 @@ def agent() -> Watcher:
     return Watcher(world, announcements=rebooting())
 
 
-def test_an_unrelated_fault_during_a_reboot_is_reported(agent: Watcher) -> None:
+def test_reboot_run_silences_the_alert_for_the_rebooting_node_but_not_for_unrelated_faults(agent: Watcher) -> None:
     assert agent.settle() == []
 
     agent.world.kill("pve03")
@@ -56,7 +56,7 @@ def test_an_unrelated_fault_during_a_reboot_is_reported(agent: Watcher) -> None:
     assert agent.settle() == [("firing", "NOD-E-0001", "pve03"), ("firing", "LNK-W-0001", "pve04/link1")]
 
 
-def test_lost_quorum_is_expected_only_if_the_rebooted_node_alone_is_missing() -> None:
+def test_reboot_run_silences_the_lost_quorum_alert_only_if_no_other_node_is_down() -> None:
     two, three = World(2), World(3)
     for world in (two, three):
         hold_lease(world)
@@ -73,13 +73,13 @@ def test_run_stops_silencing_alerts_when_the_timeout_of_its_step_expires(agent: 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
 
 
-def test_only_the_newest_copy_of_a_runs_announcement_silences_alerts(agent: Watcher) -> None:
+def test_newer_list_of_a_runs_expected_findings_overrides_an_older_one_that_silenced_an_alert(agent: Watcher) -> None:
     agent.announcements = [AnnouncementCopy(RUN, 9, Announcement(2, 1, ())), *rebooting()]
 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
 
 
-def test_run_announcement_dated_in_the_future_silences_no_alert(agent: Watcher) -> None:
+def test_runs_list_of_expected_findings_silences_no_alert_if_it_is_dated_in_the_future(agent: Watcher) -> None:
     agent.announcements = rebooting(age=-3600)
 
     assert agent.settle() == [("firing", "NOD-E-0001", "pve02")]
@@ -88,7 +88,9 @@ def test_run_announcement_dated_in_the_future_silences_no_alert(agent: Watcher) 
 @pytest.mark.parametrize(
     ("state", "age"), [("stuck", 5), ("paused", 5), ("taken", 200)], ids=["stuck", "paused", "killed"]
 )
-def test_a_stopped_run_is_an_alert_and_silences_nothing(agent: Watcher, state: str, age: int) -> None:
+def test_stuck_paused_or_killed_run_raises_an_alert_and_no_longer_silences_other_alerts(
+    agent: Watcher, state: str, age: int
+) -> None:
     hold_lease(agent.world, state=state, idle=age)
     agent.announcements = rebooting(age=age)
 
@@ -96,7 +98,9 @@ def test_a_stopped_run_is_an_alert_and_silences_nothing(agent: Watcher, state: s
 
 
 @pytest.mark.parametrize(("age", "acts"), [(5, False), (600, True)], ids=["waiting", "in a long command"])
-def test_a_live_run_with_an_idle_journal_is_no_alert(agent: Watcher, age: int, acts: bool) -> None:
+def test_run_that_is_still_active_raises_no_alert_although_its_journal_is_idle(
+    agent: Watcher, age: int, acts: bool
+) -> None:
     hold_lease(agent.world, idle=2000, acts=acts)
     agent.announcements = rebooting(age=age)
 
@@ -114,7 +118,7 @@ def test_expected_finding_stays_silenced_after_its_run_only_with_outlive_run() -
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"epoch": 1}', '{"epoch": 1, "number": 1, "expected": [], "new": 1}'])
-def test_damaged_run_announcement_is_ignored_by_the_alert_check(text: str) -> None:
+def test_damaged_expected_findings_file_of_a_run_is_parsed_as_absent(text: str) -> None:
     assert read_announcement(text) is None
 
 
@@ -164,7 +168,7 @@ def start(stage: Stage, procedure: Any, on_kill_point: Callable[[int], None] | N
 
 
 @pytest.mark.slow
-def test_reboot_run_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
+def test_node_reboot_silences_the_alerts_for_the_findings_that_it_causes(tmp_path: Path) -> None:
     stage = make_drain_stage(tmp_path / "stage")
     watched = Watched(stage, Watcher(stage.world))
 
@@ -174,7 +178,7 @@ def test_reboot_run_announces_every_finding_that_it_causes(tmp_path: Path) -> No
     assert watched.silenced >= {"NOD-E-0001 pve02", "HAV-W-0009 pve02"}
 
 
-def test_corosync_restart_announces_every_finding_that_it_causes(tmp_path: Path) -> None:
+def test_corosync_restart_silences_the_alerts_for_every_finding_that_it_causes(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
     watched = Watched(stage, Watcher(stage.world))
 
@@ -193,7 +197,7 @@ def test_a_run_writes_no_expected_findings_file_if_no_node_has_alerts_configured
     assert list(stage.root.rglob("expected")) == []
 
 
-def test_a_waiting_run_renews_its_announcement_without_extending_the_deadline(tmp_path: Path) -> None:
+def test_waiting_run_rewrites_its_expected_findings_file_without_extending_the_alert_silence(tmp_path: Path) -> None:
     stage = Stage(
         tmp_path / "stage", World(3), lambda stage, name, _: setattr(stage.world[name], "corosync", "stopped")
     )

@@ -38,7 +38,7 @@ def test_webhook_body_has_the_chat_text_fields_and_no_fields_with_conflicting_me
     assert not {"id", "priority", "type", "date", "channel", "topic", "nonce"} & set(DOCUMENT)
 
 
-def test_text_from_a_guest_cannot_mention_users_or_exceed_discords_limit() -> None:
+def test_alert_text_from_a_finding_cannot_mention_chat_users_or_exceed_discords_length_limit() -> None:
     hostile = replace(FINDING, message="<!channel>\0" + "x" * 5000)
     document = event_document(replace(EVENT, finding=hostile, related=(hostile,) * 100))
 
@@ -47,7 +47,7 @@ def test_text_from_a_guest_cannot_mention_users_or_exceed_discords_limit() -> No
     assert len(document["content"]) <= 2000
 
 
-def test_a_webhook_gets_the_document_and_its_headers(receiver: Receiver) -> None:
+def test_webhook_request_posts_the_alert_as_json_with_the_configured_headers(receiver: Receiver) -> None:
     target = HttpTarget(
         receiver.webhook_url + "?m={{.message}}", (("X-Gotify-Key", CANARY),), timeout=HANG_TIMEOUT_SECONDS
     )
@@ -61,7 +61,7 @@ def test_a_webhook_gets_the_document_and_its_headers(receiver: Receiver) -> None
     assert request["headers"]["Content-Type"] == "application/json"
 
 
-def test_a_login_in_the_url_becomes_basic_authentication(receiver: Receiver) -> None:
+def test_credentials_in_an_alert_url_are_sent_as_http_basic_authentication(receiver: Receiver) -> None:
     assert not send_http(
         HttpTarget(receiver.origin.replace("//", "//me:p%40ss@"), timeout=HANG_TIMEOUT_SECONDS), None
     ).error
@@ -101,7 +101,7 @@ def test_webhook_timeout_also_applies_to_a_response_that_arrives_slowly(receiver
     assert send_http(HttpTarget(receiver.webhook_url, timeout=0.3), DOCUMENT).error == "no response within 0.3 s"
 
 
-def test_tls_needs_a_trusted_certificate_for_the_host_name(tmp_path: Path) -> None:
+def test_https_webhook_is_sent_only_if_the_certificate_is_trusted_and_matches_the_host_name(tmp_path: Path) -> None:
     pem = write_self_signed(tmp_path / "server.pem")
     with local_receiver(pem) as receiver:
         untrusted = HttpTarget(receiver.webhook_url, timeout=HANG_TIMEOUT_SECONDS)

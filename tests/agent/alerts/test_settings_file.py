@@ -76,7 +76,7 @@ def test_serialized_alert_settings_keep_all_values_but_omit_the_private_key_in_c
         ),
     ],
 )
-def test_settings_that_an_older_agent_would_ignore_use_format_2(
+def test_alert_settings_with_mail_teams_or_telegram_are_stored_in_format_version_2(
     tmp_path: Path, text: str, expected: AlertSettings
 ) -> None:
     assert read(tmp_path, text) == expected
@@ -85,7 +85,7 @@ def test_settings_that_an_older_agent_would_ignore_use_format_2(
     assert (json.loads(stored.read_text())["format"], load_settings(stored)) == (2, expected)
 
 
-def test_format_1_is_written_unchanged_so_that_a_node_keeps_its_delivery_history() -> None:
+def test_released_alert_settings_in_format_version_1_are_serialized_again_byte_for_byte() -> None:
     released = Path(__file__).parents[2] / "fixtures/released/d05f0d38/node/var/lib/pvefleet/alerts/settings.json"
     settings = load_settings(released)
 
@@ -103,13 +103,15 @@ def test_install_plan_runs_no_command_from_alerts_toml(tmp_path: Path) -> None:
     assert (settings.channels, (tmp_path / "ran").exists()) == (("heartbeat",), False)
 
 
-def test_only_an_explicit_setting_switches_alerts_off(tmp_path: Path) -> None:
+def test_alerts_are_disabled_by_enabled_false_but_not_by_a_missing_alerts_toml_or_cluster_table(tmp_path: Path) -> None:
     assert read_settings_file(tmp_path / "alerts.toml", "prod", ("prod",), Environment({}, False)) is None
     assert read(tmp_path, f'clusters.test.webhook.url = "{URL}"', ("prod", "test")) is None
     assert read(tmp_path, f"enabled = false\n{WEBHOOK}") == AlertSettings()
 
 
-def test_each_of_several_clusters_needs_its_own_heartbeat(tmp_path: Path) -> None:
+def test_alerts_toml_rejects_a_heartbeat_url_shared_by_several_clusters_but_accepts_one_per_cluster(
+    tmp_path: Path,
+) -> None:
     own = read(tmp_path, f'{WEBHOOK}[clusters.prod.heartbeat]\nurl = "{URL}/1"', ("prod", "test"))
 
     assert own == AlertSettings(HttpTarget(f"{URL}/1"), HttpTarget(URL))
@@ -171,7 +173,9 @@ def test_error_in_alerts_toml_names_the_cause_but_no_secret(tmp_path: Path, text
 
 
 @pytest.mark.parametrize(("text", "reason"), [(f'{{"{URL}', "damaged"), ('{"format": 3}', "newer version")])
-def test_unusable_alert_settings_on_a_node_are_an_error(tmp_path: Path, text: str, reason: str) -> None:
+def test_loading_damaged_or_newer_format_alert_settings_raises_a_usage_error(
+    tmp_path: Path, text: str, reason: str
+) -> None:
     (file := tmp_path / "settings.json").write_text(text)
 
     with pytest.raises(UsageError, match=reason):
@@ -202,7 +206,7 @@ def test_installed_objectives_fill_only_the_keys_that_hosts_toml_leaves_unset(tm
     assert objectives_of(policy) == {"rpo_seconds": 900, "rto_seconds": 5, "backup_exempt": "100"}
 
 
-def test_a_secret_file_may_begin_with_a_byte_order_mark(tmp_path: Path) -> None:
+def test_byte_order_mark_is_ignored_when_the_webhook_url_is_read_from_a_file(tmp_path: Path) -> None:
     (file := tmp_path / "url.txt").write_text(f"{URL}\n", encoding="utf-8-sig")
     file.chmod(0o600)
 

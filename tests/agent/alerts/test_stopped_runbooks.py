@@ -36,7 +36,9 @@ def read_copy(node: Path, step: str, phase: str, *, age: float = 0, epoch: int =
 
 
 @pytest.mark.parametrize("state", ["stopped", "stuck", "paused"])
-def test_a_stopped_runbook_is_an_alert_until_it_is_closed(tmp_path: Path, state: str) -> None:
+def test_stopped_stuck_or_paused_runbook_run_raises_an_alert_that_resolves_when_the_run_is_done(
+    tmp_path: Path, state: str
+) -> None:
     stopped = read_copy(tmp_path / "pve01", "", state)
     agent = Watcher(World(3), runbooks=stopped)
     assert agent.settle() == [("firing", "RUN-W-0004", "run1")]
@@ -45,7 +47,9 @@ def test_a_stopped_runbook_is_an_alert_until_it_is_closed(tmp_path: Path, state:
     assert agent.settle() == [("resolved", "RUN-W-0004", "run1")]
 
 
-def test_a_killed_runbook_is_an_alert_an_hour_after_the_timeout_of_its_step(tmp_path: Path) -> None:
+def test_killed_runbook_run_is_reported_an_hour_after_its_step_timeout_unless_another_run_is_open(
+    tmp_path: Path,
+) -> None:
     (copy,) = read_copy(tmp_path, "1", "intent")
     late = replace(copy, age=copy.step_timeout + HOUR + 1)
 
