@@ -22,7 +22,7 @@ def test_inline_sources_leave_no_named_arguments_for_later_sources(tmp_path: Pat
         for source in (ha.SOURCES[0], *held_run.SOURCES)
     ]
     before, after = (
-        Source(name, "set | grep -o '^[A-Z_]*='", HANG_TIMEOUT_SECONDS, quick=True) for name in ("before", "after")
+        Source(name, "set | grep -o '^[A-Z][A-Z_]*='", HANG_TIMEOUT_SECONDS, quick=True) for name in ("before", "after")
     )
 
     answers = run_sources(before, *inline, after).by_name
