@@ -55,7 +55,7 @@ def marker_of(node: NodeFacts) -> ShutdownMarker | None:
 
 
 def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:
-    """Return the newest shutdown. A node that was offline for a time may have an older marker or an earlier state."""
+    """Return the newest shutdown. A node that was temporarily offline may have an older marker or an earlier state."""
     found = [(node, marker) for node in facts.responding_nodes if (marker := marker_of(node))]
     if not found:
         return None

@@ -129,7 +129,7 @@ def read_node(
 
     A busy node reports only its load, and then gets the same sources with longer timeouts. So does a node that became
     busy while a source timed out. A single script could not do this: it would need the longest timeout on every node,
-    including one that has just frozen.
+    including a node that has just frozen.
     """
     first = _run(node, poll_script.script, poll_script.seconds, nonce, clock)
     samples = first.answers.load_samples

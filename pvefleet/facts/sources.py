@@ -46,7 +46,7 @@ class Source:
         seconds: the timeout. It is up to a third longer if the source shares it with another source.
         needs_pmxcfs: skip the source if the probe of /etc/pve fails or hangs.
         quick: the source only reads small files and waits for no other process. Quick sources run one after another,
-            under the longest of their timeouts. Each one that has not finished by then counts as timed out.
+            under the longest of their timeouts. A source that has not finished by then counts as timed out.
         inline: run this quick source as a shell function, which saves the subshell. It must use ``return`` instead of
             ``exit``, and nothing that ends or alters a shell: ``exec``, arithmetic on file content, a lasting ``IFS``.
             Its variables and working directory remain for the quick sources after it, and so would the named

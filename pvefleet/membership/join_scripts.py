@@ -14,7 +14,7 @@ from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.node_runtime.scripts import shell_script
 
 JOIN_TIMEOUT = 150.0
-"""Timeout of ``pvecm add``. A join takes 12 s; one that is still waiting for quorum after this long will not get it."""
+"""Timeout of ``pvecm add``. A join takes 12 s. A node that still has no quorum after this long will not get it."""
 _KEYS_TIMEOUT = 20.0
 _FINISH_TIMEOUT = 180.0
 

@@ -32,7 +32,7 @@ from pvefleet.node_runtime.scripts import shell_script
 _READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
 _POLL_TIMEOUT = 20.0
 _RESET_TIMEOUT = 180.0
-"""Timeout of reset.sh. Stopping the services has taken up to 22 s, and the LRM can be slow to stop."""
+"""Timeout of reset.sh. Stopping the services has taken as long as 22 s, and the LRM can be slow to stop."""
 
 
 def start_reset(

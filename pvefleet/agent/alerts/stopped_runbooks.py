@@ -12,7 +12,7 @@ from pvefleet.engine.journal import Entry, run_state
 from pvefleet.findings.runs import RUNBOOK_UNFINISHED
 
 _OPERATOR_SECONDS = 3600.0
-"""Time for a manual step or a question. A killed process cannot be told from an operator who is still working."""
+"""Time for a manual step or a question. A killed process looks the same as an operator who is still working."""
 
 
 @dataclass(frozen=True, slots=True)

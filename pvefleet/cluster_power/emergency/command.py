@@ -226,7 +226,7 @@ class _Run:
         )
 
     def _failures(self, records: Sequence[NodeRecord]) -> list[Entry]:
-        """Return journal entries for the nodes that were not seen to power off, and one that closes the run."""
+        """Return journal entries for the nodes whose power-off is unconfirmed, and an entry that closes the run."""
         going = {record.node for record in records if record.stage >= Stage.POWERING_OFF}
         reasons = {}
         for contact in self._participants(records):

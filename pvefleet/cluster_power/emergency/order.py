@@ -1,4 +1,4 @@
-"""What a node is told to do, and its timetable. This source is sent to the nodes; use only the standard library."""
+"""A node's shutdown order and its timetable. This source is sent to the nodes; use only the standard library."""
 
 from __future__ import annotations
 

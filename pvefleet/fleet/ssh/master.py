@@ -165,7 +165,7 @@ class SshMaster:
                             exited = True
                         else:
                             self._process_line(line)
-                # The log has been read up to here, so it shows who is asking.
+                # The log has been read up to here, so it shows whether the node or a proxy is prompting.
                 for prompt in prompts:
                     self._answer(prompt)
 
