@@ -27,13 +27,13 @@ known() {
         [ ! -e "$folder/$unit" ] || [ "$code" = 0 ] || code=3
       done
     fi
-    said="$said$state\\n"
+    output="$output$state\\n"
     [ "$state" != active ] || code=0
   done
 }
-said='' quiet='' code=4
+output='' quiet='' code=4
 if known "$@"; then
-  [ -n "$quiet" ] || printf "$said"
+  [ -n "$quiet" ] || printf "$output"
   exit "$code"
 fi
 """
@@ -46,10 +46,10 @@ _JOURNALCTL = """\
 log=$logs/corosync.log
 if [ $# = 11 ] && [ "$1 $2 $3 $4 $5 $6 $7 $9 ${10}" = "-q --no-pager -o short-unix -u corosync -g -r -n" ] &&
   [ -s "$log" ]; then
-  tac "$log" | wanted=$8 awk -v most="${11}" -v host="$(uname -n)" '
+  tac "$log" | wanted=$8 awk -v limit="${11}" -v host="$(uname -n)" '
     (at = index($0, ": ")) && substr($0, at + 2) ~ ENVIRON["wanted"] {
       print $1, host, substr($0, length($1 $2) + 3)
-      if (++said == most) exit
+      if (++count == limit) exit
     }'
   exit
 fi

@@ -126,7 +126,7 @@ def _locked(name: str) -> Iterator[None]:
             lock.mkdir()
             break
         except FileExistsError:
-            if lock in _possibly_held and _is_ours(lock):
+            if lock in _possibly_held and _holds_lock(lock):
                 break
             if time.monotonic() > end:
                 raise
@@ -146,7 +146,7 @@ def _locked(name: str) -> Iterator[None]:
         _release(lock)
 
 
-def _is_ours(lock: Path) -> bool:
+def _holds_lock(lock: Path) -> bool:
     """Return whether this node holds a lock. Only the holder is permitted to update the lock's mtime."""
     try:
         os.utime(lock)

@@ -74,7 +74,7 @@ class Client:
     """A client of watchdog-mux: its PID, the time of its last update, and whether it sent the magic close byte."""
 
     pid: int
-    heard: float
+    last_update: float
     closing: bool = False
     warned: bool = False
 
@@ -93,11 +93,11 @@ class Mux:
         """Whether any client is connected."""
         return bool(self.clients)
 
-    def heard(self, fd: int, data: bytes, now: float) -> bool:
+    def process_data(self, fd: int, data: bytes, now: float) -> bool:
         """Process data from a client, and return whether it is still connected. Empty data means a disconnect."""
         client = self.clients[fd]
         if data:
-            client.heard, client.warned = now, False
+            client.last_update, client.warned = now, False
             client.closing = client.closing or CLOSE in data
             return True
         del self.clients[fd]
@@ -108,7 +108,7 @@ class Mux:
     def check(self, now: float) -> bool:
         """Check the clients for expiry, and return whether the watchdog device may still be updated."""
         for client in self.clients.values():
-            idle_seconds = now - client.heard
+            idle_seconds = now - client.last_update
             if idle_seconds > self._timing.watchdog:
                 self._stop(f"client{self._pid_suffix(client)} watchdog expired - disable watchdog updates")
             elif idle_seconds > self._timing.watchdog_warning and not client.warned and self._names_pids:
@@ -161,7 +161,7 @@ def _serve(mux: Mux) -> None:
                     mux.clients[connection.fileno()] = Client(_peer_pid(connection), now)
                     connections[connection.fileno()] = connection
                     selector.register(connection, selectors.EVENT_READ)
-                elif key.fd in connections and not mux.heard(key.fd, _receive(connections[key.fd]), now):
+                elif key.fd in connections and not mux.process_data(key.fd, _receive(connections[key.fd]), now):
                     selector.unregister(connections[key.fd])
                     connections.pop(key.fd).close()
             _update_device(mux)

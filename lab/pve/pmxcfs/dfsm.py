@@ -118,7 +118,7 @@ class Dfsm:
         self.members, self.synced = members, False
         self._epoch, self._states, self._updates = [], {}, {}
         self._skipped_operations = False
-        self._keep_queue(everybody_has_it=not newcomers)
+        self._keep_queue(all_members_have_queue=not newcomers)
         self._hooks.log(f"members: {', '.join(f'{node}/{pid}' for node, pid in members)}")
         self._hooks.log("starting data syncronisation")
         self._start()
@@ -138,11 +138,11 @@ class Dfsm:
             self._counter += 1
             self._send("start", epoch=[*self.me, self._counter])
 
-    def _keep_queue(self, *, everybody_has_it: bool) -> None:
+    def _keep_queue(self, *, all_members_have_queue: bool) -> None:
         """Keep the queued operations if all members have them. Otherwise, drop them and resend this node's own."""
         waiting = [message for message in self._queue if message[0] in self.members]
-        self._queue = waiting if everybody_has_it else []
-        if not everybody_has_it:
+        self._queue = waiting if all_members_have_queue else []
+        if not all_members_have_queue:
             for sender, fields, payload in waiting:
                 if sender == self.me:
                     self._hooks.send(messages.encode(payload=payload, **fields))

@@ -24,17 +24,17 @@ class TestWatchdogMux:
     @pytest.fixture
     def mux(self, journal: list[str]) -> Mux:
         mux = Mux(Timing(), journal.append, names_pids=True)
-        mux.clients[7] = Client(pid=64, heard=0.0)
+        mux.clients[7] = Client(pid=64, last_update=0.0)
         return mux
 
     def test_watchdog_mux_keeps_the_node_running_while_its_client_updates_in_time(self, mux: Mux) -> None:
-        assert mux.heard(7, ALIVE, 59.0)
+        assert mux.process_data(7, ALIVE, 59.0)
         assert mux.check(110.0)
 
     def test_watchdog_mux_warns_before_expiry_and_ignores_updates_after_it(self, mux: Mux, journal: list[str]) -> None:
         assert mux.check(51.0)
         assert not mux.check(61.0)
-        mux.heard(7, ALIVE, 62.0)
+        mux.process_data(7, ALIVE, 62.0)
         assert not mux.check(63.0)
         assert journal == [
             "client (PID 64) watchdog is about to expire",
@@ -42,20 +42,20 @@ class TestWatchdogMux:
         ]
 
     def test_watchdog_mux_lets_a_client_disconnect_after_the_magic_close(self, mux: Mux, journal: list[str]) -> None:
-        mux.heard(7, CLOSE, 1.0)
-        assert not mux.heard(7, b"", 1.0)
+        mux.process_data(7, CLOSE, 1.0)
+        assert not mux.process_data(7, b"", 1.0)
         assert (mux.active, mux.check(100.0), journal) == (False, True, [])
 
     def test_watchdog_mux_stops_updates_when_a_client_disconnects_without_closing(
         self, mux: Mux, journal: list[str]
     ) -> None:
-        mux.heard(7, b"", 1.0)
+        mux.process_data(7, b"", 1.0)
         assert not mux.check(1.0)
         assert journal == ["client (PID 64) did not stop watchdog - disable watchdog updates"]
 
     def test_watchdog_mux_logs_no_client_pid_before_proxmox_ve_9(self, journal: list[str]) -> None:
         mux = Mux(Timing(), journal.append, names_pids=False)
-        mux.clients[7] = Client(pid=64, heard=0.0)
+        mux.clients[7] = Client(pid=64, last_update=0.0)
         assert not mux.check(61.0)
         assert journal == ["client watchdog expired - disable watchdog updates"]
 
