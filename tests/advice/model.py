@@ -159,8 +159,8 @@ class Model(ReplicationWorld, HaWorld):
         """Return the output of a source. The logs that ``node.why`` searches are empty."""
         return (0, "[]" if source == "boots" else "", "") if _LOGS.fullmatch(source) else super().answer(name, source)
 
-    def _state(self, one: WorldNode, other: WorldNode, link: int) -> bool:
-        return other in self.members(one.name) and self.can_ping(one.name, other.name, link)
+    def _state(self, node: WorldNode, other: WorldNode, link: int) -> bool:
+        return other in self.members(node.name) and self.can_ping(node.name, other.name, link)
 
     def _machine(self, node: WorldNode) -> Answer:
         booted_at = self.hosts[node.name].booted_at

@@ -116,14 +116,14 @@ def test_node_with_a_hung_pmxcfs_gets_no_new_summary_in_the_black_box(world: Rep
 
 
 @pytest.mark.parametrize(
-    ("writer", "next_ones"),
+    ("writer", "expected_order"),
     [("pve01", "pve02 pve03 pve01"), ("pve03", "pve01 pve02 pve03"), ("", "pve01 pve02 pve03")],
     ids=["the first", "the last", "a workstation"],
 )
-def test_black_box_writing_order_starts_with_the_node_after_the_last_writer(writer: str, next_ones: str) -> None:
+def test_black_box_writing_order_starts_with_the_node_after_the_last_writer(writer: str, expected_order: str) -> None:
     turns = black_box_content.writing_order(("pve01", "pve02", "pve03"), writer)
 
-    assert turns == {name: position for position, name in enumerate(next_ones.split())}
+    assert turns == {name: position for position, name in enumerate(expected_order.split())}
 
 
 Command = Callable[..., ProcessResult]

@@ -310,8 +310,8 @@ def test_unattended_change_closes_a_stuck_run_but_not_a_paused_or_active_one(
     place = JobPlace("100-0", "pve01", "pve02")
     premise = json.dumps(encode(run.RunJobPremise(place, 0, False, 60.0)))
     options = json.dumps(encode(RunJob("100-0")))
-    ours = ClusterFingerprint(sha256(KEY).hexdigest())
-    header = replace(HEADER, procedure=RunJob.name, options=options, premise=premise, fingerprint=ours)
+    own_fingerprint = ClusterFingerprint(sha256(KEY).hexdigest())
+    header = replace(HEADER, procedure=RunJob.name, options=options, premise=premise, fingerprint=own_fingerprint)
     acted, last = Entry(1, 1, "", "run/100-0", Phase.INTENT), Entry(1, 2, "", "", phase)
     for name in NAMES:
         write_journal_header(tmp_path / name / "runs", header)
@@ -325,9 +325,9 @@ def test_unattended_change_closes_a_stuck_run_but_not_a_paused_or_active_one(
 
 def write_local_runs(directory: Path, *runs: str, over: str = "") -> None:
     """Write the journals of *runs* on the workstation. The run named by *over* is recorded as done."""
-    ours = ClusterFingerprint(sha256(KEY).hexdigest())
+    own_fingerprint = ClusterFingerprint(sha256(KEY).hexdigest())
     for run_id in runs:
-        write_journal_header(directory / "state" / "runs", replace(HEADER, id=run_id, fingerprint=ours))
+        write_journal_header(directory / "state" / "runs", replace(HEADER, id=run_id, fingerprint=own_fingerprint))
         if run_id == over:
             (directory / "state" / "runs" / run_id / "journal").write_text(
                 f"{Entry(1, 1, '', '', RunState.DONE).line}\n"

@@ -195,9 +195,9 @@ def test_wheel_built_from_the_sdist_has_the_same_files_as_one_from_the_checkout(
     subprocess.run(argv, cwd=ROOT, capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=True)
     (source,) = tmp_path.glob("*.tar.gz")
 
-    with zipfile.ZipFile(wheel_file) as ours, zipfile.ZipFile(build_wheel(tmp_path, source=source)) as again:
-        assert {member.filename: member.CRC for member in again.infolist()} == {
-            member.filename: member.CRC for member in ours.infolist()
+    with zipfile.ZipFile(wheel_file) as original, zipfile.ZipFile(build_wheel(tmp_path, source=source)) as rebuilt:
+        assert {member.filename: member.CRC for member in rebuilt.infolist()} == {
+            member.filename: member.CRC for member in original.infolist()
         }
 
 

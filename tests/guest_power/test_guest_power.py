@@ -167,7 +167,7 @@ def test_guest_stop_requires_confirmation_and_passes_overrule_shutdown_only_wher
     assert commands(stage) == ["qm stop 100 --overrule-shutdown 1", "pct stop 102"]
 
 
-@pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda one: one.name)
+@pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda procedure: procedure.name)
 def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effect(
     procedure: ChangePower, tmp_path: Path
 ) -> None:
@@ -349,7 +349,7 @@ def test_guest_start_refuses_a_guest_last_seen_running_on_a_dead_node_unless_it_
     assert bool(report.refusals) is not has_run_here
 
 
-@pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda one: one.name)
+@pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda procedure: procedure.name)
 def test_guest_shutdown_and_stop_power_off_a_non_ha_guest_without_quorum(
     procedure: ChangePower, tmp_path: Path
 ) -> None:
@@ -370,7 +370,7 @@ def test_guest_shutdown_uses_qm_directly_and_warns_while_ha_is_disarmed_in_ignor
     assert "HA is disarmed, and will start VM 103 when it is armed again" in report.impact
 
 
-@pytest.mark.parametrize("procedure", [StartGuests("100"), ResumeGuests("100")], ids=lambda one: one.name)
+@pytest.mark.parametrize("procedure", [StartGuests("100"), ResumeGuests("100")], ids=lambda procedure: procedure.name)
 def test_guest_start_and_resume_plan_qm_start_for_a_hibernated_vm_despite_its_lock(
     procedure: ChangePower, tmp_path: Path
 ) -> None:

@@ -260,8 +260,8 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
         def time_out_osd_query(
             _kill_point: int, stage: DrainStage = stage, process: Any = process, before: str = before
         ) -> None:
-            begun = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
-            if begun and (
+            has_journal = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
+            if has_journal and (
                 not before or any(event.step == before and event.phase == "done" for event in process.events)
             ):
                 for name in ALL:

@@ -23,7 +23,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
 
 
 @pytest.mark.parametrize(
-    ("rebuilds", "started_with", "nodes_have_journal", "is_ours"),
+    ("rebuilds", "started_with", "nodes_have_journal", "same_cluster"),
     [
         pytest.param(True, FRESH, True, True, id="started-on-new-installations"),
         pytest.param(True, UNKNOWN_FINGERPRINT, True, True, id="started-without-nodes"),
@@ -32,7 +32,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
     ],
 )
 def test_run_of_a_cluster_rebuild_runbook_is_attributed_to_the_new_cluster_only_if_its_nodes_have_the_journal(
-    tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
+    tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, same_cluster: bool
 ) -> None:
     context = Stage(tmp_path, World(3), apply_corosync_restart).process("one").run_context()
     options, started = json.dumps({"rebuilds": rebuilds}), "2026-11-21T03:21:04Z"
@@ -53,7 +53,7 @@ def test_run_of_a_cluster_rebuild_runbook_is_attributed_to_the_new_cluster_only_
     known = journal_copies.read_runs(context)
 
     (run,) = (*known.runs, *known.foreign_runs)
-    assert run.judgement.match is (ClusterMatch.OURS if is_ours else ClusterMatch.ANOTHER)
+    assert run.judgement.match is (ClusterMatch.OURS if same_cluster else ClusterMatch.ANOTHER)
 
 
 def test_printed_cluster_lost_runbook_does_not_touch_config_db_while_corosync_is_active(tmp_path: Path) -> None:

@@ -137,12 +137,12 @@ def test_drill_uses_the_recovery_time_of_a_rehearsal_instead_of_an_estimate() ->
 
 def test_rehearsal_history_is_kept_per_cluster_and_skips_damaged_lines(tmp_path: Path) -> None:
     environment = Environment({"PVEFLEET_STATE": str(tmp_path)}, False)
-    ours, theirs = ClusterFingerprint(authkey="a"), ClusterFingerprint(authkey="b")
+    this_cluster, other_cluster = ClusterFingerprint(authkey="a"), ClusterFingerprint(authkey="b")
     (tmp_path / "rehearsals").write_text('[]\n{"format": 1, "auth')
 
-    recovery_history_command.record_rehearsal(environment, ours, "lost-node", {200: PastRecovery("", 42)})
+    recovery_history_command.record_rehearsal(environment, this_cluster, "lost-node", {200: PastRecovery("", 42)})
 
     assert [
-        rehearsal.seconds for rehearsal in recovery_history_command.last_rehearsals(environment, ours).values()
+        rehearsal.seconds for rehearsal in recovery_history_command.last_rehearsals(environment, this_cluster).values()
     ] == [42]
-    assert recovery_history_command.last_rehearsals(environment, theirs) == {}
+    assert recovery_history_command.last_rehearsals(environment, other_cluster) == {}

@@ -33,8 +33,8 @@ def test_runbook_run_skips_steps_whose_condition_is_false_and_records_who_confir
 
     assert environment.follow(REPAIR_STEPS) is RunState.DONE
     assert environment.given == ["-broken", "+mended", "+started"]
-    assert [phase for phase, _ in environment.said().values()] == ["done", "done", "skipped", "skipped", "done"]
-    assert (environment.said()["2"][1], environment.said()["5"][1]) == (
+    assert [phase for phase, _ in environment.outcomes().values()] == ["done", "done", "skipped", "skipped", "done"]
+    assert (environment.outcomes()["2"][1], environment.outcomes()["5"][1]) == (
         "marked as done by ops@desk",
         "approved by ops@desk",
     )
@@ -60,7 +60,7 @@ def test_runbook_run_resumed_after_any_kill_point_completes_without_repeating_re
 def test_runbook_run_stops_when_the_condition_of_a_step_cannot_be_evaluated() -> None:
     environment = FakeRunbookEnvironment({"?broken"})
 
-    assert (environment.follow(REPAIR_STEPS), environment.given, environment.said()["1"][0]) == (
+    assert (environment.follow(REPAIR_STEPS), environment.given, environment.outcomes()["1"][0]) == (
         RunState.STOPPED,
         [],
         "refused",
@@ -70,16 +70,16 @@ def test_runbook_run_stops_when_the_condition_of_a_step_cannot_be_evaluated() ->
 def test_unattended_runbook_run_pauses_at_each_manual_step_until_that_step_is_confirmed() -> None:
     environment = FakeRunbookEnvironment({"broken"}, answer=None, person=False)
 
-    assert (environment.follow(REPAIR_STEPS), environment.said()["2"]) == (
+    assert (environment.follow(REPAIR_STEPS), environment.outcomes()["2"]) == (
         RunState.PAUSED,
         ("paused", "it waits for: 2 done"),
     )
-    assert (environment.follow(REPAIR_STEPS, "5 done"), environment.said()["2"][0]) == (RunState.PAUSED, "paused")
-    assert (environment.follow(REPAIR_STEPS, "2Done "), environment.said()["5"]) == (
+    assert (environment.follow(REPAIR_STEPS, "5 done"), environment.outcomes()["2"][0]) == (RunState.PAUSED, "paused")
+    assert (environment.follow(REPAIR_STEPS, "2Done "), environment.outcomes()["5"]) == (
         RunState.PAUSED,
         ("paused", "it waits for: 5 yes"),
     )
-    assert (environment.follow(REPAIR_STEPS, "5 no"), environment.said()["5"]) == (
+    assert (environment.follow(REPAIR_STEPS, "5 no"), environment.outcomes()["5"]) == (
         RunState.DONE,
         ("skipped", "declined by ops@desk"),
     )

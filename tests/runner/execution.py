@@ -31,10 +31,12 @@ def run_shards(shards: Sequence[Shard]) -> None:
     for shard in shards:
         (DIRECTORY / f"{shard.name}.json").unlink(missing_ok=True)
     shared = [shard for shard in shards if not shard.suite.exclusive]
-    beside_labs = [shard for shard in shared if shard.suite.background and any(other.suite.lab for other in shared)]
-    with _in_background(beside_labs):
+    background_shards = [
+        shard for shard in shared if shard.suite.background and any(other.suite.lab for other in shared)
+    ]
+    with _in_background(background_shards):
         for shard in shared:
-            if shard not in beside_labs:
+            if shard not in background_shards:
                 _run_shard(shard)
     for shard in shards:
         if shard.suite.exclusive:

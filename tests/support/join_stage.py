@@ -52,7 +52,7 @@ class Task:
     """A detached task on one node."""
 
     name: str = "join"
-    said: str = "copy corosync auth key"
+    last_output: str = "copy corosync auth key"
     status: str = ""
     runs: bool = True
 
@@ -155,19 +155,19 @@ class JoinStage(MemberStage):
         task = self.tasks[name]
         state = "unit active" if task.runs else "unit inactive\nexit 0"
         end = f"said TASK {task.status}\n" if task.status else ""
-        return f"task {task.name}\n{state}\nupid {UPID.format(name)}\nsaid {task.said}\n{end}"
+        return f"task {task.name}\n{state}\nupid {UPID.format(name)}\nsaid {task.last_output}\n{end}"
 
     def end_task(self, name: str, status: str) -> None:
         """End the task of a node with *status*."""
         self.tasks[name].runs, self.tasks[name].status = False, status
         self.update_world(())
 
-    def add_to_nodelist(self, name: str, said: str = "stopping pve-cluster service") -> None:
+    def add_to_nodelist(self, name: str, last_output: str = "stopping pve-cluster service") -> None:
         """Add the node to the cluster's nodelist."""
         self.world.standalone_nodes.discard(name)
         assert self.world.expected is not None
         self.world.expected += 1
-        self.tasks[name].said = said
+        self.tasks[name].last_output = last_output
         self.rewrite()
 
     def rewrite(self, *, but: str = "") -> None:
@@ -204,7 +204,7 @@ def apply_join_command(stage: Stage, name: str, argv: list[str]) -> None:
     def receive_conf() -> None:
         stage.own(name).write_text(stage.record.read_text())
         node.corosync, node.pmxcfs = "stopped", "read-only"
-        stage.tasks[name].said = "waiting for quorum..."
+        stage.tasks[name].last_output = "waiting for quorum..."
         stage.update_world(())
 
     def finish_join() -> None:

@@ -115,15 +115,15 @@ class QdeviceStage(JoinStage):
         self.update_world(())
         return started_task
 
-    def end(self, task: Task, exit_: int = 0, said: str = "") -> None:
+    def end(self, task: Task, exit_: int = 0, last_output: str = "") -> None:
         """End a detached task with this exit code and output."""
-        task.runs, task.status, task.said = False, str(exit_), said
+        task.runs, task.status, task.last_output = False, str(exit_), last_output
         self.update_world(())
 
     def _task(self, name: str) -> str:
         return "".join(
             f"task {unit.name}\nunit {'active' if unit.runs else 'inactive'}\n"
-            f"{'' if unit.runs else f'exit {unit.status}' + chr(10)}said {unit.said}\n"
+            f"{'' if unit.runs else f'exit {unit.status}' + chr(10)}said {unit.last_output}\n"
             for unit in self.units.get(name, ())
         )
 

@@ -30,17 +30,17 @@ class Corosync:
 
     lab: Lab
 
-    def say(self, node: str, *argv: str) -> str:
+    def output_of(self, node: str, *argv: str) -> str:
         """Return the standard output of a command on *node*."""
         return self.lab.exec(node, argv)[1].decode()
 
     def conf(self) -> corosync_conf.CorosyncConf:
         """Return the parsed /etc/pve/corosync.conf."""
-        return corosync_conf.read(self.say("pve01", "cat", "/etc/pve/corosync.conf"))
+        return corosync_conf.read(self.output_of("pve01", "cat", "/etc/pve/corosync.conf"))
 
     def cmap(self, node: str = "pve01") -> corosync_cmapctl.CmapDump:
         """Return the parsed output of corosync-cmapctl on *node*."""
-        return corosync_cmapctl.read(self.say(node, "corosync-cmapctl"))
+        return corosync_cmapctl.read(self.output_of(node, "corosync-cmapctl"))
 
     def versions(self) -> set[int | None]:
         """Return the config_version values that the nodes are running."""
@@ -50,7 +50,7 @@ class Corosync:
         """Return the numbers of the links that are connected between all pairs of nodes."""
         connected: list[set[int]] = []
         for node in NODES:
-            peers = corosync_cfgtool_n.read(self.say(node, "corosync-cfgtool", "-n")).peers
+            peers = corosync_cfgtool_n.read(self.output_of(node, "corosync-cfgtool", "-n")).peers
             connected += [{link.number for link in peer.links if link.connected} for peer in peers]
         return set.intersection(*connected) if len(connected) == len(NODES) * (len(NODES) - 1) else set()
 

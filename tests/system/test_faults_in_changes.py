@@ -216,7 +216,7 @@ AT_COMMAND = (
 """Runs an action on the node's step script as soon as that script has started the command that matches $1."""
 DISCONNECTED = AT_COMMAND.format(deed='kill -9 "$(ps -o ppid= -p "$pid" | tr -d " ")"')
 """Kills the sshd process that is the parent of the step script."""
-KILLED = "all() { echo $1; for one in $(pgrep -P $1); do all $one; done; }; " + AT_COMMAND.format(
+KILLED = "all() { echo $1; for child in $(pgrep -P $1); do all $child; done; }; " + AT_COMMAND.format(
     deed="kill -9 $(all $pid)"
 )
 """Kills the step script and all of its descendants."""

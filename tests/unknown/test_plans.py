@@ -59,8 +59,8 @@ def differs_only_for_unread_guests(result: Result, complete: Result) -> bool:
 def is_honest(result: Result, complete: Result) -> bool:
     if result.content == complete.content or differs_only_for_unread_guests(result, complete):
         return True
-    says_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
-    return result.exit_code == ExitCode.REFUSED and bool(says_unknown)
+    reports_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
+    return result.exit_code == ExitCode.REFUSED and bool(reports_unknown)
 
 
 @pytest.mark.sweep

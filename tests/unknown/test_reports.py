@@ -92,8 +92,8 @@ def is_honest(result: Result, complete: Result) -> bool:
     new = (finding for finding in result.findings if finding.code not in known and finding.message not in listed)
     if any(not UNREAD.search(finding.message) for finding in new):
         return False
-    says_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
-    return bool(says_unknown) and result.exit_code >= ExitCode.WARNING
+    reports_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
+    return bool(reports_unknown) and result.exit_code >= ExitCode.WARNING
 
 
 @pytest.mark.sweep
@@ -122,8 +122,8 @@ def test_query_timeout_leaves_a_rendered_runbook_unchanged_or_runbook_show_repor
     monkeypatch.setattr(runbook_command, "run_checks", lambda _fleet, *sections: poll(timeouts.current, sections))
 
     def settings_of(name: str) -> list[str]:
-        look = runbook_command.load_runbook_context(fleet, name, (), "en")
-        pairs = zip(look.runbook.parameters, look.resolve_parameters(rehearsing=True).settings, strict=True)
+        context = runbook_command.load_runbook_context(fleet, name, (), "en")
+        pairs = zip(context.runbook.parameters, context.resolve_parameters(rehearsing=True).settings, strict=True)
         values = {kind.name: PARAMETERS.get(kind.kind, setting.value) for kind, setting in pairs}
         return [f"{key}={value}" for key, value in values.items() if value]
 

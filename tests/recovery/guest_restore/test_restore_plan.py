@@ -292,15 +292,17 @@ def test_guest_restored_as_a_copy_gets_new_mac_addresses_and_starts_only_on_requ
 def test_container_restore_puts_each_volume_on_its_original_storage_unless_a_storage_is_given() -> None:
     world = RestoreWorld()
     root, bind = "rootfs: local-zfs:subvol-200-disk-0,size=512M\n", "mp1: /srv,mp=/srv\n"
-    one = world.backup(200, root + bind)
-    two = world.backup(201, root + "mp0: local-lvm:vm-201-disk-0,mp=/data,backup=1,size=20G\nprotection: 1\n" + bind)
+    first_archive = world.backup(200, root + bind)
+    second_archive = world.backup(
+        201, root + "mp0: local-lvm:vm-201-disk-0,mp=/data,backup=1,size=20G\nprotection: 1\n" + bind
+    )
     layout = ("--rootfs", "local-zfs:0.5", "--mp0", "local-lvm:20,mp=/data,backup=1")
     first, second = world.restore("200,201").choice.backups
 
-    assert native_commands(first, 200, "") == (("pct", "restore", "200", one, "--storage", "local-zfs"), ())
-    assert native_commands(second, 201, "nas") == (("pct", "restore", "201", two, "--storage", "nas"), ())
+    assert native_commands(first, 200, "") == (("pct", "restore", "200", first_archive, "--storage", "local-zfs"), ())
+    assert native_commands(second, 201, "nas") == (("pct", "restore", "201", second_archive, "--storage", "nas"), ())
     assert native_commands(second, 201, "") == (
-        ("pct", "restore", "201", two, *layout, "--protection", "0"),
+        ("pct", "restore", "201", second_archive, *layout, "--protection", "0"),
         ("pct", "set", "201", "--mp1", "/srv,mp=/srv", "--protection", "1"),
     )
 

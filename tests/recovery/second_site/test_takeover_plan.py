@@ -35,7 +35,7 @@ from tests.support.standby import (
 from tests.support.world import NOW
 
 TAKEOVER = "guest.restore @all --from prod"
-ONE = "guest.restore 100 --from prod"
+RESTORE_GUEST = "guest.restore 100 --from prod"
 
 
 def starts(report: PlanReport) -> dict[int, bool]:
@@ -98,7 +98,7 @@ def test_takeover_counts_data_loss_only_until_the_original_was_shut_down(held_si
     if held_since:
         standby.other.hold(100, site="dr", age=held_since)
 
-    report = command_report(standby, ONE)
+    report = command_report(standby, RESTORE_GUEST)
 
     assert report.guests[0].lost == lost
     assert report.refusals == (("SBY-W-0010:prod",) if held_since and lost else ())
@@ -120,7 +120,7 @@ def test_takeover_uses_the_source_clusters_backup_although_the_standby_has_a_new
     standby = site_lost()
     standby.backup(100, vm_config_with_identity(100, uuid=OTHER_UUID), age=60, node="pve01")
 
-    assert command_report(standby, ONE).guests[0].backup.startswith("nas:")
+    assert command_report(standby, RESTORE_GUEST).guests[0].backup.startswith("nas:")
 
 
 def write_config_backup(path: Path) -> Path:
@@ -245,7 +245,7 @@ def test_takeover_starts_a_guest_only_if_the_source_cluster_cannot_run_it(state:
     standby = two_clusters()
     prepare(standby.other)
 
-    report = command_report(standby, f"{ONE} {options}")
+    report = command_report(standby, f"{RESTORE_GUEST} {options}")
 
     refused = {refusal.partition(":")[0] for refusal in report.refusals}
     assert code in refused if code else (refused, starts(report)) == (set(), {100: True})
@@ -254,13 +254,13 @@ def test_takeover_starts_a_guest_only_if_the_source_cluster_cannot_run_it(state:
 
 def test_takeover_confirmation_repeats_the_statements_that_the_source_nodes_are_off() -> None:
     assert (
-        command_report(site_lost(), f"{ONE} {PROD_IS_OFF}").confirmation
+        command_report(site_lost(), f"{RESTORE_GUEST} {PROD_IS_OFF}").confirmation
         == "prod-pve01 is off, prod-pve02 is off, prod-pve03 is off"
     )
 
 
 def test_takeover_with_start_none_needs_no_proof_that_the_source_is_off_and_keeps_the_guest_held() -> None:
-    report = command_report(two_clusters(), f"{ONE} --start none")
+    report = command_report(two_clusters(), f"{RESTORE_GUEST} --start none")
 
     assert (report.refusals, [step.id for step in report.steps]) == ((), ["hold/100", "restore/100"])
 
@@ -299,7 +299,7 @@ def test_takeover_is_refused_if_the_configuration_of_the_guest_with_that_vmid_is
     for source in ("guest-configs", "guest-configs-all"):
         standby.answer_all(source, "", 1)
 
-    report = command_report(standby, ONE)
+    report = command_report(standby, RESTORE_GUEST)
 
     assert report.refusals
     assert not report.guests
@@ -310,7 +310,7 @@ def test_repeated_takeover_skips_the_guests_that_were_already_taken_over() -> No
     standby.take_over(100)
 
     assert list(starts(command_report(standby, TAKEOVER))) == [101, 102]
-    assert problem_codes(command_report(standby, ONE)) == {"GRS-E-0001"}
+    assert problem_codes(command_report(standby, RESTORE_GUEST)) == {"GRS-E-0001"}
     standby.take_over(101)
     standby.take_over(102)
     report = command_report(standby, TAKEOVER)
@@ -322,7 +322,7 @@ def test_a_guest_that_was_taken_over_under_another_vmid_is_not_restored_twice() 
     add_own_guest(standby)
     standby.take_over(100, 900)
 
-    again, second = command_report(standby, TAKEOVER), command_report(standby, f"{ONE} --as 901")
+    again, second = command_report(standby, TAKEOVER), command_report(standby, f"{RESTORE_GUEST} --as 901")
 
     assert (problem_codes(again), list(starts(again))) == (set(), [101, 102])
     assert not second.guests
@@ -381,11 +381,11 @@ def test_takeover_is_refused_if_the_backup_storage_or_the_source_cluster_is_unkn
     [
         ("guest.restore 100 --map-bridge a=b", "requires --from"),
         ("guest.restore 100 --from dr", "acts on dr itself"),
-        (f"{ONE} --map-storage tank", "invalid value 'tank'"),
-        (f"{ONE} --map-bridge a=b --map-bridge a=c", "maps a to both"),
-        (f"{ONE} --config-backup /nonexistent/pve01.tar.gz", "cannot read"),
-        (f"{ONE} --off @prod=", "must state how"),
-        (f"-H pve01 {ONE}", "-H cannot select nodes"),
+        (f"{RESTORE_GUEST} --map-storage tank", "invalid value 'tank'"),
+        (f"{RESTORE_GUEST} --map-bridge a=b --map-bridge a=c", "maps a to both"),
+        (f"{RESTORE_GUEST} --config-backup /nonexistent/pve01.tar.gz", "cannot read"),
+        (f"{RESTORE_GUEST} --off @prod=", "must state how"),
+        (f"-H pve01 {RESTORE_GUEST}", "-H cannot select nodes"),
         (f"guest.restore 100 {PROD_IS_OFF}", "no such node"),
         ("guest.start 100 --off pve02=fire", "only for nodes of another cluster"),
         ("guest.shutdown 100 --hold-for dr", "not another cluster"),
@@ -521,14 +521,16 @@ def test_takeover_refuses_a_backup_as_outdated_if_the_originals_shutdown_is_not_
     standby = two_clusters()
     standby.other.hold(100, site="dr", age=int(NOW))
 
-    assert command_report(standby, ONE).refusals == ("SBY-W-0010:prod",)
+    assert command_report(standby, RESTORE_GUEST).refusals == ("SBY-W-0010:prod",)
 
 
 def test_takeover_warns_about_a_backup_whose_vmid_the_source_cluster_has_reused() -> None:
     standby = two_clusters()
     standby.other.edit(100, r"uuid=\S+", f"uuid={OTHER_UUID}")
 
-    assert "but that of the guest in prod is" in message(command_report(standby, f"{ONE} --start none"), "GRS-W-0010")
+    assert "but that of the guest in prod is" in message(
+        command_report(standby, f"{RESTORE_GUEST} --start none"), "GRS-W-0010"
+    )
 
 
 def test_takeover_is_refused_if_the_backup_storage_is_offline() -> None:

@@ -31,7 +31,7 @@ from tests.support.world import NOW
 
 pytestmark = pytest.mark.slow
 
-ONE = "guest.restore 100 --from prod"
+RESTORE_GUEST = "guest.restore 100 --from prod"
 RETURN = "guest.restore 100 --from dr --backups nas"
 
 
@@ -77,12 +77,12 @@ def test_a_takeover_starts_the_guests_in_order_and_leaves_a_colliding_guest_alon
     assert command_report(standby, "guest.restore @all --from prod").steps == ()
 
 
-@pytest.mark.parametrize("command", ["guest.start 100", ONE])
+@pytest.mark.parametrize("command", ["guest.start 100", RESTORE_GUEST])
 def test_guest_taken_over_with_start_none_can_be_started_later_without_a_second_restore(
     tmp_path: Path, command: str
 ) -> None:
     stage = make_standby_stage(tmp_path, standby := two_clusters())
-    complete(stage, f"{ONE} --start none")
+    complete(stage, f"{RESTORE_GUEST} --start none")
     assert (standby.running, "onboot: 0" in standby.config(100), list(standby.holds)) == (set(), True, [100])
     standby.other.lose()
 
@@ -98,7 +98,7 @@ def test_takeover_does_not_start_the_guest_if_the_source_site_returns_during_the
         "operator", on_kill_point=lambda _: standby.other.power_on_node() if stage.commands_run else None
     )
 
-    report = run_standby_command(process, f"{ONE} {PROD_IS_OFF}")
+    report = run_standby_command(process, f"{RESTORE_GUEST} {PROD_IS_OFF}")
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["start/100"]
     assert " guest.start 100 --off prod-pve01=fire " in report.next_command
@@ -109,7 +109,7 @@ def ready_to_return(directory: Path) -> tuple[RestoreStage, str]:
     """Take VM 100 over, hold it at both sites, and back it up. Return the stage of prod and that backup."""
     standby = site_lost()
     there, home = make_standby_stage(directory / "dr", standby), make_standby_stage(directory / "prod", standby.other)
-    complete(there, ONE)
+    complete(there, RESTORE_GUEST)
     standby.other.power_on_node()
     complete(home, "guest.stop 100 --hold-for dr")
     assert not [code for code in problem_codes(command_report(standby, "cluster.status")) if code.startswith("SBY")]
@@ -174,7 +174,7 @@ def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecke
             assert ("onboot: 0" in standby.config(100), standby.holds[100]["site"]["name"]) == (True, "prod")
         if resume_open_run(stage.process("two"), RestoreGuests) is None and not standby.running:
             release_stray_leases(stage.process("three"))
-            complete(stage, ONE)
+            complete(stage, RESTORE_GUEST)
         assert (asked(stage, "qmrestore"), asked(stage, "start"), standby.holds) == ([100], [100], {})
         assert "onboot: 1" in standby.config(100)
         assert "SBY-I-0020" in {finding.code for finding in command_report(standby, "cluster.status").findings}
@@ -182,7 +182,7 @@ def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecke
     kill_sweep.sweep(
         tmp_path,
         lambda path: make_standby_stage(path, site_lost()),
-        lambda process: run_standby_command(process, ONE),
+        lambda process: run_standby_command(process, RESTORE_GUEST),
         check,
     )
 

@@ -41,7 +41,7 @@ class FakeRunbookEnvironment:
     def follow(self, steps: Sequence[FilledStep], confirm: str = "") -> RunState:
         return RunbookExecutor(steps, tuple(self.journal), self, confirm).execute()
 
-    def said(self) -> dict[str, tuple[str, str]]:
+    def outcomes(self) -> dict[str, tuple[str, str]]:
         return {entry.step: (entry.phase, entry.why) for entry in self.journal}
 
     def record(self, step: FilledStep, phase: str, why: str = "") -> None:
