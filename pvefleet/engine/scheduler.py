@@ -75,9 +75,9 @@ class _RunningLane:
             self.effect, self.stopped = None, end.value
 
     @property
-    def is_at_last_step(self) -> bool:
-        """Whether the lane is at its last step."""
-        return self.effect is not None and self.effect.step.id == self.lane.steps[-1].id
+    def awaits_last_step(self) -> bool:
+        """Whether the lane's last step has acted, and only its result is pending."""
+        return isinstance(self.effect, Settle) and self.effect.step.id == self.lane.steps[-1].id
 
     def reads(self, now: float) -> Reads:
         """Return the sections that the lane needs from the next poll."""
@@ -149,7 +149,7 @@ class Scheduler:
             if any(player.effect is None for player in playing):
                 continue
             if playing:
-                self._round(playing, last=all(lane.wave > playing[0].lane.wave for lane in waiting))
+                self._round(playing, last=all(_follows(lane, playing) for lane in waiting))
             elif final and not (waiting or stops):
                 waiting, final = final, []
             elif self._stopping or not waiting:
@@ -169,7 +169,7 @@ class Scheduler:
         return still_waiting
 
     def _round(self, playing: Sequence[_RunningLane], *, last: bool) -> None:
-        """Serve the lanes that need no poll, or else poll once for all. *last*: no lane of this wave is queued."""
+        """Serve the lanes that need no poll, or else poll once for all. *last*: no lane starts before they all end."""
         if self.announcer:
             self.announcer.update((player.effect for player in playing), self.holders)
         if records := _waiting_for(Record, playing):
@@ -266,7 +266,7 @@ class Scheduler:
         for player in players:
             player.settling = player.settling or wait_state(player.effect, time.monotonic())
         # The last queued tasks are watched together, because no later step would be delayed by that.
-        together = last and all(player.lane.queued and player.is_at_last_step for player in players)
+        together = last and all(player.lane.queued and player.awaits_last_step for player in players)
         watched = self._watch(players) if together or len(players) == 1 else 0.0
         if len(players) > MANY_LANES and not watched:
             ahead = all(player.lane.queued for player in players)
@@ -405,6 +405,12 @@ class Scheduler:
                 check_only=not step.act,
             )
         )
+
+
+def _follows(lane: Lane, playing: Sequence[_RunningLane]) -> bool:
+    """Return whether *lane* cannot start until all lanes of *playing* have ended."""
+    exclusive = {use for use in lane.uses if use.max_parallel == 1}
+    return lane.wave > playing[0].lane.wave or all(exclusive.intersection(player.lane.uses) for player in playing)
 
 
 def _waiting_for(kind: type[Any], playing: Sequence[_RunningLane]) -> list[_RunningLane]:

@@ -23,6 +23,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
+from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
@@ -331,6 +332,7 @@ class _MigrationProcedure(Procedure[Premise]):
                 partial(gates.arrived_on_target, guest=guest, runs=guest.running),
             ),
             timeout=TASK_SECONDS,
+            watch=(watch_queue(guest.source),),
             leftovers=partial(guest_repairs, promise=_promise(guest)),
             expects=expected_findings.migration(guest.source),
         )

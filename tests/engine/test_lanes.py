@@ -149,6 +149,20 @@ class PackAll(Pack):
     stops_all: ClassVar[bool] = True
 
 
+@dataclass(frozen=True, slots=True)
+class PackThenVerify(Pack):
+    """A variant of Pack with queued lanes, and a last lane that needs a resource of each of the *awaited* lanes."""
+
+    awaited: int = 0
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        for number, lane in enumerate(Pack.lanes(self, premise)):
+            yield replace(lane, uses=(Use(f"lane:{number}"),), queued=True)
+        packed = partial(self.crates.is_packed, crate="crate0")
+        step = Step(id="verify", title="verify crate0", gate=(), act=(), done=(packed,), timeout=30.0)
+        yield Lane((step,), tuple(Use(f"lane:{number}") for number in range(self.awaited)))
+
+
 def make_stage(directory: Path, crates: Crates) -> Stage:
     stage = Stage(directory, World(3), crates.effects)
     Pack.crates = crates
@@ -211,6 +225,18 @@ def test_a_step_with_a_watch_command_finishes_without_repeated_polls(tmp_path: P
     process = make_stage(tmp_path / "stage", Crates()).process("one")
 
     report = start(process, Pack(1, watched=watched))
+
+    assert report.state is RunState.DONE
+    assert any(event.event == "waiting" for event in process.events) is not watched
+
+
+@pytest.mark.parametrize(("awaited", "watched"), [(3, True), (1, False)])
+def test_queued_lanes_are_watched_together_unless_that_could_delay_a_waiting_lane(
+    tmp_path: Path, awaited: int, watched: bool
+) -> None:
+    process = make_stage(tmp_path / "stage", Crates()).process("one")
+
+    report = start(process, PackThenVerify(3, watched=True, awaited=awaited))
 
     assert report.state is RunState.DONE
     assert any(event.event == "waiting" for event in process.events) is not watched
