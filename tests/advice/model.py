@@ -159,7 +159,7 @@ class Model(ReplicationWorld, HaWorld):
         """Return the output of a source. The logs that ``node.why`` searches are empty."""
         return (0, "[]" if source == "boots" else "", "") if _LOGS.fullmatch(source) else super().answer(name, source)
 
-    def _state(self, node: WorldNode, other: WorldNode, link: int) -> bool:
+    def _is_link_connected(self, node: WorldNode, other: WorldNode, link: int) -> bool:
         return other in self.members(node.name) and self.can_ping(node.name, other.name, link)
 
     def _machine(self, node: WorldNode) -> Answer:
