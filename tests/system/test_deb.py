@@ -1,4 +1,4 @@
-"""The Debian package: reproducible, clean under lintian, and independent of the agent on a node."""
+"""The Debian package: reproducible, clean under lintian, independent of the agent, and able to fail over guests."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ from lab.client import Lab
 from pvefleet.agent import single_file
 from pvefleet.agent.installation import PROGRAM as AGENT
 from pvefleet.facts.black_box import FOLDER, UNIT
+from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
+from tests.support.labs import mark_lab_for_replacement
 from tests.support.package import ROOT
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
@@ -145,3 +147,19 @@ def test_the_package_and_the_agent_are_installed_and_removed_in_any_order(
 
     on_node(f"{PURGE} && rm /root/pvefleet.deb")
     assert on_node(traces) == before
+
+
+@pytest.mark.usefixtures("operator")
+def test_debian_package_on_a_surviving_node_fails_over_a_guest_of_a_dead_node(deb: Path, lab: Lab) -> None:
+    mark_lab_for_replacement()
+    assert lab.exec("pve03", ["sh", "-c", f"cat >/root/pvefleet.deb && {INSTALL}"], stdin=deb.read_bytes())[0] == 0
+    lab.kill("pve02")
+    assert wait_until(lambda: sh(lab, "pve03", "grep -q 'pve02.*\"online\": 0' /etc/pve/.members")[0] == 0, 60)
+    failover = (PACKAGED, "guest.failover", "pve02", "--guests", "101", "--start", "all", "--off", "pve02=unplugged")
+
+    plan = run_on_console(lab, "pve03", *failover, "--plan", "--json")
+    assert plan.exit == 0, plan.out + plan.err
+    result = run_on_console(lab, "pve03", *failover, "--confirm", plan.document["confirmation"])
+
+    assert result.exit == 0, result.out + result.err
+    assert sh(lab, "pve03", "qm status 101")[1].strip() == "status: running"
