@@ -128,7 +128,7 @@ class TestVoting:
         assert_matches_capture(shell, "pve03", "pvecm/removed-node-status", seconds=30.0)
 
         assert_matches_capture(shell, "pve01", "pvecm/qdevice-remove-2nodes")
-        assert shell.run("pve01", f"pvecm qdevice setup {voting.address}")[0] == 0
+        shell.out("pve01", f"pvecm qdevice setup {voting.address}")
         assert shell.out("pve01", STATE).split() == ["State:", "Connecting"]
         assert "Node ID 3:" in shell.out("qnetd", "corosync-qnetd-tool -l")
 
