@@ -265,7 +265,7 @@ def _continue_run(
             return _continue_runbook(fleet, known, selected, options, action, commands)
         procedure = stored_procedure(selected)
         if selected.judgement.match is ClusterMatch.NOT_KNOWN:
-            _confirm_run_is_ours(fleet, selected, options)
+            _confirm_run_belongs_to_cluster(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
         down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
         if down and action is runs.clean:
@@ -315,7 +315,7 @@ def _continue_runbook(
     if options.accept:
         raise UsageError("--accept does not apply to a runbook run", hint="resume the run of the failed change instead")
     if found.judgement.match is ClusterMatch.NOT_KNOWN:
-        _confirm_run_is_ours(fleet, found, options)
+        _confirm_run_belongs_to_cluster(fleet, found, options)
     if action is runs.clean:
         report: RunReport = runbook_function("close")(fleet, known, found, options)
     else:
@@ -340,7 +340,7 @@ def _already_closed_error(run: KnownRun) -> Refused:
     return Refused(f"run {run.header.id} is already closed ({state_text})", hint=f"{PROGRAM} run.show {run.header.id}")
 
 
-def _confirm_run_is_ours(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
+def _confirm_run_belongs_to_cluster(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
     """Ask the operator to confirm that a run belongs to this cluster, if its journal does not prove it.
 
     The copies of the journal record the answer.

@@ -77,7 +77,7 @@ class TestSecondsWithoutQuorum:
     def test_time_without_quorum_restarts_when_an_unread_survivor_leaves_and_rejoins_in_one_membership(self) -> None:
         assert time_without_quorum(history(ALL_MEMBERS, NODE_3_LEFT, (50, {1, 2}, {2}))) == 50
 
-    def test_time_without_quorum_restarts_if_a_survivor_formed_a_membership_with_the_lost_node(self) -> None:
+    def test_time_without_quorum_counts_from_the_end_of_a_later_membership_with_the_lost_node(self) -> None:
         first = history(ALL_MEMBERS, NODE_3_LEFT, (60, {1}), (50, {1, 2}, {2}))
         second = history(ALL_MEMBERS, NODE_3_LEFT, (58, {2, 3}, {3}), (50, {1, 2}, {1}))
         assert time_without_quorum(first, second) == 50

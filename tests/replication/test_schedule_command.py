@@ -94,7 +94,7 @@ def test_explain_schedule_ignores_the_zone_option_for_a_utc_schedule() -> None:
     assert report.exit_code is ExitCode.OK
 
 
-def test_explain_schedule_defaults_to_the_time_zone_of_the_workstation() -> None:
+def test_time_zone_is_read_from_tz_or_a_given_name_and_an_invalid_tz_is_tolerated() -> None:
     assert local_zone(Environment({"TZ": ":Asia/Tokyo"}, interactive=False))[0] == "Asia/Tokyo (this workstation)"
     assert local_zone(Environment({"TZ": "no such zone"}, interactive=False))[0]
     assert named_zone("Europe/Berlin")[0] == "Europe/Berlin"

@@ -204,7 +204,7 @@ class _Run:
         end = max(self._end, self._environment.monotonic() + HAND_OVER_TIMEOUT)
         while not any(contact.run for contact in self._members):
             if self._environment.monotonic() >= end or all(contact.is_wrong_host for contact in self._members):
-                reasons = "; ".join(f"{one.node.name}: {one.error or 'no response'}" for one in self._members)
+                reasons = "; ".join(f"{peer.node.name}: {peer.error or 'no response'}" for peer in self._members)
                 raise NoNodeConfirmed(f"no node has confirmed the shutdown: {reasons}", hint="run the command again")
             self._environment.pause(_TICK_SECONDS)
         accepted = [contact for contact in self._members if contact.run]
@@ -214,8 +214,8 @@ class _Run:
         return read_header(chosen.header)
 
     def _participants(self, records: Sequence[NodeRecord]) -> list[Contact]:
-        recorded = {record.node for record in records}
-        return [one for one in self._members if one.run or one.node.name in (*recorded, *self._planned.premise.boots)]
+        names = {*(record.node for record in records), *self._planned.premise.boots}
+        return [contact for contact in self._members if contact.run or contact.node.name in names]
 
     def _has_ended(self, records: Sequence[NodeRecord]) -> bool:
         """Check that no node responds any more. A caller on a node must print its report before that."""

@@ -87,7 +87,7 @@ class Contacts:
         others.
         """
         contacts, began, end, checked = self.by_name.values(), self._clock(), float("inf"), 0
-        while self._clock() < end and (pending := [one.node.name for one in contacts if one.reading is None]):
+        while self._clock() < end and (pending := [peer.node.name for peer in contacts if peer.reading is None]):
             if (responded := sum(contact.has_responded for contact in contacts)) > checked:
                 checked, end = responded, min(end, self._clock() + MAX_WAIT_SECONDS)
                 if is_urgent and 2 * responded >= len(contacts):
