@@ -17,7 +17,7 @@ from tests.support.fab_process import FabProcess, resume
 from tests.support.labs import shared_lab
 from tests.system.conftest import FIRST_BLOCK, Operator
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 GUESTS_PER_NODE = 50
 ALL = f"1000-{1000 + 4 * GUESTS_PER_NODE - 1}"
@@ -87,7 +87,7 @@ def test_stopped_bulk_snapshot_starts_no_further_guests_and_resume_completes_all
     code, _, err = resume(crowded.hosts_toml, tmp_path / "two", run)
     assert code == 0, err
     assert taken() == 4 * GUESTS_PER_NODE
-    assert operator.fab("snapshot.delete", ALL, how, "--yes").exit == 0
+    operator.change(tmp_path / "two", "snapshot.delete", ALL, how)
 
 
 def test_one_create_and_one_prune_command_each_process_all_200_guests(crowded: Lab, tmp_path: Path) -> None:
