@@ -212,6 +212,15 @@ def test_undo_of_a_failover_keeps_guest_writes_that_a_later_snapshot_hides() -> 
     history.teardown()
 
 
+def test_modelled_migration_that_ends_while_a_script_runs_keeps_its_new_owner(tmp_path: Path) -> None:
+    stage = make_write_tracking_stage(tmp_path / "stage")
+    stage.call_later(0.01, lambda: stage.migrated(100, "pve02", "pve03"))
+
+    stage.run_script("pve01", ("true",), "")
+
+    assert (stage.owners[100], stage.running_on[100]) == ("pve03", "pve03")
+
+
 TestInterleavings = pytest.mark.sweep(pytest.mark.timeout(3600)(Interleavings.TestCase))
 TestInterleavings.settings = settings(
     max_examples=1000 if SAMPLING.complete else 30,

@@ -226,9 +226,6 @@ class DrainStage(FailoverStage):
     def place(self, vmid: int, source: str, target: str) -> None:
         """Move a guest and its volumes to *target*. The guest keeps its status."""
         kind = next(kind for node, kind, number in self.cluster.shared.confs if number == vmid)
-        # A running script may already have the configuration files on disk.
-        if (file := self._path((source, kind, vmid))).exists():
-            file.rename(self._path((target, kind, vmid)))
         target_volumes, volumes = (
             self.cluster.pools.volumes.setdefault(target, {}),
             self.cluster.pools.volumes.get(source, {}),
@@ -238,7 +235,7 @@ class DrainStage(FailoverStage):
         if kind == "qemu":
             self.migrated(vmid, source, target)
             return
-        self.cluster.shared.confs[target, kind, vmid] = self.cluster.shared.confs.pop((source, kind, vmid))
+        self.move_config(kind, vmid, source, target)
         self.world[target].containers[vmid] = self.world[source].containers.pop(vmid)
 
     def _read_files(self, before: dict[Place, str]) -> None:

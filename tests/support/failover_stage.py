@@ -166,10 +166,15 @@ class FailoverStage(Stage):
 
         self.call_later(3.0, start_onboot_guests)
 
+    def move_config(self, kind: str, vmid: int, source: str, target: str) -> None:
+        """Move a guest's configuration in the model, and in the files, which a running script may have on disk."""
+        self.cluster.shared.confs[target, kind, vmid] = self.cluster.shared.confs.pop((source, kind, vmid))
+        if (file := self._path((source, kind, vmid))).exists():
+            file.rename(self._path((target, kind, vmid)))
+
     def migrated(self, vmid: int, source: str, target: str) -> None:
         """Move a VM to *target* with its status unchanged, and reverse the replication job to that node."""
-        text = self.cluster.shared.confs.pop((source, "qemu", vmid))
-        self.cluster.shared.confs[(target, "qemu", vmid)] = text
+        self.move_config("qemu", vmid, source, target)
         self.world[target].vms[vmid] = self.world[source].vms.pop(vmid)
         jobs = config.parse(self.cluster.cfg or "")
         for job in jobs.values():
