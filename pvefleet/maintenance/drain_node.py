@@ -107,5 +107,7 @@ class Drain(Procedure[DrainPlan]):
         )
 
     def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-        """Name the guests that the run has stopped, and the command that starts them."""
-        return stop_steps.recovery((premise,), acted)
+        """Name the guests that the run has stopped, or else the maintenance mode that it has left enabled."""
+        notes, command = stop_steps.recovery((premise,), acted)
+        enabled = f"maintenance/{self.node}" in acted and f"service/{self.node}" not in acted
+        return notes or (self.follow_up_notes(premise)[:1] if enabled else ()), command

@@ -300,6 +300,19 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
     assert running_guests(stage)[100] != "pve02", "the non-HA guests have still migrated"
 
 
+def test_drain_with_a_failed_migration_reports_that_the_node_stays_in_maintenance_mode(stage: DrainStage) -> None:
+    before = running_guests(stage)
+    stage.refuses("pct migrate 102")
+
+    report = run(stage, Drain("pve02"))
+
+    assert report.state is RunState.PARTLY
+    assert "pve02 stays in maintenance mode and receives no guests until you run: fab node.undrain pve02" in report.next
+    known_runs = journal_copies.read_runs(stage.process("later").run_context()).runs
+    assert run(stage, undrain_from_journals(known_runs, "pve02"), 2).state is RunState.DONE
+    assert running_guests(stage) == before
+
+
 @pytest.mark.sweep
 def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> None:
     def begin(process: Process) -> None:
