@@ -15,6 +15,7 @@ from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.findings.guests import (
     GUEST_CONF_INVALID,
@@ -89,7 +90,8 @@ def guest_findings(
         if guest.config_missing:
             message = f"guest {guest.vmid} on {guest.node} has no configuration file"
             yield GUEST_WITHOUT_CONF.finding(str(guest.vmid), message)
-    yield from _unread(chosen)
+    if GUEST_CONFIGS.name not in facts.not_recorded:
+        yield from _unread(chosen)
     yield from _former_node_findings(members, chosen)
     yield from _differing(cluster, inventory, vmids)
 

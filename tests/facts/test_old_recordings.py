@@ -107,3 +107,10 @@ def test_corosync_report_does_not_take_unrecorded_settings_for_drift() -> None:
     report = corosync_report(facts)
 
     assert (report.drift, [finding.code for finding in report.findings]) == ((), ["OUT-W-0003"])
+
+
+def test_guest_list_does_not_blame_the_nodes_for_unrecorded_guest_configurations() -> None:
+    report = list_guests(replay(Path(__file__).parents[2] / "docs/recordings/healthy"), "@all")
+
+    assert report.guests
+    assert ([finding.code for finding in report.findings], report.exit_code) == (["OUT-W-0003"], ExitCode.WARNING)
