@@ -63,7 +63,7 @@ def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Co
     known = journal_copies.read_runs(context)
     for candidate in known.runs:
         run_id, run_state = candidate.header.id, state(candidate.entries)
-        if run_id in skip or candidate.judgement.match is not ClusterMatch.OURS:
+        if run_id in skip or candidate.judgement.match is not ClusterMatch.SAME:
             continue
         killed = run_state is RunState.RUNNING and journal_copies.was_killed_locally(context.runs_dir, run_id)
         same_procedure = killed and candidate.header.procedure == name

@@ -54,7 +54,7 @@ def read_fingerprint(text: str) -> ClusterFingerprint:
 class ClusterMatch(StrEnum):
     """Whether a record, such as a run journal, belongs to this cluster."""
 
-    OURS = "ours"
+    SAME = "ours"
     ANOTHER = "another"
     NOT_KNOWN = "not-known"
 
@@ -97,7 +97,7 @@ def compare_with_cluster(
     votes = [_is_in_cluster(recorded, node) for node in nodes]
     same, other = votes.count(True), votes.count(False)
     if same > other:
-        return ClusterComparison(ClusterMatch.OURS)
+        return ClusterComparison(ClusterMatch.SAME)
     current = majority_fingerprint([node for node, matches in zip(nodes, votes, strict=True) if matches is not True])
     if other > same:
         return ClusterComparison(

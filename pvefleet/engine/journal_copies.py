@@ -47,7 +47,7 @@ _CLUSTER = re.compile(rb'"cluster":"([^"]*)"(?:,"fingerprint":\{"authkey":"([0-9
 _HEADER_PREFIX_BYTES = 1024
 _ACTIVE_LOCK = "at-work"
 """A file in a run's local directory, locked by the process that is executing the run."""
-_OURS = ClusterComparison(ClusterMatch.OURS)
+_SAME_CLUSTER = ClusterComparison(ClusterMatch.SAME)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class KnownRun:
 
     header: Header
     entries: tuple[Entry, ...]
-    judgement: ClusterComparison = _OURS
+    judgement: ClusterComparison = _SAME_CLUSTER
 
     @property
     def closed(self) -> bool:
@@ -165,7 +165,7 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
     for name, header in sorted(headers.items(), reverse=True):
         known_run = KnownRun(header, merge(copies.get(name, ())))
         judgement = _identify_cluster(known_run, context, clusters, locations[name])
-        if judgement.match is ClusterMatch.OURS:
+        if judgement.match is ClusterMatch.SAME:
             # A node that got the lease after the run had started may be missing from some copies of the header, or all.
             late = [held.node for held in leases if held.run == name and not _is_foreign_lease(held, clusters, ())]
             known_run = replace(known_run, header=replace(header, nodes=tuple(holders[name] | dict.fromkeys(late))))
@@ -190,7 +190,7 @@ def _identify_cluster(
         # Its nodes are first lost, then new installations, and then the old cluster again, which has its journal.
         has_members = any(fingerprint.authkey for fingerprint in clusters.values())
         if not has_members or clusters.keys() & set(locations):
-            return _OURS
+            return _SAME_CLUSTER
     judgement = compare_with_cluster(header.fingerprint, clusters, header.nodes)
     if judgement.match is not ClusterMatch.NOT_KNOWN:
         return judgement

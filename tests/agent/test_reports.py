@@ -118,7 +118,7 @@ def test_node_with_a_hung_pmxcfs_gets_no_new_summary_in_the_black_box(world: Rep
 @pytest.mark.parametrize(
     ("writer", "expected_order"),
     [("pve01", "pve02 pve03 pve01"), ("pve03", "pve01 pve02 pve03"), ("", "pve01 pve02 pve03")],
-    ids=["the first", "the last", "a workstation"],
+    ids=["first node wrote last", "last node wrote last", "workstation wrote last"],
 )
 def test_black_box_writing_order_starts_with_the_node_after_the_last_writer(writer: str, expected_order: str) -> None:
     turns = black_box_content.writing_order(("pve01", "pve02", "pve03"), writer)

@@ -275,9 +275,9 @@ def test_resume_asks_whether_a_run_without_a_fingerprint_belongs_to_this_cluster
 @pytest.mark.parametrize(
     ("fingerprint", "cleaned"),
     [
-        pytest.param(ClusterFingerprint(sha256(KEY).hexdigest()), True, id="ours"),
-        pytest.param(FOREIGN_FINGERPRINT, False, id="another's"),
-        pytest.param(UNKNOWN_FINGERPRINT, False, id="nobody said"),
+        pytest.param(ClusterFingerprint(sha256(KEY).hexdigest()), True, id="same cluster"),
+        pytest.param(FOREIGN_FINGERPRINT, False, id="another cluster"),
+        pytest.param(UNKNOWN_FINGERPRINT, False, id="unknown fingerprint"),
     ],
 )
 def test_unattended_change_closes_a_stale_run_only_if_its_fingerprint_matches(

@@ -38,7 +38,7 @@ def set_pg_states(**counts: int) -> Callable[[DrainWorld], object]:
         (lambda world: world.kill("pve03"), "only 2 of 3 Ceph monitors are in quorum"),
         (lambda world: (world.kill("pve03"), world.kill("pve02")), "could not query Ceph: ceph status timed out"),
     ],
-    ids=["noout", "scrubbing", "stale", "inconsistent", "unknown", "an OSD is down", "a monitor away", "no quorum"],
+    ids=["noout", "scrubbing", "stale", "inconsistent", "unknown", "an OSD is down", "a monitor is down", "no quorum"],
 )
 def test_ceph_is_healthy_only_with_all_monitors_and_osds_up_and_clean_placement_groups(
     fault: Callable[[DrainWorld], object], why: str
@@ -86,7 +86,7 @@ def remove_monitor(world: DrainWorld) -> None:
         (lambda world: world["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")}), "could not query Ceph"),
         (remove_monitor, "could not query Ceph: ceph mon ok-to-stop: unrecognized result"),
     ],
-    ids=["well", "min_size", "another is away", "two monitors", "no manager", "a removed monitor"],
+    ids=["healthy", "min_size", "another node is down", "two monitors", "no manager", "a removed monitor"],
 )
 def test_node_is_safe_to_stop_only_if_ceph_ok_to_stop_confirms_its_osds_and_monitor(
     fault: Callable[[DrainWorld], object], why: str

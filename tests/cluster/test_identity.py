@@ -13,9 +13,9 @@ OTHER_AUTHKEY, OTHER_CA = "b" * 64, "d" * 64
 @pytest.mark.parametrize(
     ("authkey", "ca", "codes"),
     [
-        pytest.param(OTHER_AUTHKEY, OTHER_CA, ["CFG-E-0004"], id="from another cluster of that name"),
-        pytest.param(OTHER_AUTHKEY, None, [], id="its key is damaged"),
-        pytest.param(None, OTHER_CA, [], id="it has not seen the new authority"),
+        pytest.param(OTHER_AUTHKEY, OTHER_CA, ["CFG-E-0004"], id="both differ"),
+        pytest.param(OTHER_AUTHKEY, None, [], id="only the authkey differs"),
+        pytest.param(None, OTHER_CA, [], id="only the CA differs"),
     ],
 )
 def test_node_belongs_to_another_cluster_only_if_both_its_authkey_and_its_ca_differ(

@@ -27,50 +27,52 @@ def make_fingerprint(authkey: str = "", *authorities: str) -> ClusterFingerprint
 
 
 MEMBER, FOREIGN_MEMBER = make_fingerprint(KEY, CA), make_fingerprint(OTHER_KEY, FOREIGN_CA)
-OURS, ANOTHER, NOT_KNOWN = ClusterMatch.OURS, ClusterMatch.ANOTHER, ClusterMatch.NOT_KNOWN
+SAME, ANOTHER, NOT_KNOWN = ClusterMatch.SAME, ClusterMatch.ANOTHER, ClusterMatch.NOT_KNOWN
 
 
 @pytest.mark.parametrize(
     ("stored", "reported", "expected"),
     [
-        pytest.param(MEMBER, [MEMBER] * 3, OURS, id="the same cluster"),
-        pytest.param(MEMBER, [FOREIGN_MEMBER] * 3, ANOTHER, id="another one of that name"),
-        pytest.param(MEMBER, [make_fingerprint(KEY, FOREIGN_CA)] * 3, OURS, id="its authority was renewed"),
-        pytest.param(MEMBER, [make_fingerprint(KEY)], OURS, id="/etc/pve hangs"),
-        pytest.param(make_fingerprint(KEY), [MEMBER], OURS, id="/etc/pve hung when it was begun"),
-        pytest.param(MEMBER, [make_fingerprint(OTHER_KEY, CA)] * 3, ANOTHER, id="its key was replaced"),
-        pytest.param(MEMBER, [MEMBER, MEMBER, make_fingerprint(OTHER_KEY, CA)], OURS, id="one node's key is damaged"),
-        pytest.param(MEMBER, [MEMBER, make_fingerprint(OTHER_KEY, CA)], OURS, id="one of two nodes' keys is damaged"),
-        pytest.param(MEMBER, [MEMBER, FOREIGN_MEMBER, MEMBER], OURS, id="one node came from another cluster"),
-        pytest.param(FOREIGN_MEMBER, [MEMBER, FOREIGN_MEMBER, MEMBER], ANOTHER, id="one node came, and brought it"),
-        pytest.param(MEMBER, [MEMBER, FOREIGN_MEMBER], NOT_KNOWN, id="two nodes in two clusters"),
-        pytest.param(make_fingerprint("", CA), [make_fingerprint("", CA)], OURS, id="a node on its own"),
+        pytest.param(MEMBER, [MEMBER] * 3, SAME, id="the same cluster"),
+        pytest.param(MEMBER, [FOREIGN_MEMBER] * 3, ANOTHER, id="another cluster with the same name"),
+        pytest.param(MEMBER, [make_fingerprint(KEY, FOREIGN_CA)] * 3, SAME, id="CA was renewed"),
+        pytest.param(MEMBER, [make_fingerprint(KEY)], SAME, id="/etc/pve hangs"),
+        pytest.param(make_fingerprint(KEY), [MEMBER], SAME, id="/etc/pve hung when the run started"),
+        pytest.param(MEMBER, [make_fingerprint(OTHER_KEY, CA)] * 3, ANOTHER, id="authkey was replaced"),
+        pytest.param(MEMBER, [MEMBER, MEMBER, make_fingerprint(OTHER_KEY, CA)], SAME, id="one node's key is damaged"),
+        pytest.param(MEMBER, [MEMBER, make_fingerprint(OTHER_KEY, CA)], SAME, id="one of two nodes' keys is damaged"),
+        pytest.param(MEMBER, [MEMBER, FOREIGN_MEMBER, MEMBER], SAME, id="one node came from another cluster"),
         pytest.param(
-            make_fingerprint("", CA), [make_fingerprint("", FOREIGN_CA)], ANOTHER, id="another node on its own"
+            FOREIGN_MEMBER, [MEMBER, FOREIGN_MEMBER, MEMBER], ANOTHER, id="run belongs to a node's former cluster"
+        ),
+        pytest.param(MEMBER, [MEMBER, FOREIGN_MEMBER], NOT_KNOWN, id="two nodes in two clusters"),
+        pytest.param(make_fingerprint("", CA), [make_fingerprint("", CA)], SAME, id="same standalone node"),
+        pytest.param(
+            make_fingerprint("", CA), [make_fingerprint("", FOREIGN_CA)], ANOTHER, id="another standalone node"
         ),
         pytest.param(
             make_fingerprint("", CA, STANDALONE_CA),
             [MEMBER, make_fingerprint("", STANDALONE_CA)],
-            OURS,
-            id="cluster.create, once the key is made",
+            SAME,
+            id="cluster.create, authkey generated",
         ),
         pytest.param(
             make_fingerprint(KEY, CA, STANDALONE_CA),
             [MEMBER, make_fingerprint("", STANDALONE_CA)],
-            OURS,
+            SAME,
             id="cluster.join, before",
         ),
         pytest.param(
             make_fingerprint(KEY, CA, STANDALONE_CA),
             [MEMBER, make_fingerprint(KEY, STANDALONE_CA)],
-            OURS,
+            SAME,
             id="cluster.join, midway",
         ),
-        pytest.param(make_fingerprint(KEY, CA, STANDALONE_CA), [MEMBER, MEMBER], OURS, id="cluster.join, after"),
-        pytest.param(MEMBER, [make_fingerprint("", CA)], OURS, id="cluster.reset, once the key is gone"),
-        pytest.param(MEMBER, [UNKNOWN_FINGERPRINT, UNKNOWN_FINGERPRINT], NOT_KNOWN, id="nodes that say nothing"),
-        pytest.param(MEMBER, [], NOT_KNOWN, id="no node answers"),
-        pytest.param(UNKNOWN_FINGERPRINT, [MEMBER] * 3, NOT_KNOWN, id="an older version wrote it"),
+        pytest.param(make_fingerprint(KEY, CA, STANDALONE_CA), [MEMBER, MEMBER], SAME, id="cluster.join, after"),
+        pytest.param(MEMBER, [make_fingerprint("", CA)], SAME, id="cluster.reset, authkey deleted"),
+        pytest.param(MEMBER, [UNKNOWN_FINGERPRINT, UNKNOWN_FINGERPRINT], NOT_KNOWN, id="fingerprints are unreadable"),
+        pytest.param(MEMBER, [], NOT_KNOWN, id="no node responds"),
+        pytest.param(UNKNOWN_FINGERPRINT, [MEMBER] * 3, NOT_KNOWN, id="record has no fingerprint"),
     ],
 )
 def test_stored_fingerprint_is_classified_as_this_cluster_another_cluster_or_unknown(
@@ -81,7 +83,7 @@ def test_stored_fingerprint_is_classified_as_this_cluster_another_cluster_or_unk
     judgement = compare_with_cluster(stored, by_name, list(by_name))
 
     assert judgement.match is expected
-    assert bool(judgement.reason) is (expected is not OURS)
+    assert bool(judgement.reason) is (expected is not SAME)
 
 
 def test_fingerprint_comparison_ignores_nodes_that_are_not_members_yet() -> None:
@@ -91,7 +93,7 @@ def test_fingerprint_comparison_ignores_nodes_that_are_not_members_yet() -> None
         "pve03": make_fingerprint("", FOREIGN_CA),
     }
 
-    assert compare_with_cluster(MEMBER, reported, ["pve01"]).match is OURS
+    assert compare_with_cluster(MEMBER, reported, ["pve01"]).match is SAME
 
 
 def test_fingerprint_mismatch_distinguishes_a_replaced_authkey_from_another_cluster() -> None:

@@ -86,7 +86,7 @@ def test_a_run_of_another_cluster_with_the_same_name_is_listed_as_foreign(first:
     )
 
     assert [run.header.id for run in in_first.runs] == [RUN]
-    assert in_first.runs[0].judgement.match is ClusterMatch.OURS
+    assert in_first.runs[0].judgement.match is ClusterMatch.SAME
     assert (in_second.runs, in_second.leases) == ((), ())
     assert "authkey bbbbbbbbbbbb" in in_second.foreign_runs[0].judgement.reason
 
@@ -143,7 +143,7 @@ def test_resuming_a_format_1_journal_adds_the_cluster_fingerprint_to_every_copy(
     assert len(headers) == 4
     assert {read_header(header.read_text()).fingerprint.authkey for header in headers} == {first.world.key}
     assert (
-        journal_copies.read_runs(process_for(first, first).run_context()).runs[0].judgement.match is ClusterMatch.OURS
+        journal_copies.read_runs(process_for(first, first).run_context()).runs[0].judgement.match is ClusterMatch.SAME
     )
 
 

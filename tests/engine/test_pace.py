@@ -27,11 +27,11 @@ def test_the_first_poll_is_immediate_and_the_next_is_timed_from_the_first_action
 @pytest.mark.parametrize(
     ("waiting", "advanced", "seconds"),
     [
-        pytest.param(48, 30, 3.36, id="a third of them will be left"),
-        pytest.param(200, 30, 4.0, id="an operator wants to see how it gets on"),
-        pytest.param(12, 30, 1.2, id="all will have ended"),
-        pytest.param(24, 30, 2.0, id="not more often than without"),
-        pytest.param(60, 0, 2.0, id="nobody knows how long they take"),
+        pytest.param(48, 30, 3.36, id="poll when a third of the tasks remain"),
+        pytest.param(200, 30, 4.0, id="maximum delay"),
+        pytest.param(12, 30, 1.2, id="poll when all tasks have ended"),
+        pytest.param(24, 30, 2.0, id="minimum delay"),
+        pytest.param(60, 0, 2.0, id="unknown completion rate"),
     ],
 )
 def test_the_poll_delay_for_queued_tasks_follows_their_completion_rate(

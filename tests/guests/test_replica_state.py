@@ -44,8 +44,9 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
         (pool_of(512, a=(NEW,), b=(NEW,)), Replica("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
     ],
     ids=[
-        "whole", "a snapshot of the guest's own", "a run was cut", "somebody's snapshot is newer", "another job",
-        "nothing in common", "never replicated", "one disk is missing", "all are", "somebody wrote to it",
+        "complete replica", "older guest snapshot", "interrupted replication", "newer manual snapshot",
+        "snapshot of another job",
+        "no common snapshot", "never replicated", "one disk is missing", "all disks are missing", "modified replica",
     ],
 )  # fmt: skip
 def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Replica) -> None:

@@ -12,7 +12,7 @@ from tests.support.world import NOW
 
 
 @pytest.mark.parametrize(
-    ("age", "replicated"), [(300, True), (5, False)], ids=["of the last good run", "of one under way"]
+    ("age", "replicated"), [(300, True), (5, False)], ids=["last successful run", "run in progress"]
 )
 def test_only_the_snapshot_of_the_last_successful_run_proves_that_a_job_has_replicated(
     age: int, replicated: bool

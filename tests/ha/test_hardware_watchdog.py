@@ -38,7 +38,13 @@ def test_a_node_that_uses_softdog_instead_of_its_configured_hardware_watchdog_is
         ("pve01", "module ipmi_watchdog"),
         ("pve02", "Software Watchdog\nmodule ipmi_watchdog"),
     ],
-    ids=["none was asked for", "softdog was", "it is in use", "there is none", "no guest of HA is there"],
+    ids=[
+        "no module configured",
+        "softdog configured",
+        "hardware watchdog in use",
+        "no watchdog device",
+        "node without HA guests",
+    ],
 )
 def test_no_watchdog_finding_unless_softdog_replaces_a_hardware_watchdog_on_a_node_with_ha_guests(
     node: str, watchdog: str

@@ -295,7 +295,7 @@ PVE01_ENTRIES, PVE04_ADDRESS_ENTRIES = (
         ),
         (f"pve04 ssh-rsa AAA4\n{PVE04_ADDRESS_ENTRIES}", "\n"),
     ],
-    ids=["its own", "shared with a clone", "nothing is left"],
+    ids=["entries of the node only", "host key shared with a clone", "no entry remains"],
 )
 def test_remove_deletes_the_known_hosts_entries_of_the_removed_node(tmp_path: Path, before: str, after: str) -> None:
     plan = plan_removal(make_removal_stage(tmp_path / "stage").process("one"), REMOVE_RUNNING_NODE)

@@ -167,7 +167,14 @@ def with_guest(local_config: str | None, cluster_config: str | None) -> WorldWit
         (None, WEB, False),
         ("memory: 512\n", "memory: 1024\n", False),
     ],
-    ids=["the same", "changed since", "another cluster's", "gone from the cluster", "not read", "nothing tells"],
+    ids=[
+        "identical",
+        "same guest with other settings",
+        "another guest with the same VMID",
+        "not in the cluster",
+        "local configuration unread",
+        "no UUID or MAC address",
+    ],
 )
 def test_reset_deletes_a_guest_config_only_if_the_cluster_has_the_same_guest_or_on_accept(
     local_config: str | None, cluster_config: str | None, proven: bool

@@ -208,7 +208,7 @@ def test_failback_after_a_salvage_needs_pool_space_for_a_full_replica(stage: Fai
 
 
 @pytest.mark.parametrize(
-    "cfg", ["", "local: 100-0\n\tdisable\n\ttarget pve03\n\n"], ids=["the job is gone", "it names no source"]
+    "cfg", ["", "local: 100-0\n\tdisable\n\ttarget pve03\n\n"], ids=["job deleted", "job without a source"]
 )
 def test_salvage_keeps_the_old_disks_even_if_the_job_is_deleted_or_has_no_source(
     stage: FailoverStage, cfg: str

@@ -53,7 +53,7 @@ def test_run_of_a_cluster_rebuild_runbook_is_attributed_to_the_new_cluster_only_
     known = journal_copies.read_runs(context)
 
     (run,) = (*known.runs, *known.foreign_runs)
-    assert run.judgement.match is (ClusterMatch.OURS if same_cluster else ClusterMatch.ANOTHER)
+    assert run.judgement.match is (ClusterMatch.SAME if same_cluster else ClusterMatch.ANOTHER)
 
 
 def test_printed_cluster_lost_runbook_does_not_touch_config_db_while_corosync_is_active(tmp_path: Path) -> None:

@@ -164,7 +164,9 @@ def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:
     assert [(orphan.node, orphan.snapshot) for orphan in orphans_report(cluster).orphans] == [("pve01", "old")]
 
 
-@pytest.mark.parametrize("holdings", [{("nas", "nfs"): None}, {}], ids=["it does not answer", "it is not read"])
+@pytest.mark.parametrize(
+    "holdings", [{("nas", "nfs"): None}, {}], ids=["storage does not respond", "storage not queried"]
+)
 def test_snapshot_orphans_warns_if_a_selected_guests_storage_could_not_be_read(holdings: Any) -> None:
     cluster = world()
     cluster.vm(300, "pve02", "scsi0: nas:300/vm-300-disk-0.qcow2\n")

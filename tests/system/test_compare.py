@@ -19,7 +19,7 @@ def run_script(lab: Lab, node: str, script: str) -> str:
     return output.decode()
 
 
-@pytest.mark.parametrize("advice", [False, True], ids=["connected all the same", "its copy given up first"])
+@pytest.mark.parametrize("advice", [False, True], ids=["reconnected against the advice", "local copy discarded first"])
 def test_compare_warns_that_an_isolated_node_would_overwrite_etc_pve_unless_advice_is_followed(
     operator: Operator, lab: Lab, advice: bool
 ) -> None:

@@ -34,7 +34,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return shared_lab("full-host-name", start)
 
 
-@pytest.fixture(params=["", 'pve_name = "pve03.lab.test"'], ids=["by its key", "as uname prints it"])
+@pytest.fixture(params=["", 'pve_name = "pve03.lab.test"'], ids=["without pve_name", "pve_name is the full host name"])
 def operator(lab: Lab, request: pytest.FixtureRequest) -> Operator:
     """An operator whose hosts.toml names pve03 by its table key alone, or also by the output of ``uname -n``."""
     hosts = lab.hosts_toml.with_name("named.toml")

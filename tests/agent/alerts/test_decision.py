@@ -370,7 +370,7 @@ def test_cluster_counts_as_unreadable_for_the_heartbeat_if_all_other_nodes_rejec
         (False, {"pve01": False, "pve03": False}, 10, False, True),
         (False, {"pve01": False, "pve03": False}, 130, True, True),
     ],
-    ids=["retrying", "delivered", "courier died", "being sent", "courier crashed"],
+    ids=["retrying", "delivered", "sending node is down", "being sent", "sender crashed before queuing"],
 )
 def test_undelivered_alert_is_taken_over_only_if_its_sending_node_has_failed(
     world: World,
