@@ -127,6 +127,8 @@ class Recovery:
         for node in self.cluster.running:
             wait_for_script(self.lab, node, f"! pvesr status | grep 'local/{failed} .*SYNCING'", 180)
         if any(guest.ha for guest in self.guests):
+            # An interrupted failback can leave a job enabled that has not run yet.
+            self._run_advised("replication.disable", self.attempt("node.power", failed, "on", "--plan")[1]["findings"])
             self.require("node.power", failed, "on", "--confirm", failed)
         else:
             self.lab.start(failed)
@@ -157,10 +159,16 @@ class Recovery:
 
         A second replica may have had a newer disk, and an interrupted first replication leaves an unrelated volume.
         """
-        for finding in self.attempt(*argv, "--plan")[1]["findings"]:
+        findings = self.attempt(*argv, "--plan")[1]["findings"]
+        for finding in findings:
             if finding["code"] == UNRELATED_REPLICA:
                 self._paste_fix(finding)
-            for command in (command for command in finding["commands"] if " guest.salvage " in command):
+        self._run_advised("guest.salvage", findings)
+
+    def _run_advised(self, task: str, findings: Sequence[dict[str, Any]]) -> None:
+        """Run each command of *task* that the fixes of *findings* contain."""
+        for command in (command for finding in findings for command in finding["commands"]):
+            if f" {task} " in command:
                 self.require(*command.split()[1:], "--yes")
 
     def violations(self, excused: Collection[ledger.Record] = ()) -> Iterator[str]:
