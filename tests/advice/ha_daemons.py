@@ -12,7 +12,7 @@ from typing import Any
 from lab.pve.cfs import CommandError
 from lab.pve.ha import cli
 from lab.pve.ha.cli_context import Context
-from lab.pve.ha.crm import ERROR, SUCCESS, WRONG_NODE, Manager, RoundInputs
+from lab.pve.ha.crm import ERROR, REMOVABLE_LOCKS, SUCCESS, WRONG_NODE, Manager, RoundInputs
 from lab.pve.ha.files import Files
 from lab.pve.ha.lrm import Agent
 from lab.pve.ha.placement import from_rules
@@ -167,7 +167,9 @@ class HaDaemons:
         return self.model.now - self.locks.get(node, ("", 0.0))[1] >= _TIMING.lock
 
     def steal(self, sid: str, source: str, target: str) -> None:
-        """Move the configuration of a guest from a fenced node."""
+        """Unlock a guest and move its configuration from a fenced node."""
+        if self.model.config(int(sid[3:])).options.get("lock") in REMOVABLE_LOCKS:
+            guests.set_lock(self.model, int(sid[3:]), "")
         guests.move_config(self.model, int(sid[3:]), target)
 
     def set_requested(self, sid: str, state: str) -> None:

@@ -23,6 +23,10 @@ WANTS_RUN = ("started", "enabled")
 MAX_PASSES = 10
 _FREEZABLE = ("request_start", "started", "request_stop", "stopped")
 _BUSY = ("migrate", "relocate", "fence", "recovery")
+REMOVABLE_LOCKS = frozenset(
+    {"backup", "clone", "migrate", "mounted", "rollback", "snapshot", "snapshot-delete", "suspended", "suspending"}
+)
+"""The guest locks that the CRM removes when it recovers a guest from a fenced node."""
 _OFF = ("stopped", "request_start")
 _PRESERVED_KEYS = ("node", "failed_nodes", "maintenance_node")
 
@@ -37,7 +41,7 @@ class CrmHost(Protocol):
         """Return whether the node is fenced. Acquiring the node's LRM lock proves that it no longer runs guests."""
 
     def steal(self, sid: str, source: str, target: str) -> None:
-        """Move a guest's configuration away from a fenced node. An exception ends the round."""
+        """Unlock a guest and move its configuration away from a fenced node. An exception ends the round."""
 
     def set_requested(self, sid: str, state: str) -> None:
         """Write a guest's requested state into the configuration."""

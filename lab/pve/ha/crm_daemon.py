@@ -9,11 +9,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from lab.pve import cfs, guest_config
 from lab.pve.guests import DIRECTORIES
 from lab.pve.layout import ETC_PVE, NodeSettings
 
 from . import versions
-from .crm import Manager, RoundInputs
+from .crm import REMOVABLE_LOCKS, Manager, RoundInputs
 from .daemon import Rounds
 from .files import Files
 from .locks import Lock
@@ -51,7 +52,7 @@ class Crm:
         return lock.hold()
 
     def steal(self, sid: str, source: str, target: str) -> None:
-        """Move the guest's configuration file to the target node.
+        """Remove a lock that the fenced node has left, and move the guest's configuration file to the target node.
 
         Raises:
             ValueError: the source node has no such file.
@@ -60,9 +61,16 @@ class Crm:
         name = Path(DIRECTORIES["qemu" if kind == "vm" else "lxc"], f"{vmid}.conf")
         nodes = self._files.root / "nodes"
         try:
+            self._remove_leftover_lock(sid, nodes / source / name)
             os.rename(nodes / source / name, nodes / target / name)  # noqa: PTH104 - a rename of PVE's own
         except FileNotFoundError:
             raise ValueError(f"Configuration file 'nodes/{source}/{name}' does not exist") from None
+
+    def _remove_leftover_lock(self, sid: str, path: Path) -> None:
+        config = guest_config.parse(cfs.read_once(path))
+        if (lock := config.options.pop("lock", "")) in REMOVABLE_LOCKS:
+            cfs.write(path, config.to_text())
+            self.log(f"removed leftover lock '{lock}' from recovered service '{sid}' to allow its start.", warning=True)
 
     def set_requested(self, sid: str, state: str) -> None:
         """Write the requested state into resources.cfg."""

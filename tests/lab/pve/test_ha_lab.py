@@ -102,6 +102,9 @@ def test_quorum_loss_makes_the_watchdog_reset_only_nodes_with_ha_resources(ha: H
 
 def test_ha_guest_of_a_killed_node_is_recovered_and_does_not_fail_back(ha: Ha) -> None:
     assert ha.place("ct:102") == "pve03"
+    # A migration that the failure interrupts leaves this lock.
+    ha.shell.out("pve03", "sed -i '/^memory:/i lock: migrate' /etc/pve/lxc/102.conf")
+    ha.shell.until("pve01", "grep '^lock: migrate' /etc/pve/nodes/pve03/lxc/102.conf")
 
     ha.lab.kill("pve03")
     ha.until(lambda: ha.place("ct:102") != "pve03", seconds=90)
@@ -109,6 +112,7 @@ def test_ha_guest_of_a_killed_node_is_recovered_and_does_not_fail_back(ha: Ha) -
 
     recovery_node = ha.place("ct:102")
     assert ha.shell.out(recovery_node, "pct status 102") == "status: running\n", (ha.status(), ha.boots())
+    assert "lock:" not in ha.shell.out(recovery_node, "pct config 102")
     message = f"recover service 'ct:102' from fenced node 'pve03' to node '{recovery_node}'"
     assert any(message in ha.shell.out(name, "journalctl -u pve-ha-crm") for name in ("pve01", "pve02"))
 
