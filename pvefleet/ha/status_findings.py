@@ -117,7 +117,7 @@ def _maintenance_finding(lrm: HaNode, row: HaNodeRow) -> Finding:
     descriptions = {
         Maintenance.REQUESTED: "has been asked to enter maintenance mode, but its LRM has not done so yet",
         Maintenance.DRAINING: "is in maintenance mode, but is not drained yet",
-        Maintenance.DRAINED: "is in maintenance mode and drained",
+        Maintenance.DRAINED: "is in maintenance mode and runs no HA resources",
     }
     evidence = [f"active HA resources: {row.active}"] if row.active else []
     if lrm.watchdog and lrm.watchdog.armed:

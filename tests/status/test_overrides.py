@@ -50,7 +50,7 @@ def test_status_lists_disarmed_ha_and_node_maintenance_as_overrides() -> None:
 
     assert status_with_ha(world).overrides == (
         Override(OverrideKind.HA_DISARMED, ("lab",), "HA is disarmed (resource mode: freeze)"),
-        Override(OverrideKind.MAINTENANCE, ("pve02",), "pve02 is in maintenance mode and drained"),
+        Override(OverrideKind.MAINTENANCE, ("pve02",), "pve02 is in maintenance mode and runs no HA resources"),
     )
 
 
