@@ -73,19 +73,16 @@ class RunbookContext:
             raise
 
     def _incomplete_error(self, blocking: Sequence[Finding], error: type[Refused]) -> Refused:
-        reasons = "; ".join(finding.message for finding in blocking[:_MAX_LISTED]) + (
-            " …" if blocking[_MAX_LISTED:] else ""
-        )
+        more = " …" if blocking[_MAX_LISTED:] else ""
+        reasons = "; ".join(finding.message for finding in blocking[:_MAX_LISTED]) + more
         message = f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}"
         return error(message, hint=AdviceLine(*blocking[0].advice))
 
     @property
     def notes(self) -> tuple[str, ...]:
         """Notes on what is missing or assumed because nodes, pools or files could not be read."""
-        translate, unread = (
-            translator(self.runbook.language),
-            [node.name for node in self.facts.nodes if not node.responded],
-        )
+        translate = translator(self.runbook.language)
+        unread = [node.name for node in self.facts.nodes if not node.responded]
         if not self.facts.responding_nodes:
             return (
                 translate(_("No node could be read. This runbook is based on hosts.toml only and lists no guests.")),

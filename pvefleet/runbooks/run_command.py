@@ -79,6 +79,9 @@ def start_run(
     )
     if own and (unmet := first_unmet_condition(site, gate)):
         raise _refused(unmet.reason)
+    if not context.facts.responding_nodes and fleet.facts().responding_nodes:
+        reason = "the runbook lacks the steps for guests, because no node responded when it was filled in"
+        raise Refused(f"refused, no changes were made: {reason}", hint="nodes respond now; run the command again")
     stored = {"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}
     header = Header(
         format=FORMAT,
