@@ -54,7 +54,7 @@ def read_fingerprint(text: str) -> ClusterFingerprint:
 class ClusterMatch(StrEnum):
     """Whether a record, such as a run journal, belongs to this cluster."""
 
-    SAME = "ours"
+    SAME = "same"
     ANOTHER = "another"
     NOT_KNOWN = "not-known"
 
