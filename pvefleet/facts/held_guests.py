@@ -9,7 +9,7 @@ from typing import Any
 from pvefleet.facts.boot_files import from_json
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Source, read_once
+from pvefleet.facts.sources import Source, if_listed, read_once
 
 _FILE_NAME = "pvefleet-held-guests.json"
 RECORD = f"/etc/pve/{_FILE_NAME}"
@@ -51,13 +51,7 @@ class HeldGuest:
 
 
 _NAME = "held-guests"
-# The listing proves that the file does not exist, and starts no process.
-_READ = f"""\
-set -- /etc/pve/*
-case " $* " in
-' /etc/pve/* ') return 3 ;;
-*' {RECORD} '*) {read_once(RECORD)} ;;
-esac"""
+_READ = if_listed(RECORD, read_once(RECORD))
 
 
 def read_record(text: str) -> Mapping[int, HeldGuest]:

@@ -12,7 +12,7 @@ from parsers.errors import ParseError
 from pvefleet.facts.held_run import FOLDER as _BASE
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, if_listed
 
 FORMAT = 1
 _RECORDS_NAME = "pvefleet-restore-tests"
@@ -89,13 +89,7 @@ class ActiveTrial:
 
 
 _RESULTS, _ACTIVE = "restore-tests", "active-restore-test"
-_READ_RESULTS = f"""\
-set -- /etc/pve/*
-case " $* " in
-' /etc/pve/* ') exit 3 ;;
-*' {RECORDS} '*) grep -rhs --include='*.json' '' {RECORDS} || [ $? = 1 ] ;;
-esac
-"""
+_READ_RESULTS = if_listed(RECORDS, f"grep -rhs --include='*.json' '' {RECORDS} || [ $? = 1 ]")
 _READ_ACTIVE = f"""\
 {{ read -r line <{FOLDER}/state.json; }} 2>/dev/null || return 0
 printf '%s\\n' "$line"

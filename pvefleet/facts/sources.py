@@ -86,6 +86,14 @@ def read_once(path: str) -> str:
     return f"{SINGLE_READ} if={shlex.quote(path)}"
 
 
+def if_listed(path: str, command: str) -> str:
+    """Return shell text that runs *command* if /etc/pve lists *path*, and has exit status 3 if it lists nothing.
+
+    Unlike ``test -e``, the listing proves that *path* does not exist. It starts no process.
+    """
+    return f"set -- /etc/pve/*\ncase \" $* \" in ' /etc/pve/* ') (exit 3) ;; *' {path} '*) {command} ;; esac"
+
+
 def read_generated(path: str) -> str:
     """Return shell text that prints a JSON file that pmxcfs generates on access, with a single read.
 

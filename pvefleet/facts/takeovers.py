@@ -10,7 +10,7 @@ from typing import Any
 from pvefleet.facts.boot_files import from_json
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection, PollAnswers
-from pvefleet.facts.sources import Source
+from pvefleet.facts.sources import Source, if_listed
 
 DIRECTORY = "/etc/pve/pvefleet-takeovers"
 """Has a file ``VMID.json`` for each guest. The file is written before the restore, and may outlive its guest."""
@@ -44,13 +44,7 @@ class Takeover:
 
 
 _NAME = "takeovers"
-# The listing proves that the directory does not exist, and starts no process.
-_READ = f"""\
-set -- /etc/pve/*
-case " $* " in
-' /etc/pve/* ') return 3 ;;
-*' {DIRECTORY} '*) find {DIRECTORY} -name '*.json' -exec cat {{}} + ;;
-esac"""
+_READ = if_listed(DIRECTORY, f"find {DIRECTORY} -name '*.json' -exec cat {{}} +")
 
 
 def read_records(text: str) -> Mapping[int, Takeover]:

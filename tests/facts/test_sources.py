@@ -22,6 +22,7 @@ from pvefleet.facts.sources import (
     Source,
     compose_script,
     decode_answers,
+    if_listed,
     read_generated,
 )
 from tests.support.local_sources import NONCE, PASSING_PROBE, run_sources
@@ -315,3 +316,21 @@ def test_the_script_starts_one_process_per_source_unless_inline_and_a_fixed_numb
     fixed = 4 + 1 + 2 + 2 * 5
 
     assert len(kinds) < count_processes(sources) <= len(kinds) + fixed
+
+
+@pytest.mark.parametrize("inline", [False, True])
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [((), (3, b"")), (("record.old",), (0, b"")), (("nodes", "record"), (0, b"read\n"))],
+    ids=["unmounted", "absent", "present"],
+)
+def test_if_listed_distinguishes_an_absent_file_from_an_unmounted_directory(tmp_path, files, expected, inline) -> None:
+    for name in files:
+        (tmp_path / name).touch()
+    shell = if_listed("/etc/pve/record", "echo read").replace("/etc/pve", str(tmp_path))
+    script = compose_script([Source("record", shell, 20, quick=True, inline=inline)], PASSING_PROBE).encode()
+
+    result = subprocess.run(["/bin/sh", "-s", "--", NONCE], input=script, capture_output=True, check=True)
+
+    answer = decode_answers(result.stdout, NONCE).by_name["record"]
+    assert (answer.exit, answer.stdout) == expected
