@@ -79,8 +79,13 @@ def start_run(
     )
     if own and (unmet := first_unmet_condition(site, gate)):
         raise _refused(unmet.reason)
-    if not context.facts.responding_nodes and fleet.facts().responding_nodes:
-        reason = "the runbook lacks the steps for guests, because no node responded when it was filled in"
+    polled = {node.name for node in context.facts.responding_nodes}
+    # The nodes that have just met the conditions of the first step respond. Without conditions, a new poll decides.
+    responding = {condition.test.node for condition in gate}
+    if not (responding or polled):
+        responding = {node.name for node in fleet.facts().responding_nodes}
+    if responding and responding.isdisjoint(polled):
+        reason = "the runbook may lack steps, because its nodes did not respond when it was filled in"
         raise Refused(f"refused, no changes were made: {reason}", hint="nodes respond now; run the command again")
     stored = {"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}
     header = Header(
@@ -95,8 +100,7 @@ def start_run(
         started=site.time.timestamp(),
         fingerprint=context.facts.fingerprint,
     )
-    unresponsive = {node.name for node in context.facts.nodes if not node.responded}
-    return _execute(fleet, commands, Logbook(site, header, 1, [], unresponsive), options, ())
+    return _execute(fleet, commands, Logbook(site, header, 1, [], {*names} - polled), options, ())
 
 
 def _refused(reason: str) -> Refused:
