@@ -35,6 +35,8 @@ def receiver(operator: Operator, lab: Lab) -> Iterator[Receiver]:
         assert operator.fab("node.test-alert").exit == 0
         assert wait_until(lambda: sorted(check_order(lab).values()) == ["0", "1", "2"], ALERT_TIMEOUT_SECONDS)
         yield running
+        for alert in alerts(running):
+            print(f"{alert['state']} from {alert['node']}: {alert['finding']}")
         print(sh(lab, "pve03", "journalctl -u pvefleet-blackbox -n 30")[1])
     waivers.unlink()
 
