@@ -34,7 +34,7 @@ class _QuorumStatus:
 
     Attributes:
         quorate: whether the node has quorum.
-        last: the time of the node's last report while it had quorum.
+        last: the latest time at which the node is known to have had quorum.
     """
 
     quorate: bool
@@ -61,9 +61,10 @@ def monitor_quorum(lab: Lab) -> Iterator[list[str]]:
                 if not tokens:
                     return
                 for token in tokens:
-                    nodes[name].quorate = nodes[name].quorate if token == b"alive" else token == b"Yes"
-                    if nodes[name].quorate:
+                    # A loss of quorum begins with its report, not with the previous sign of life.
+                    if nodes[name].quorate or token == b"Yes":
                         nodes[name].last = time.monotonic()
+                    nodes[name].quorate = nodes[name].quorate if token == b"alive" else token == b"Yes"
 
     def watch(name: str) -> None:
         while not stopped.is_set():
