@@ -12,6 +12,7 @@ import shlex
 import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NoReturn, TypeVar
 
@@ -245,7 +246,8 @@ class Process:
         facts = facts_of(self.stage.world, frozenset(item for item in reads if isinstance(item, Section)))
         facts = self.stage.world.with_other_clusters(facts, reads)
         logins = {item.node for item in reads if isinstance(item, Login)}
-        facts = replace(facts, logins=tuple(login for login in self.stage.logins if login[0] in logins))
+        known_logins = tuple(login for login in self.stage.logins if login[0] in logins)
+        facts = replace(facts, taken_at=self.timestamp(), logins=known_logins)
         if QNETD in reads:
             facts = replace(facts, qnetd=self.stage.qnetd())
         return replace(facts, proofs=self.stage.proofs) if EVIDENCE in reads else facts
@@ -278,8 +280,8 @@ class Process:
         self.stage.advance_time(2 * seconds)
 
     def timestamp(self) -> str:
-        """Return a timestamp that is only suitable for display."""
-        return f"2026-11-21T03:{int(self.stage.now - NOW) // 60 % 60:02d}:{int(self.stage.now - NOW) % 60:02d}Z"
+        """Return the simulated time as the workstation shows it."""
+        return f"{datetime(2026, 11, 21, 3, tzinfo=UTC) + timedelta(seconds=self.stage.now - NOW):%Y-%m-%dT%H:%M:%SZ}"
 
     def nonce(self) -> str:
         """Return a nonce that is unique within the in-memory cluster."""
