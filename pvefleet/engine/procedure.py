@@ -77,6 +77,8 @@ class Command:
         stdin_prompt: the name of a secret, such as a password, that the operator enters and that becomes the standard
             input. Only the name is journaled.
         queued: run the command through the node's queue. It is submitted after the step's other commands.
+        delayed: the command only schedules its effect, such as a reboot. If the run is interrupted in this step,
+            ``run.undo`` waits for the effect before it reverts the earlier steps.
     """
 
     node: str
@@ -87,6 +89,7 @@ class Command:
     may_refuse: bool = False
     stdin_prompt: str = ""
     queued: Queued | None = None
+    delayed: bool = False
 
     @property
     def shown(self) -> str:

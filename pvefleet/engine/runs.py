@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
+from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
@@ -42,9 +43,12 @@ from pvefleet.engine.run_report import (
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
+from pvefleet.engine.timeline import unix_time
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 _WRITE_TIMEOUT = 10.0
+_DELAYED_EFFECT_SECONDS = 60
+"""A delayed command that has shown no effect this long after its intent is assumed not to have run."""
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""
 _SUMMARY_PREFIXES = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
@@ -143,7 +147,10 @@ def undo(
 ) -> RunReport:
     """Revert a run's steps in reverse order. Each is reverted by its own undo step, which has its own gate."""
     lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
-    undo_lanes = tuple(lane for lane in (_undo_lane(lane, past) for lane in lanes) if lane.steps)
+    now = context.time.timestamp()
+    # The journal may come from a host whose clock is ahead.
+    intents = {entry.step: min(entry.at, now, key=unix_time) for entry in known.entries if entry.phase == Phase.INTENT}
+    undo_lanes = tuple(lane for lane in (_undo_lane(lane, past, intents) for lane in lanes) if lane.steps)
     report = _take_over(known, procedure, context, epoch, holders, undo_lanes, RunState.UNDONE)
     irreversible = [step.title for step in irreversible_steps(past, lanes)]
     if not irreversible:
@@ -380,19 +387,28 @@ def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[La
     )
 
 
-def _undo_lane(lane: Lane, past: History) -> Lane:
-    """Return a lane that reverts what *lane* has done, in reverse order."""
+def _undo_lane(lane: Lane, past: History, intents: Mapping[str, str]) -> Lane:
+    """Return a lane that reverts what *lane* has done, in reverse order. *intents* has the time of each intent."""
     by_id = {step.id: step for step in lane.steps}
     steps: list[Step] = []
     for step in reversed(lane.steps):
         if step.id not in past.acted:
             continue
+        if step.id in past.begun and step.id in intents and any(command.delayed for command in step.act):
+            over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
+            title = f"wait for the interrupted step ({step.title})"
+            wait = Step(id=f"await/{step.id}", title=title, gate=(), act=(), done=(over,), timeout=step.timeout)
+            steps.append(replace(wait, reads=step.reads))
         if step.restored_by:
             if step.restored_by not in past.ended:
                 steps.append(by_id[step.restored_by])
         elif step.undo is not None:
             steps.append(step.undo)
     return Lane(tuple(dict.fromkeys(steps)), lane.uses, wave=-lane.wave)
+
+
+def _has_taken_effect(facts: ClusterFacts, *, step: Step, deadline: int) -> Verdict:
+    return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)
 
 
 def _revert_steps(lane: Lane, past: History) -> tuple[Step, ...]:

@@ -126,11 +126,11 @@ def is_offline(facts: ClusterFacts, *, node: str) -> Verdict:
 def reboot(node: str) -> Command:
     """Return the command that reboots a node after a short delay."""
     argv = (*_DELAYED, "systemctl", "reboot")
-    return Command(node, argv, _SECONDS, note="systemctl reboot")
+    return Command(node, argv, _SECONDS, note="systemctl reboot", delayed=True)
 
 
 def power_off(node: str) -> Command:
     """Return the command that powers a node off after a short delay, removing its lease, which would block runs."""
     script = f"{_KILL_DISARMED_LRM}; rm -f {BASE}/lease; sync; exec systemctl poweroff"
     argv = (*_DELAYED, "/bin/sh", "-c", script)
-    return Command(node, argv, _SECONDS, note="systemctl poweroff")
+    return Command(node, argv, _SECONDS, note="systemctl poweroff", delayed=True)

@@ -23,7 +23,7 @@ from tests.support.qdevice_model import QDeviceModel
 from tests.support.replication_stage import add_replicas
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
-from tests.support.stage import Process
+from tests.support.stage import Killed, Process
 
 ALL = ("pve01", "pve02", "pve03")
 
@@ -220,6 +220,48 @@ def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_pa
             assert boot_counts(stage)["pve02"] == (2 if isinstance(procedure, Reboot) else 1), kill_point
 
     kill_sweep.sweep(tmp_path, make_drain_stage, begin, check)
+
+
+def kill_after_the_outage_is_scheduled(stage: DrainStage, procedure: Any) -> None:
+    """Start a run, and kill its process in the seconds between the request and the node's reboot or power-off."""
+    process = stage.process("one")
+
+    def kill_if_scheduled(_kill_point: int) -> None:
+        if any(line.startswith("systemd-run") for _, line in stage.commands_run):
+            process.die()
+
+    process.on_kill_point = kill_if_scheduled
+    planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
+    with pytest.raises(Killed):
+        runs.start(planned, process.run_context(), "20261121-032104-0001")
+    assert stage.world["pve02"].unreachable is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
+def test_undo_migrates_no_guest_to_a_node_that_is_about_to_go_down(stage: DrainStage, procedure: Any) -> None:
+    kill_after_the_outage_is_scheduled(stage, procedure)
+
+    report = resume_open_run(stage.process("two"), type(procedure), runs.undo, sweep="undo")
+    stage.advance_time(600)
+
+    assert report is not None
+    assert report.state is (RunState.UNDONE if isinstance(procedure, Reboot) else RunState.STOPPED), report.steps
+    assert stage.running_at_shutdown == []
+    assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys()
+
+
+@pytest.mark.slow
+def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: DrainStage) -> None:
+    stage.shut_down_node = lambda node, *, again: None  # noqa: ARG005
+    kill_after_the_outage_is_scheduled(stage, Reboot(("pve02",)))
+
+    report = resume_open_run(stage.process("two"), Reboot, runs.undo, sweep="undo")
+    stage.advance_time(600)
+
+    assert report is not None
+    assert report.state is RunState.UNDONE, report.steps
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
 
 
 @pytest.mark.slow
