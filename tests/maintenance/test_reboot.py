@@ -253,7 +253,7 @@ def test_undo_migrates_no_guest_to_a_node_that_is_about_to_go_down(stage: DrainS
 
 @pytest.mark.slow
 def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: DrainStage) -> None:
-    stage.shut_down_node = lambda node, *, again: None  # noqa: ARG005
+    stage.shut_down_node = lambda node, *, again: None
     kill_after_the_outage_is_scheduled(stage, Reboot(("pve02",)))
 
     report = resume_open_run(stage.process("two"), Reboot, runs.undo, sweep="undo")
