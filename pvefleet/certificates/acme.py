@@ -105,10 +105,6 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
     def secret_files(self) -> Mapping[str, str]:
         return {_EAB: self.eab} if self.eab else {}
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings: all preconditions are gates."""
-        yield from ()
-
     def premise(self, facts: ClusterFacts) -> AcmeNode:
         """Choose the node that registers the account. Refuse if the account name is taken."""
         chosen = _choose_node(facts)
@@ -170,10 +166,6 @@ class AddAcmePlugin(Procedure[AcmeNode]):
     @property
     def secret_files(self) -> Mapping[str, str]:
         return {_DATA: self.data}
-
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings: all preconditions are gates."""
-        yield from ()
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""

@@ -14,7 +14,6 @@ from typing import ClassVar
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
-from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import backup_on_node, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
@@ -137,10 +136,6 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
     def secret_files(self) -> Mapping[str, str]:
         return {_KEY: self.key}
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings: all preconditions are gates."""
-        yield from ()
-
     def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
         return CustomCertificatePremise(current_fingerprint(facts, self.node))
 
@@ -177,10 +172,6 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
     @property
     def next_command(self) -> str:
         return f"{PROGRAM} cluster.certs"
-
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings: all preconditions are gates."""
-        yield from ()
 
     def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
         before = current_fingerprint(facts, self.node)

@@ -14,7 +14,6 @@ from typing import ClassVar
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
-from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
@@ -75,10 +74,6 @@ class RenewCertificates(Procedure[RenewalPremise]):
 
     def follow_up_notes(self, premise: RenewalPremise) -> tuple[str, ...]:  # noqa: ARG002
         return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
-
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings: all preconditions are gates."""
-        yield from ()
 
     def premise(self, facts: ClusterFacts) -> RenewalPremise:
         """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""

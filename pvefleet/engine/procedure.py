@@ -285,16 +285,16 @@ class Procedure(ABC, Generic[P]):
         """The change as a clause that begins with a verb: ``restart corosync on every node``."""
 
     @abstractmethod
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
-
-    @abstractmethod
     def premise(self, facts: ClusterFacts) -> P:
         """Return the facts that the plan depends on. Raise :class:`NothingToDo` if the goal already holds."""
 
     @abstractmethod
     def lanes(self, premise: P) -> Iterator[Lane]:
         """Yield the lanes. They must depend only on the options and *premise*, so that any host can rebuild them."""
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
+        """Yield the pre-check results. A critical finding refuses the change unless it is acceptable and accepted."""
+        return iter(())
 
     def late_findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield the findings that can first appear during the run, and that ``run.resume --accept`` may accept."""

@@ -12,7 +12,6 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
-from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
@@ -60,10 +59,6 @@ class Premise:
 class _SwitchHa(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, HA})
     premise_type: ClassVar[type[Premise]] = Premise
-
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings, because the step's gate checks all preconditions."""
-        yield from ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,10 +55,6 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
     def next_command(self) -> str:
         return f"{PROGRAM} replication.status"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield no findings by default."""
-        yield from ()
-
     def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
         """Return the job's current nodes and settings."""
         view = replication_jobs.require_quorate_view(facts)

@@ -222,10 +222,6 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     def next_command(self) -> str:
         return f"{PROGRAM} cluster.status"
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing: the step's gate checks all preconditions."""
-        yield from ()
-
     def premise(self, facts: ClusterFacts) -> RestorePremise:
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
