@@ -48,7 +48,9 @@ def running(guests: Iterable[Guest], node: str = "") -> list[str]:
 
 def take_over_on_pve01() -> list[str]:
     move = "pve01# mv /etc/pve/nodes/{0}/qemu-server/{1}.conf /etc/pve/local/qemu-server/ && qm start {1}"
-    return [*(move.format(guest.node, guest.vmid) for guest in PLAIN_GUESTS), *running(HA_GUESTS, "pve01")]
+    moves = (move.format(guest.node, guest.vmid) for guest in PLAIN_GUESTS)
+    # After a boot, pve-guests waits for quorum. It would then start a moved guest at the same time as the operator.
+    return [until("pve01", "! systemctl -q is-active pve-guests"), *moves, *running(HA_GUESTS, "pve01")]
 
 
 def no_process(guest: Guest, node: str) -> str:
