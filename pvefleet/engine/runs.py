@@ -394,7 +394,7 @@ def _undo_lane(lane: Lane, past: History, intents: Mapping[str, str]) -> Lane:
     for step in reversed(lane.steps):
         if step.id not in past.acted:
             continue
-        if step.id in past.begun and step.id in intents and any(command.delayed for command in step.act):
+        if step.id not in past.ended and step.id in intents and any(command.delayed for command in step.act):
             over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
             title = f"wait for the interrupted step ({step.title})"
             wait = Step(id=f"await/{step.id}", title=title, gate=(), act=(), done=(over,), timeout=step.timeout)
