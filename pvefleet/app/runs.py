@@ -271,8 +271,8 @@ def _continue_run(
         if down and action is runs.clean:
             require_down(fleet, run, down, off)
             optional_nodes = (*optional_nodes, *down)
-        if action is not runs.resume:
-            # Do not retry, on every poll, a node that did not respond and is not needed.
+        if action is runs.clean:
+            # An abort does not need the nodes that did not respond. An undo may have to wait until they return.
             skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
         context = run_context_for(fleet, on_event, procedure=procedure)

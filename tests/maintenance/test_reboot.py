@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import RunState
+from pvefleet.app.change import ChangeOptions
+from pvefleet.app.runs import undo_run
+from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.maintenance.command import undrain_from_journals
@@ -24,6 +26,7 @@ from tests.support.replication_stage import add_replicas
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.stage import Killed, Process
+from tests.support.staged_fleet import fleet_for_stage
 
 ALL = ("pve01", "pve02", "pve03")
 
@@ -260,6 +263,19 @@ def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: Dr
     stage.advance_time(600)
 
     assert report is not None
+    assert report.state is RunState.UNDONE, report.steps
+    assert running_guests(stage) == ORIGINAL_PLACEMENT
+
+
+@pytest.mark.slow
+def test_undo_that_starts_during_the_reboot_returns_the_guests_once_the_node_is_back(stage: DrainStage) -> None:
+    kill_after_the_outage_is_scheduled(stage, Reboot(("pve02",)))
+    stage.advance_time(10)
+    assert stage.world["pve02"].unreachable is not None
+
+    report = undo_run(fleet_for_stage(stage, stage.root / "state"), "", ChangeOptions(yes=True))
+
+    assert isinstance(report, RunReport)
     assert report.state is RunState.UNDONE, report.steps
     assert running_guests(stage) == ORIGINAL_PLACEMENT
 
