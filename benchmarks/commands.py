@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,7 @@ ROOT = Path(__file__).resolve().parents[1]
 _LAUNCHER = ROOT / "benchmarks" / "launcher.py"
 _MARGIN = 10.0
 _EXCERPT = 300
+_FAILURE = re.compile(rb"^.*\b(error|failed|refused)\b.*", re.MULTILINE)
 
 
 class BenchError(Exception):
@@ -111,15 +113,19 @@ def run(command: Command, *, seconds: float) -> TimedResult:
     figures = json.loads(report)
     result = TimedResult(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
     if result.exit not in command.ok_exit_codes:
-        raise BenchError(
-            f"`{command.command_line}` ended with {result.exit}: {_last_line(stderr) or _last_line(stdout)}"
-        )
+        raise BenchError(f"`{command.command_line}` exited with {result.exit}: {_failure_reason(stdout, stderr)}")
     text, times = command.expected
     if times and stdout.count(text) < times:
         raise BenchError(
-            f"`{command.command_line}` brought {stdout.count(text)} of {times} answers: {_last_line(stderr)}"
+            f"`{command.command_line}` returned {stdout.count(text)} of {times} answers: {_last_line(stderr)}"
         )
     return result
+
+
+def _failure_reason(stdout: bytes, stderr: bytes) -> str:
+    """Return the first line that names a failure, or else the last line. A change prints its plan to standard error."""
+    named = _FAILURE.search(stderr) or _FAILURE.search(stdout)
+    return _last_line(named[0]) if named else _last_line(stderr) or _last_line(stdout)
 
 
 def _last_line(output: bytes) -> str:

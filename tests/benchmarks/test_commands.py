@@ -36,7 +36,7 @@ def test_benchmark_peak_memory_excludes_the_memory_of_the_measuring_process() ->
 
 def test_benchmark_timeout_kills_the_command_and_its_child_processes(tmp_path: Path) -> None:
     pid_file, started = tmp_path / "begun", time.monotonic()
-    with pytest.raises(BenchError, match="ended with -9"):
+    with pytest.raises(BenchError, match="exited with -9"):
         run(shell(f"sleep 60 & echo $! >{pid_file}; wait"), seconds=1)
     assert time.monotonic() - started < 30
     # The process that adopted the killed child may not have reaped it yet.
@@ -47,8 +47,9 @@ def test_benchmark_timeout_kills_the_command_and_its_child_processes(tmp_path: P
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        (shell("echo no >&2; exit 3"), "ended with 3: no"),
-        (shell("echo one", expected=(b"one", 2)), "brought 1 of 2 answers"),
+        (shell("echo no >&2; exit 3"), "exited with 3: no"),
+        (shell("echo plan >&2; echo pve02 failed; echo next; exit 20"), "exited with 20: pve02 failed"),
+        (shell("echo one", expected=(b"one", 2)), "returned 1 of 2 answers"),
         (Command("gone", ["/no/such/program"]), "could not be started"),
     ],
 )
@@ -80,7 +81,7 @@ def test_failing_benchmark_command_is_dropped_and_the_others_are_still_measured(
     samples = run_alternately({"good": shell("true"), "bad": shell("exit 7")}, rounds=2, budget=60)
     assert len(samples["good"].values) == 2
     assert samples["bad"].values == ()
-    assert "ended with 7" in samples["bad"].failure
+    assert "exited with 7" in samples["bad"].failure
 
 
 def test_benchmark_starts_no_further_round_after_its_time_budget_is_spent() -> None:

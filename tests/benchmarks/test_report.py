@@ -25,7 +25,7 @@ from benchmarks.sampling import Sample
 
 PVEFLEET = Row("pvefleet", Sample((2.0, 1.0, 4.0)), "fab x")
 NATIVE = Row("native", Sample((6.0, 5.0, 7.0)), "other | x")
-BROKEN = Row("broken", Sample((), "it ended with 2"), "nothing")
+BROKEN = Row("broken", Sample((), "exited with 2"), "nothing")
 DRAIN = Results((Table("Drain", (NATIVE, PVEFLEET)),), (Comparison("drain", PVEFLEET.sample, NATIVE),))
 
 
@@ -45,7 +45,7 @@ def test_benchmark_report_shows_absolute_values_if_a_table_has_no_base_row() -> 
 
 def test_benchmark_report_shows_why_a_case_failed_and_keeps_the_other_rows() -> None:
     lines = report_lines(PVEFLEET, BROKEN)
-    assert "| broken | not run | it ended with 2 | 0 | `nothing` |" in lines
+    assert "| broken | not run | exited with 2 | 0 | `nothing` |" in lines
     assert "| pvefleet | 1.00 | 0.50 to 2.00 | 3 | `fab x` |" in lines
 
 
