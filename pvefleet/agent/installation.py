@@ -95,6 +95,8 @@ umask 077
 only_members >{_KEYS}.new
 sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
+# node.install makes the first recording and assigns the turns. Until then, all timers would start a recording at once.
+touch {FOLDER}/begun
 systemctl daemon-reload
 systemctl enable --quiet --now {UNIT}.timer
 systemctl is-active --quiet {UNIT}.timer

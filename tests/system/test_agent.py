@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import gzip
+import os
+import subprocess
+import sys
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,7 +20,7 @@ from tests.support.console import run_on_console
 from tests.support.corosync_lab import sh
 from tests.support.labs import mark_lab_for_replacement, run_on_all_nodes, will_be_replaced
 from tests.support.waiting import wait_until
-from tests.system.conftest import Operator
+from tests.system.conftest import ROOT, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -180,6 +183,19 @@ def test_agent_removes_the_ssh_key_of_a_former_member_and_keeps_the_operator_key
 
     assert "pvefleet-agent" not in sh(lab, "pve02", f"cat {KEYS}")[1]
     assert operator.fab("node.prepare", "pve02", "--plan", "--json").node("pve02")["state"] == "already"
+
+
+def test_timer_starts_no_recording_while_the_installation_makes_the_first_one(operator: Operator, lab: Lab) -> None:
+    """The installation ends before its recording, which leaves the node in the state of a slow installation."""
+    without_recording = "import os, pvefleet.agent.install_command as c; c.record_black_boxes = lambda _: os._exit(0)"
+    argv = [sys.executable, "-c", f"{without_recording}; from fabric.main import program; program.run()"]
+    environment = os.environ | {"PVEFLEET_HOSTS": str(operator.hosts)}
+    subprocess.run([*argv, "node.install", "pve02", "--yes"], cwd=ROOT, env=environment, check=True, timeout=120)
+
+    status, files = sh(lab, "pve02", f"sh {FOLDER}/if-due && ls {FOLDER}")
+
+    assert operator.fab("node.uninstall", "pve02", "--yes").exit == 0
+    assert (status, "blackbox.zip" in files) == (0, False)
 
 
 @pytest.mark.parametrize(
