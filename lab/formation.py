@@ -13,6 +13,7 @@ from typing import Any
 from lab import host, state
 from lab.errors import LabError, TimedOut
 from lab.machine import Machine
+from lab.pve.layout import UNIT_STATES
 from lab.site import Site
 from lab.spec import LINKS, MAX_SMALL_LAB_NODES, SSH_PORT, LabSpec
 
@@ -166,20 +167,39 @@ def wait_ready(site: Site, limit: float) -> None:
     Raises:
         LabError: the wait timed out. The message names the node and its problem.
     """
+    _wait_for_nodes(site, lambda machine: _check_node(machine, site.spec), limit)
+
+
+def wait_for_startall(site: Site, limit: float) -> None:
+    """Wait until the ``startall`` task of every node's boot has ended, so that it cannot start a guest created later.
+
+    Raises:
+        LabError: the wait timed out.
+    """
+    _wait_for_nodes(site, _check_startall, limit)
+
+
+def _wait_for_nodes(site: Site, check: Callable[[Machine], str], limit: float) -> None:
     deadline = time.monotonic() + limit
     for machine in site.machines.values():
-        while problem := _readiness_problem(machine, site.spec):
+        while problem := _node_problem(machine, check):
             if time.monotonic() > deadline:
                 raise LabError(f"{machine.spec.name} {problem}")
             time.sleep(_POLL_SECONDS)
 
 
-def _readiness_problem(machine: Machine, spec: LabSpec) -> str:
-    """Return why a node is not ready, or an empty string."""
+def _node_problem(machine: Machine, check: Callable[[Machine], str]) -> str:
+    """Return why a node does not pass *check*, or an empty string."""
     try:
-        return _check_node(machine, spec)
+        return check(machine)
     except TimedOut as error:
         return f"does not respond: {error}"
+
+
+def _check_startall(machine: Machine) -> str:
+    # A unit has no state file before its first start.
+    result = machine.run(["grep", "-qxE", "inactive|failed", str(UNIT_STATES / "pve-guests.service")], timeout=30)
+    return "has not finished pve-guests.service" if result.returncode else ""
 
 
 def _check_node(machine: Machine, spec: LabSpec) -> str:

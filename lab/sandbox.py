@@ -191,6 +191,9 @@ def _wait_for_cluster(site: Site, deferred_units: tuple[str, ...], send: Any, *,
         staged_start.bring_up(site, deferred_units, _membership_problem, limit=limit)
         send(progress="all nodes are corosync members and run pmxcfs")
     formation.wait_ready(site, limit=limit)
+    # A staged start does not run pve-guests.service.
+    if not deferred_units:
+        formation.wait_for_startall(site, limit=limit)
 
 
 def _membership_problem(machine: Machine, nodes: int) -> str:
