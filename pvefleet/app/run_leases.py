@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.consent import require_consent
@@ -13,11 +14,13 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import lease, run_report
+from pvefleet.engine import lease, run_report, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import first_titles
+from pvefleet.engine.split_brain import find_split_brain
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -100,6 +103,17 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
                 "verify on site that the node is powered off, then", f"{PROGRAM} run.clean --run {run} {statements}"
             ).line
         raise Refused(f"{entry.name} holds the run's lease and is unreachable: {proof.findings[0].message}", hint=hint)
+
+
+def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[Any], down: Sequence[str]) -> list[str]:
+    """Return the titles of the run's revert steps if they have to wait for a repair, which the lease would block.
+
+    They wait while the lease holders *down* are offline, and during a split brain.
+    """
+    titles = [step.title for lane in runs.revert_lanes(run, procedure) for step in lane.steps]
+    if not titles or down:
+        return titles
+    return titles if find_split_brain(context.observe(frozenset())) else []
 
 
 def release_open_run(

@@ -17,6 +17,7 @@ from pvefleet.app.registry import runbook_function
 from pvefleet.app.run_leases import (
     lease_holders,
     next_epoch,
+    postponed_reverts,
     release_lease,
     release_open_run,
     require_down,
@@ -278,8 +279,7 @@ def _continue_run(
         context = run_context_for(fleet, on_event, procedure=procedure)
         holders = lease_holders(context, known, selected, optional_nodes=optional_nodes)
         summary = stored_summary(selected, procedure)
-        # Reverting may have to wait for the node or for quorum, and the lease would block both repairs meanwhile.
-        pending = [step.title for lane in runs.revert_lanes(selected, procedure) for step in lane.steps] if down else []
+        pending = postponed_reverts(context, selected, procedure, down) if down or action is runs.clean else []
         if pending and any(held.run == run for held in known.leases):
             question = f"Release the lease of run {run} ({summary}) and keep its temporary settings for now?"
             require_consent(question, yes=options.yes, environment=fleet.environment)

@@ -16,6 +16,7 @@ from pvefleet.core.advice import next_steps
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine import split_brain
 from pvefleet.engine.acceptance import Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
@@ -54,20 +55,23 @@ def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequenc
 
 
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
-    """Return the procedure's findings, with the timeouts that block it before them and other timeouts after them."""
+    """Return the procedure's findings. A split brain and blocking timeouts come before them, other timeouts after."""
+    split = None if procedure.allowed_in_split_brain else split_brain.find_split_brain(facts)
     for_safety = [path for path in procedure.depends_on if isinstance(path, SafetyCritical)]
     unread = partial(plan_timeout_findings, facts, required=procedure.depends_on, for_safety=for_safety)
     try:
         own_findings = tuple(procedure.findings(facts))
     except (Refused, UsageError) as error:
-        # An error such as "no such guest" proves nothing while the list of guests is unread.
+        # An error such as "no such guest" proves nothing while there are two lists of guests, or the list is unread.
+        if split:
+            raise split_brain.refusal(split) from error
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
             raise Refused(
                 f"refused, no changes were made: {blocking.message}", hint=f"{PROGRAM} cluster.check"
             ) from error
         raise
     found = tuple(unread(own_findings))
-    blocking_findings = [finding for finding in found if finding.code in _UNREAD]
+    blocking_findings = [*([split] if split else []), *(finding for finding in found if finding.code in _UNREAD)]
     return (*blocking_findings, *own_findings, *(finding for finding in found if finding.code not in _UNREAD))
 
 

@@ -399,6 +399,11 @@ class Procedure(ABC, Generic[P]):
         return ()
 
     @property
+    def allowed_in_split_brain(self) -> bool:
+        """Whether the run may start or resume while two partitions are quorate. It may only stop guests or nodes."""
+        return False
+
+    @property
     def special_hosts(self) -> SpecialHosts:
         """The hosts that the run does not treat as ordinary cluster members."""
         return SpecialHosts()

@@ -19,7 +19,7 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import backups, guard, journal_copies, lease, stopped_runs
+from pvefleet.engine import backups, guard, journal_copies, lease, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
@@ -102,7 +102,10 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
             else _replan(planned, poller)
         )
         if current.report.refusals:
-            raise NotNow(f"the cluster has changed since the plan was shown: {current.report.reasons[0]}")
+            raise NotNow(
+                f"the cluster has changed since the plan was shown: {current.report.reasons[0]}",
+                hint=AdviceLine(*current.report.advice),
+            )
         if current.premise != planned.premise:
             raise NotNow(
                 "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
@@ -112,6 +115,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         header = _header(planned, context, run_lease, holders, confirmed)
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
+        scheduler.split_brain.exempt = procedure.allowed_in_split_brain
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
         _start_journal(scheduler)
     except BaseException:
@@ -239,6 +243,10 @@ def _take_over(
     if mismatch is not None:
         raise Refused(f"{mismatch.code}: {mismatch.message}", hint=AdviceLine(*mismatch.advice))
     header = known.header
+    # An undo of a procedure that stops guests would start them. An abort with nothing to revert only closes the run.
+    exempt = procedure.allowed_in_split_brain if goal is RunState.DONE else goal is RunState.CLEANED and not lanes
+    if not exempt and (split := split_brain.find_split_brain(facts)):
+        raise split_brain.refusal(split, lease_of="" if known.closed or goal is RunState.CLEANED else header.id)
     judgement = compare_with_cluster(
         header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
     )
@@ -253,6 +261,7 @@ def _take_over(
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries, announcer)
+    scheduler.split_brain.exempt = exempt
     return _execute(scheduler, procedure, lanes, goal, _lease_notes(taken, facts))
 
 

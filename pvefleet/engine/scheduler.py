@@ -31,12 +31,14 @@ from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.settling import Settling, wait_state
+from pvefleet.engine.split_brain import SplitBrainWatch
 from pvefleet.engine.state_machine import (
     Act,
     AwaitGate,
     Delayed,
     Effect,
     History,
+    NotRun,
     Observe,
     Pausing,
     Phase,
@@ -110,6 +112,7 @@ class Scheduler:
     header: Header
     past: tuple[Entry, ...] = ()
     announcer: Announcer | None = None
+    split_brain: SplitBrainWatch = field(default_factory=SplitBrainWatch)
     shown_steps: set[str] = field(default_factory=set)
     entries: list[Entry] = field(default_factory=list)
     incomplete_copies: set[str] = field(default_factory=set)
@@ -211,6 +214,10 @@ class Scheduler:
                 player.send(Pausing("not started, because another step of this run has stopped"))
             return
         steps = [player.effect.step for player in players if isinstance(player.effect, Act)]
+        if self.split_brain.reason and any(step.act for step in steps):
+            for player in players:
+                player.send(NotRun(self.split_brain.reason))
+            return
         if self._locks.wait(steps, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
             for player in players:
                 player.send(Delayed())
@@ -274,6 +281,7 @@ class Scheduler:
         began = time.monotonic()
         reads = Reads().union(*(player.reads(began) for player in players))
         facts = self.poller.poll(reads)
+        self.split_brain.update(facts)
         if self.announcer:
             self.announcer.skip_unresponsive(facts)
         now, advanced = time.monotonic(), 0

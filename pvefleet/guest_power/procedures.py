@@ -227,6 +227,11 @@ class _PowerOff(ChangePower):
         reads = _READS if self.action is Action.STOP else ChangePower.reads
         return reads | hold.READS if self.hold_for else reads
 
+    @property
+    def allowed_in_split_brain(self) -> bool:
+        # A hold is stored in /etc/pve, and could be lost when the partitions reconnect.
+        return not self.hold_for
+
     def detailed_summary(self, premise: Premise) -> str:
         if not self.hold_for:
             return ChangePower.detailed_summary(self, premise)

@@ -103,6 +103,10 @@ class EmergencyShutdown(Procedure[Premise]):
     def summary(self) -> str:
         return f"shut down all guests and power off all nodes within {self.deadline} s"
 
+    @property
+    def allowed_in_split_brain(self) -> bool:
+        return True
+
     def confirmation_text(self, premise: Premise | None) -> str:
         return premise.cluster if premise else ""
 

@@ -1,0 +1,59 @@
+"""Refuse changes while more than one partition is quorate. No I/O.
+
+When the partitions reconnect, one copy of /etc/pve replaces the other, so a change on either side may be lost. The
+checks of a procedure cannot detect that, because each side looks healthy by itself.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.quorum import split_brain_findings
+from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+
+
+def find_split_brain(facts: ClusterFacts) -> Finding | None:
+    """Return the finding for a split brain, or None if *facts* show none."""
+    return next(split_brain_findings(facts, membership(facts)), None)
+
+
+def refusal(finding: Finding, *, lease_of: str = "") -> Refused:
+    """Return the error for a split brain. *lease_of* is a run whose lease would block the commands of the runbook."""
+    *warnings, runbook = finding.advice
+    release = pvefleet_step(
+        "Release the lease of this run, which would block the runbook", f"{PROGRAM} run.clean --run {lease_of}"
+    )
+    return Refused(
+        f"refused, no changes were made: {finding.message} ({finding.code})",
+        hint=AdviceLine(*warnings, *([release] if lease_of else []), runbook),
+    )
+
+
+@dataclass
+class SplitBrainWatch:
+    """Remembers a split brain that a poll of a run has shown, because not every poll reads the corosync membership.
+
+    Attributes:
+        exempt: the steps of this attempt may act in a split brain.
+        reason: why no step may act; empty if steps may act.
+    """
+
+    exempt: bool = False
+    reason: str = ""
+    _quorate_nodes: frozenset[str] = frozenset()
+
+    def update(self, facts: ClusterFacts) -> None:
+        """Evaluate a poll. A split brain has ended only if every node that was quorate has reported its membership."""
+        if self.exempt:
+            return
+        partitions = membership(facts).partitions
+        if finding := find_split_brain(facts):
+            self.reason = f"{finding.message} ({finding.code})"
+            self._quorate_nodes = frozenset(name for part in partitions if part.quorate for name in part.viewers)
+        elif self._quorate_nodes <= {name for part in partitions for name in part.viewers}:
+            self.reason = ""
