@@ -11,7 +11,7 @@ from shlex import quote
 from pvefleet.cluster.common_cause import with_common_cause
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.reinstalled import reinstalled_nodes
-from pvefleet.cluster.unreplicated import endangered_by_power_on
+from pvefleet.cluster.unreplicated import endangered_by_power_on, is_power_on_unchecked
 from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -93,15 +93,22 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
     return ()
 
 
-def return_of_nodes(facts: ClusterFacts, missing: list[str]) -> Fix:
-    """Return how to get the *missing* nodes back. Powering a node on is not advised while that may lose data."""
+def power_on_caution(facts: ClusterFacts, missing: list[str]) -> Fix:
+    """Return the steps that replace the advice to bring the *missing* nodes back; none if that cannot lose data."""
     for node in missing:
-        if guests := endangered_by_power_on(facts).get(node):
-            if any(guest.confirmed for guest in guests):
-                text = f"This needs {node}, but keep {node} powered off until its unreplicated data is protected"
-                return (pvefleet_step(text, f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"),)
+        if any(guest.confirmed for guest in endangered_by_power_on(facts).get(node, ())):
+            text = f"This needs {node}, but keep {node} powered off until its unreplicated data is protected"
+            return (pvefleet_step(text, f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"),)
+        if is_power_on_unchecked(facts, node):
             text = f"This needs {node}. Before you power {node} on, check whether that would overwrite its data"
             return (pvefleet_step(text, f"{PROGRAM} cluster.status"),)
+    return ()
+
+
+def return_of_nodes(facts: ClusterFacts, missing: list[str]) -> Fix:
+    """Return how to get the *missing* nodes back. Powering a node on is not advised while that may lose data."""
+    if caution := power_on_caution(facts, missing):
+        return caution
     if reinstalled := next((node for node in missing if node in reinstalled_nodes(facts)), ""):
         text = f"First join the reinstalled node {reinstalled} again. Run the pre-checks"
         return (pvefleet_step(text, f"{PROGRAM} -H {quote(reinstalled)} cluster.preflight"),)

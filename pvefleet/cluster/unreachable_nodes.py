@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
+from parsers.ha_resources_cfg import HaResource
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.isolation import isolated_observers, with_reconnection_as_fix
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.unreplicated import endangered_by_power_on, protection_fix
+from pvefleet.cluster.unreplicated import protection_fix
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import Endpoint
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.findings.config import REMOVE_FROM_INVENTORY
 from pvefleet.findings.node import (
     GATEWAY_FAILED,
@@ -50,11 +53,10 @@ _REMOVE = pvefleet_step(
     "pvefleet cluster.remove {subject} --dead",
     condition="If {subject} is permanently lost",
 )
+_FAIL_OVER_WITHOUT_HA = replace(_FAIL_OVER, text="fail over those of its guests that are not HA resources")
 _LEAVE_TO_HA = (
-    _CONFIRM,
     remark("All its guests are HA resources, so do not start them manually"),
     pvefleet_step("Check their recovery", "pvefleet ha.status"),
-    _FIND_CAUSE,
 )
 _START_SSHD = (
     remark("Nothing listens on the SSH port, or a firewall rejects the connection"),
@@ -168,39 +170,46 @@ def _node_down_fix(facts: ClusterFacts, membership: Membership, node: NodeFacts,
     # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
     if not any(part.quorate for part in membership.partitions):
         return _CHECK_THE_NODE, _THEN_CONFIRM, _FIND_CAUSE
-    managed = vmids & _recovered_by_ha(facts, membership)
+    recovered_by_ha, protection = _recovered_by_ha(facts, membership), protection_fix(facts, node.name)
+    managed = vmids & (recovered_by_ha or set())
     # HA may recover a guest while the node boots, and replication would then overwrite the guest's old volumes.
     is_quorum_forced = _is_quorum_forced(facts, membership)
-    may_power_on = not (managed or is_quorum_forced) and _are_replicas_safe(facts, node)
+    may_power_on = not (managed or is_quorum_forced or protection or (vmids and recovered_by_ha is None))
     if vmids and vmids == managed:
-        return _LEAVE_TO_HA
+        return _CONFIRM, *_LEAVE_TO_HA, *protection, _FIND_CAUSE
     if vmids:
         # Forcing quorum has required the same evidence, and the failover checks it again.
         confirm = () if is_quorum_forced else (_CONFIRM,)
-        power_on = (_POWER_ON_NOW,) if may_power_on else protection_fix(facts, node.name)
-        return *confirm, *power_on, _FAIL_OVER, _FIND_CAUSE
-    before_removal = (_CHECK_THE_NODE, _POWER_ON_AGAIN) if may_power_on else protection_fix(facts, node.name)
+        power_on = (_POWER_ON_NOW,) if may_power_on else protection
+        fail_over = _FAIL_OVER_WITHOUT_HA if recovered_by_ha is None else _FAIL_OVER
+        return *confirm, *power_on, fail_over, _FIND_CAUSE
+    before_removal = (_CHECK_THE_NODE, _POWER_ON_AGAIN) if may_power_on else protection
     return *(before_removal or (_CHECK_THE_NODE,)), _FIND_CAUSE, _REMOVE
 
 
-def _recovered_by_ha(facts: ClusterFacts, membership: Membership) -> set[int]:
-    """Return the guests that HA recovers when their node fails. It leaves a resource in error state where it is."""
+def _recovered_by_ha(facts: ClusterFacts, membership: Membership) -> set[int] | None:
+    """Return the guests that HA recovers when their node fails, or None if the HA resources were not read.
+
+    HA leaves a resource in error state where it is.
+    """
     ha = build_ha_model(facts, membership)
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
-    resources = (ha.resources or {}).items()
-    return {resource.vmid for sid, resource in resources if resource.state != "ignored" and sid not in in_error}
+    resources = _listed_ha_resources(facts) if ha.resources is None else ha.resources.values()
+    if resources is None:
+        return None
+    return {resource.vmid for resource in resources if resource.state != "ignored" and resource.sid not in in_error}
+
+
+def _listed_ha_resources(facts: ClusterFacts) -> tuple[HaResource, ...] | None:
+    """Return the HA resources that a quorate node has read with the guest configurations, if there is one."""
+    sections = (node.get(GUEST_CONFIGS) for node in facts.responding_nodes if node.is_known_quorate)
+    return next((section.ha.value for section in sections if section and section.ha.value is not None), None)
 
 
 def _is_quorum_forced(facts: ClusterFacts, membership: Membership) -> bool:
     """Check that expected votes were lowered. A node that returns may then overwrite the cluster's /etc/pve."""
     votes = sum(peer.votes for peer in membership.peers)
     return any(peer.quorum.value and peer.quorum.value.expected_votes < votes for peer in facts.responding_nodes)
-
-
-def _are_replicas_safe(facts: ClusterFacts, node: NodeFacts) -> bool:
-    """Check that the replication jobs were read, and that none would overwrite data when the node returns."""
-    are_jobs_known = any(peer.replication and peer.replication.jobs.value for peer in facts.responding_nodes)
-    return are_jobs_known and not endangered_by_power_on(facts).get(node.name)
 
 
 def _guests_of(facts: ClusterFacts, node: NodeFacts) -> dict[int, str]:

@@ -17,13 +17,20 @@ from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.replication import POWER_ON_OVERWRITES_DATA
 
 _MAX_DISABLE_STEPS = 3
+_CHECK_BEFORE_POWER_ON = (
+    remark("It was not checked whether the return of {subject} would overwrite unreplicated data"),
+    pvefleet_step("check that risk", "pvefleet cluster.status", condition="Before you power {subject} on"),
+)
+_CHECK_FAILBACK = pvefleet_step(
+    "check that HA would not move the guests back", "pvefleet cluster.status", condition="Before you power {subject} on"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,13 +123,14 @@ def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def protection_fix(facts: ClusterFacts, node: str) -> Fix:
-    """Return the steps after which the offline ``{subject}`` can be powered on; none if no data is known to be at risk.
+    """Return the steps after which the offline ``{subject}`` can be powered on; none if no data is at risk.
 
-    Disabling the jobs suffices only if HA would not move a guest back and no job is running.
+    If *facts* cannot rule out the risk, the steps say so. Disabling the jobs suffices only if HA would not move a guest
+    back and no job is running.
     """
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
-        return ()
+        return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()
     if len(guests) > _MAX_DISABLE_STEPS or any(guest.moved_by_ha or guest.running for guest in guests):
         return POWER_ON_OVERWRITES_DATA.fix
     return (
@@ -131,8 +139,30 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
             pvefleet_step(f"Disable job {guest.job.id}", f"pvefleet replication.disable {guest.job.id}")
             for guest in guests
         ),
+        *(() if _is_ha_known(facts) else (_CHECK_FAILBACK,)),
         replace(POWER_ON_OVERWRITES_DATA.fix[-1], text="follow the whole recovery", condition="Alternatively"),
     )
+
+
+def is_power_on_unchecked(facts: ClusterFacts, node: str) -> bool:
+    """Check that *node* is missing from a quorate cluster, and that *facts* cannot tell what its return overwrites."""
+    endangered, quorate = endangered_by_power_on(facts).get(node), _quorate_nodes(facts)
+    if endangered is None or not quorate:
+        return False
+    are_jobs_known = any(peer.replication and peer.replication.jobs.value for peer in quorate)
+    if not (are_jobs_known and any(peer.guests_owned.value for peer in quorate)):
+        return True
+    if any(not guest.confirmed for guest in endangered):
+        return True
+    return not _is_ha_known(facts) and any(not guest.new_job for guest in displaced_guests(facts, node))
+
+
+def _is_ha_known(facts: ClusterFacts) -> bool:
+    return build_ha_model(facts, membership(facts)).resources is not None
+
+
+def _quorate_nodes(facts: ClusterFacts) -> list[NodeFacts]:
+    return [node for node in facts.responding_nodes if node.is_known_quorate]
 
 
 def overwrite_cause(guest: DisplacedGuest) -> str:
@@ -192,7 +222,7 @@ def _priority(rule: HaGroup | HaRule, node: str) -> int:
 
 def _jobs_and_owners(facts: ClusterFacts) -> tuple[tuple[ReplicationJob, ...], dict[int, str]]:
     """Return the jobs and each guest's owner, as the quorate nodes report them."""
-    quorate = [node for node in facts.responding_nodes if node.quorum.value and node.quorum.value.quorate]
+    quorate = _quorate_nodes(facts)
     file = next(
         (node.replication.jobs.value for node in quorate if node.replication and node.replication.jobs.value), None
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.fix_prerequisites import missing_nodes
+from pvefleet.cluster.fix_prerequisites import missing_nodes, power_on_caution
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.qdevice import qdevice_row
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
@@ -14,7 +14,7 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
     """Return the fix for losing quorum without the nodes *lost*, or an empty string if setting up a QDevice helps."""
     members = membership(facts)
     if missing := [name for name in missing_nodes(facts) if name not in lost]:
-        return (
+        return power_on_caution(facts, missing) or (
             manual_step(f"Bring {listed(missing)} back to restore the missing votes"),
             pvefleet_step("Check the nodes", "pvefleet cluster.status"),
         )

@@ -91,16 +91,19 @@ CRITICAL  pve03 appears to be down: unreachable over SSH and offline in corosync
           pve03: no answer
           addresses tried: 192.0.2.1:22
           not in the corosync membership of pve01, pve02
-          fix: Check the console, BMC and power supply of pve03. To find the
-          cause:
+          fix: It was not checked whether the return of pve03 would overwrite
+          unreplicated data. Before you power pve03 on, check that risk:
+            fab cluster.status
+          To find the cause:
             fab node.why pve03
           If pve03 is permanently lost, remove it from the cluster:
             fab cluster.remove pve03 --dead
 WARNING   corosync on pve01, pve02 must be restarted to apply changed settings
           [DRF-W-0002]
           totem.ip_version: ipv4 in corosync.conf, ipv4-6 at runtime
-          fix: First bring pve03 back. Check the nodes:
-            fab cluster.nodes
+          fix: This needs pve03. Before you power pve03 on, check whether that
+          would overwrite its data:
+            fab cluster.status
           Restart corosync on one node at a time:
             fab cluster.restart-corosync
 """

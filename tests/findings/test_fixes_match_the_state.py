@@ -139,7 +139,7 @@ def test_fix_of_a_finding_depends_on_the_cause_and_the_cluster_state(
 
 
 @pytest.mark.parametrize(
-    ("lock", "first_command"), [("backup", "fab guest.unlock 105"), ("migrate", "fab cluster.nodes")]
+    ("lock", "first_command"), [("backup", "fab guest.unlock 105"), ("migrate", "fab cluster.status")]
 )
 def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_node_is_down(
     lock: str, first_command: str

@@ -58,7 +58,11 @@ CRITICAL  pve02 appears to be down: unreachable over SSH and offline in corosync
           guests on pve02: 110 (lxc)
           fix: Confirm that the node is down:
             fab node.evidence pve02
-          If pve02 stays down, fail over its guests:
+          It was not checked whether the return of pve02 would overwrite
+          unreplicated data. Before you power pve02 on, check that risk:
+            fab cluster.status
+          If pve02 stays down, fail over those of its guests that are not HA
+          resources:
             fab guest.failover pve02 --plan
           To find the cause:
             fab node.why pve02

@@ -11,6 +11,7 @@ from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.advice import Fix, fix_text, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.status.reports import links_report, status_report
 from pvefleet.views.console import console
@@ -166,12 +167,13 @@ def test_status_report_begins_with_the_headline_and_ends_with_the_next_step() ->
     world = World(3)
     world.kill("pve02")
     out = io.StringIO()
-    present(status_report(world.facts()), out=out, width=80)
+    present(status_report(world.facts(REPLICATION)), out=out, width=80)
     lines = out.getvalue().splitlines()
 
     assert lines[:2] == ["CRITICAL  lab: pve02 appears to be down", ""]
     assert lines[-3:] == [
         "",
-        "next: Check the console, BMC and power supply of pve02. To find the cause:",
+        "next: Check the console, BMC and power supply of pve02. When pve02 is repaired, power it on. "
+        "To find the cause:",
         "      fab node.why pve02",
     ]

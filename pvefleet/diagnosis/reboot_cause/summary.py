@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.unreplicated import protection_fix
 from pvefleet.core.bmc import Power
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
@@ -88,7 +89,7 @@ def build_report(
         guest_note=guest_note,
         unread=tuple(unread),
         notes=investigation.notes,
-        next=tuple(_next_steps(node.name, state, finding, guests or ())),
+        next=tuple(_next_steps(facts, node.name, state, finding, guests or ())),
         findings=(finding,) if finding and state is NodeState.UNREACHABLE else (),
         exit_code=code,
     )
@@ -108,10 +109,13 @@ def _ended_boot(outage: Outage, recorders: Recorders) -> EndedBoot:
 
 
 def _next_steps(
-    node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
+    facts: ClusterFacts, node: str, state: NodeState, finding: Finding | None, guests: Sequence[MissingGuest]
 ) -> Iterator[Advice]:
     if state is NodeState.DOWN:
         yield Advice("Confirm that the node is down and not only isolated", f"{PROGRAM} node.evidence {node}")
+        if protection := protection_fix(facts, node):
+            steps = NODE_DOWN.finding(node, "", fix=protection).advice
+            yield from (Advice(step.sentence.rstrip(".:"), step.command) for step in steps)
         if any(guest.node == node and not guest.ha_managed for guest in guests):
             yield Advice("Then start its guests on other nodes", f"{PROGRAM} guest.failover {node} --plan")
     if finding and finding.code == UNREACHABLE_BUT_MEMBER:

@@ -1,0 +1,127 @@
+"""No report treats the return of a dead node as harmless, or its HA guests as unmanaged, because it has read less."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from fabfile import ns
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.replication import REPLICATION
+from tests.support.failover_world import FailoverWorld
+from tests.support.fleets import WorldEnvironment, fleet_of
+from tests.support.outages import OutageWorld
+from tests.support.runbooks import with_a_recovered_guest
+
+STATUS = f"{PROGRAM} cluster.status"
+OPTIONS: dict[str, dict[str, Any]] = {"ha.what-if": {"lost": "pve01"}, "snapshot.config": {"guest": "130", "name": "a"}}
+NOT_FROM_FACTS = {"cluster.logs", "runbook.show", "runbook.print"}
+REPORTS = sorted(name for name in ns.task_names if ns[name].reads and name not in NOT_FROM_FACTS)
+CAUTION = re.compile(r"[Kk]eep pve02 powered off|Before you power pve02 on")
+INVITATION = re.compile(r"power it on|power supply of pve02|[Bb]ring pve02 back")
+
+
+def run_report(task: str, world: FailoverWorld, state: Path) -> Any:
+    fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(state)}, False))
+    return ns[task].body(SimpleNamespace(fleet=fleet, as_json=False), **OPTIONS.get(task, {}))
+
+
+def node_down(task: str, world: FailoverWorld, state: Path) -> Finding:
+    (finding,) = (finding for finding in run_report(task, world, state).findings if finding.code == "NOD-E-0001")
+    return finding
+
+
+def recovered(*, job_disabled: bool, keeps_guests: bool) -> FailoverWorld:
+    """Return a cluster in which the return of pve02 overwrites data, by replication or else by an HA failback."""
+    world = with_a_recovered_guest(prefers_dead_node=job_disabled, job_disabled=job_disabled)
+    world.vm(130, "pve01", "memory: 128\nparent: a\n\n[a]\nmemory: 64\nsnaptime: 1700000000\n")
+    if keeps_guests:
+        world.vm(140, "pve02", "memory: 128\n")
+    else:
+        world["pve02"].vms.clear()
+        world["pve02"].containers.clear()
+    return world
+
+
+@pytest.mark.parametrize("keeps_guests", [False, True], ids=["empty node", "guests left"])
+@pytest.mark.parametrize("job_disabled", [False, True], ids=["replication", "failback"])
+@pytest.mark.parametrize("task", REPORTS)
+def test_every_report_cautions_against_powering_on_a_node_after_an_ha_recovery(
+    task: str, tmp_path: Path, *, job_disabled: bool, keeps_guests: bool
+) -> None:
+    report = run_report(task, recovered(job_disabled=job_disabled, keeps_guests=keeps_guests), tmp_path)
+
+    findings = getattr(report, "findings", ())
+    assert [finding.fix for finding in findings if INVITATION.search(finding.fix)] == []
+    assert all(CAUTION.search(finding.fix) for finding in findings if finding.code == "NOD-E-0001")
+
+
+@pytest.mark.parametrize("task", ["ha.status", "guest.list"])
+def test_a_report_without_the_job_states_leads_to_the_report_that_has_them(task: str, tmp_path: Path) -> None:
+    world = recovered(job_disabled=False, keeps_guests=False)
+
+    assert node_down(task, world, tmp_path).commands[0] == STATUS
+    assert node_down("cluster.status", world, tmp_path).commands[0] == f"{PROGRAM} replication.disable 300-0"
+
+
+@pytest.mark.parametrize("job_disabled", [False, True])
+def test_a_disabled_job_does_not_count_as_sufficient_if_ha_was_not_read(*, job_disabled: bool) -> None:
+    facts = with_a_recovered_guest(job_disabled=job_disabled).facts(REPLICATION)
+
+    (finding,) = unreachable_node_findings(facts, membership(facts))
+
+    assert STATUS in finding.commands
+    assert not INVITATION.search(finding.fix)
+
+
+def test_node_why_says_that_the_risk_of_powering_on_was_not_checked() -> None:
+    world = OutageWorld()
+    world.kill("pve02")
+
+    report = world.why()
+
+    assert [step.command for step in report.next if CAUTION.search(step.text)] == [STATUS]
+
+
+@pytest.mark.parametrize("task", ["cluster.status", "ha.status", "replication.status"])
+def test_a_report_that_finds_no_job_to_the_dead_node_advises_powering_it_on(task: str, tmp_path: Path) -> None:
+    world = FailoverWorld()
+    world["pve02"].vms.clear()
+    world["pve02"].containers.clear()
+
+    fix = node_down(task, world, tmp_path).fix
+
+    assert "power it on" in fix
+    assert not CAUTION.search(fix)
+
+
+def awaiting_recovery() -> FailoverWorld:
+    """Return a cluster in which the only guest of the dead pve02 is an HA resource."""
+    world = recovered(job_disabled=False, keeps_guests=False)
+    world.vm(140, "pve02", "memory: 128\n")
+    world.add("vm:140", "pve02")
+    world.ha_cfg = world.ha.resources
+    return world
+
+
+@pytest.mark.parametrize("task", REPORTS)
+def test_no_report_advises_failing_over_ha_resources(task: str, tmp_path: Path) -> None:
+    findings = getattr(run_report(task, awaiting_recovery(), tmp_path), "findings", ())
+
+    steps = [step for finding in findings if finding.code == "NOD-E-0001" for step in finding.advice]
+    assert all("not HA resources" in step.text for step in steps if step.task == "guest.failover")
+
+
+def test_guest_list_leaves_a_node_with_only_ha_resources_to_ha(tmp_path: Path) -> None:
+    tasks = [step.task for step in node_down("guest.list", awaiting_recovery(), tmp_path).advice]
+
+    assert "ha.status" in tasks
+    assert "guest.failover" not in tasks
