@@ -298,6 +298,7 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
 @fleet(
     positional=("node",),
     local=True,
+    narrowing=("node", "keep"),
     help={
         "to": "Also download the backups to a new subdirectory of this directory, outside pvefleet's source tree.",
         "with-secrets": "Also download the private keys, encrypted with a passphrase that you are asked for.",

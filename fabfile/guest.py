@@ -318,6 +318,7 @@ def backups(c, guests="@all"):
     positional=("guests",),
     changes=True,
     iterable=("off", "map_storage", "map_bridge"),
+    narrowing=("as_", "before", "archive"),
     help={
         "guests": "Guests to restore: 100,200-220,web*,@all,@node-X,@tag-X,@pool-X. Name deleted guests by VMID.",
         "before": "Use the newest backup before this time, such as '2026-11-18 03:10'; local unless you add a zone.",

@@ -57,7 +57,7 @@ def install(c, file="", plan=False, yes=False):
     return install_agent(c.fleet, file=file, plan=plan, yes=yes)
 
 
-@fleet(positional=("node",), preconnect=True, help=dict(_ASKING))
+@fleet(positional=("node",), narrowing=("node",), preconnect=True, help=dict(_ASKING))
 def uninstall(c, plan=False, yes=False):
     """Remove everything that node.install installed.
 

@@ -103,6 +103,7 @@ def delete(c, guests, name, wait="600"):
     changes=True,
     asks_to_apply=True,
     positional=("guests",),
+    narrowing=("keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "older_than", "label", "match"),
     aliases={f"keep-{rule}": rule for rule in ("hourly", "daily", "weekly", "monthly")},
     help={
         "guests": "Select guests, as for snapshot.list.",

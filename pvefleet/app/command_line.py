@@ -127,10 +127,12 @@ class TaskTokens:
         """Return the task's tokens in the form that Invoke accepts.
 
         Raises:
-            UsageError: an argument is given both by position and as an option, with different values.
+            UsageError: an argument is given both by position and as an option, with different values. Or an option
+                that limits a deletion is empty, which Invoke would pass on as if it had been omitted.
         """
         if self.task is None:
             return [self.name, *self._rest] if self.name else self._rest
+        self.task.reject_empty_options(self.option_values)
         options = []
         values = list(self.positionals)
         for argument in (
@@ -141,6 +143,7 @@ class TaskTokens:
             name = str(argument.name)
             count = len(values) if self._is_variadic(argument) else 1
             value, values = ",".join(values[:count]), values[count:]
+            self.task.reject_empty_options({name: value})
             if name not in self.option_values:
                 options += [to_flag(argument.names[0]), value]
             elif set(value.split(",")) != set(self.option_values[name].split(",")):

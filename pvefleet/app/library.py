@@ -125,5 +125,6 @@ def _arguments(task: TaskDefinition, options: Mapping[str, object]) -> dict[str,
     required = [option for option, parameter in parameters.items() if parameter.default is Parameter.empty]
     if missing := [option for option in required if option not in arguments]:
         raise UsageError(f"{name} requires {' and '.join(missing)}")
+    task.reject_empty_options(arguments)
     validate_arguments(arguments)
     return arguments

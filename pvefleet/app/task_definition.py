@@ -56,6 +56,8 @@ class TaskDefinition(Task[Any]):
             latter case, ``node`` is appended automatically.
         iterable: the options that can be repeated.
         optional: the options whose value may be omitted. The task then receives ``-``.
+        narrowing: the options that limit what the task deletes or overwrites. An empty value, as from an unset shell
+            variable, is a usage error instead of meaning that the option was omitted.
         aliases: a second name for an option, by option name.
         help: the help text of each option.
     """
@@ -85,6 +87,7 @@ class TaskDefinition(Task[Any]):
         positional: Sequence[str] = (),
         iterable: Sequence[str] = (),
         optional: Sequence[str] = (),
+        narrowing: Sequence[str] = (),
         aliases: dict[str, str] | None = None,
         help: dict[str, str] | None = None,
     ) -> None:
@@ -124,6 +127,7 @@ class TaskDefinition(Task[Any]):
         self.pages = pages
         self.json_alone = json_alone
         self.follows = follows or changes
+        self.narrowing = tuple(narrowing)
         self.option_aliases = {"plan": "dry-run", **(aliases or {})}
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
@@ -176,6 +180,16 @@ class TaskDefinition(Task[Any]):
             if options[name] is None:
                 hint = pvefleet_step("", f"{PROGRAM} {self.path} --help", condition="to list the options").line
                 raise UsageError(f"{self.path} requires --{name}", hint=hint)
+
+    def reject_empty_options(self, given: Mapping[str, Any]) -> None:
+        """Raise UsageError if a narrowing option is empty. *given* has only the options that the caller has passed."""
+        for name in self.narrowing:
+            if name in given and not given[name].strip():
+                option = f"--{name.rstrip('_').replace('_', '-')}"
+                raise UsageError(
+                    f"{self.path}: {option} is empty, but it limits what is deleted or overwritten",
+                    hint=f"pass a value, or omit {option}",
+                )
 
     @property
     def path(self) -> str:

@@ -95,6 +95,8 @@ def test_api_apply_raises_refused_if_the_plan_is_refused(
         ("apply", "cluster.restart-corosync", {"disarm_ha": "no"}, "must be True or False"),
         ("apply", "cluster.restart-corosync", {"nodes": ["other01"]}, "belong to cluster other, not lab"),
         ("apply", "snapshot.create", {"guests": 100}, "snapshot.create requires name"),
+        ("plan", "snapshot.prune", {"guests": "@all", "keep_last": 1, "match": ""}, "--match is empty"),
+        ("apply", "snapshot.prune", {"guests": "@all", "keep_last": 1, "older_than": []}, "--older-than is empty"),
     ],
 )
 def test_api_call_with_an_invalid_command_or_option_raises_a_usage_error(

@@ -137,3 +137,31 @@ def test_unknown_tasks_unknown_arguments_and_lab_tasks_reach_invoke_unchanged(ty
 
 def test_unknown_option_is_moved_before_unexpected_positional_arguments() -> None:
     assert rewrite("cluster.status pve01 --replai x") == "cluster.status --replai pve01 x"
+
+
+@pytest.mark.parametrize(
+    ("tokens", "option"),
+    [
+        (["snapshot.prune", "@all", "--match", "", "--keep-last", "1"], "--match"),
+        (["snapshot.prune", "@all", "--older-than=", "--keep-last", "1"], "--older-than"),
+        (["snapshot.prune", "@all", "--label", " ", "--keep-last", "1"], "--label"),
+        (["snapshot.prune", "@all", "--daily", "", "--keep-last", "1"], "--keep-daily"),
+        (["--keep-last", "", "snapshot", "prune", "@all", "--older-than", "1d"], "--keep-last"),
+        (["cluster.backup", "--keep", ""], "--keep"),
+        (["guest.restore", "100", "--as", ""], "--as"),
+        (["node.uninstall", ""], "--node"),
+    ],
+)
+def test_empty_value_of_an_option_that_limits_a_deletion_is_a_usage_error(tokens: list[str], option: str) -> None:
+    with pytest.raises(UsageError, match=f"{option} is empty"):
+        rewrite_for_invoke(tokens, ns, CORE)
+
+
+def test_empty_value_of_another_option_is_passed_on() -> None:
+    assert rewrite_for_invoke(["replication.update", "100-0", "--comment", ""], ns, CORE)[-2:] == ["--comment", ""]
+
+
+def test_every_option_that_is_declared_as_narrowing_exists() -> None:
+    for name in ns.task_names:
+        if narrowing := getattr(ns[name], "narrowing", ()):
+            assert set(narrowing) <= {argument.name for argument in ns[name].get_arguments()}, name
