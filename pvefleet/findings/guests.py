@@ -302,6 +302,7 @@ SNAPSHOTS_DATED_IN_FUTURE = Kind(
     remark("Correcting a clock does not change the existing timestamps"),
     pvefleet_step("Compare the nodes' clocks", "pvefleet cluster.nodes"),
     acceptable=True,
+    report_once=True,
 )
 
 STORAGE_SNAPSHOTS_UNREAD = Kind(

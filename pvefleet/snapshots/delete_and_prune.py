@@ -38,7 +38,7 @@ from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.snapshot_disks import jobs_of, jobs_to_run_first
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
-from pvefleet.snapshots import delete_checks, references, snapshot_guests
+from pvefleet.snapshots import clocks, delete_checks, references, snapshot_guests
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion
 from pvefleet.snapshots.retention import Keep
@@ -232,7 +232,7 @@ class PruneSnapshots(_Deletion):
     """Delete the snapshots of a series that no rule keeps.
 
     Attributes:
-        now: the time of the command in seconds since the epoch. It is fixed, so that the plan is the same at each poll.
+        now: the Unix time of the command on the workstation. It is fixed, so that the plan is the same at each poll.
         coming: the name of a snapshot that is taken first and counts toward the rules, or empty.
         only_running: whether that snapshot is taken only of running guests.
     """
@@ -256,6 +256,10 @@ class PruneSnapshots(_Deletion):
     @property
     def nothing_to_do_reason(self) -> str:
         return "the retention rules keep all snapshots"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from _Deletion.findings(self, facts)
+        yield from clocks.future_date_findings(facts, self._selection(facts).selection.guests, self.now)
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
         takes = not self.only_running or guest.state is GuestState.RUNNING

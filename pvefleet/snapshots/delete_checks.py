@@ -35,6 +35,7 @@ from pvefleet.guests.snapshot_disks import (
 from pvefleet.guests.storages import uses_volume_chain, volumes_of
 from pvefleet.replication.run_checks import run_blocker_findings
 from pvefleet.snapshots import volume_orphans
+from pvefleet.snapshots.clocks import prune_clock
 from pvefleet.snapshots.listing import snapshot_origin, walk_snapshot_tree
 from pvefleet.snapshots.naming import label_of
 from pvefleet.snapshots.references import deletion_blockers
@@ -69,18 +70,22 @@ class Series:
 
 
 def snapshots_to_prune(
-    facts: ClusterFacts, guest: Guest, series: Series, keep: Keep, *, now: float, coming: str = ""
+    facts: ClusterFacts, guest: Guest, series: Series, keep: Keep, *, now: int, coming: str = ""
 ) -> tuple[str, ...]:
     """Return the names of the guest's snapshots to prune, oldest first.
 
-    An interrupted deletion is resumed. The newest snapshot that can be rolled back to is never pruned.
+    An interrupted deletion is resumed. The newest snapshot that can be rolled back to is never pruned. Nor is the
+    parent of the guest's current state, which is the latest snapshot even if a clock was wrong.
 
     Args:
         facts: need REPLICATION, for the cluster's time zone, and ZFS.
-        now: seconds since the epoch.
+        now: the time of the command by the workstation's clock. Ages are counted by the nodes' clocks.
         coming: the name of a snapshot of the series that is taken first and counts toward the rules, or empty.
     """
-    snapshots = [snapshot for snapshot, _, _ in walk_snapshot_tree(guest.conf)] if guest.conf else []
+    clock = prune_clock(facts, guest.node, now)
+    if guest.conf is None or clock is None:
+        return ()
+    snapshots = [snapshot for snapshot, _, _ in walk_snapshot_tree(guest.conf)]
     complete: list[GuestSnapshot] = []
     dated: list[DatedSnapshot] = []
     half_deleted: list[str] = []
@@ -94,20 +99,24 @@ def snapshots_to_prune(
             continue
         in_series = series.has(snapshot)
         if snapshot.snapstate is None:
+            if (snapshot.snaptime or 0) > clock.future:
+                continue
             complete.append(snapshot)
             # No rule applies to a snapshot without a time, because its age is unknown.
             if in_series and snapshot.snaptime is not None:
                 dated.append(DatedSnapshot(snapshot.name, snapshot.snaptime))
             else:
                 newest = max(newest, snapshot.snaptime or 0)
-        elif in_series and (keep.older_than is None or (snapshot.snaptime or 0) < now - keep.older_than):
+        elif in_series and (
+            keep.older_than is None or (snapshot.snaptime or 0) < clock.age_reference - keep.older_than
+        ):
             half_deleted.append(snapshot.name)
     is_next = bool(coming) and all(snapshot.name != coming for snapshot in snapshots)
     if is_next:
-        dated.append(DatedSnapshot(coming, int(now)))
-    expired = expired_snapshots(dated, keep, now=now, zone=cluster_time_zone(facts), newest=newest)
-    spared = "" if is_next or not expired else _last_usable(facts, guest, complete)
-    return (*half_deleted, *(name for name in expired if name != spared))
+        dated.append(DatedSnapshot(coming, max([int(clock.node_time), *(snapshot.at for snapshot in dated)])))
+    expired = expired_snapshots(dated, keep, now=clock.age_reference, zone=cluster_time_zone(facts), newest=newest)
+    spared = () if is_next or not expired else (_last_usable(facts, guest, complete), guest.conf.get("parent"))
+    return (*half_deleted, *(name for name in expired if name not in spared))
 
 
 def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:

@@ -34,7 +34,7 @@ _AUTOMATIC = re.compile(r"auto(?:[^0-9]*[0-9]){8}", re.IGNORECASE)
 """Matches a schedule's name and at least a date: ``autodaily240101000000``, ``autohourly_2024_01_01T00_00_00``."""
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-(?:[^/@]*@(.+)|state-([^/@]+))$")
 """Matches a snapshot of a guest's volume, or the volume with a snapshot's saved RAM."""
-_MAX_CLOCK_SKEW = 60
+MAX_CLOCK_SKEW = 60
 """The tolerated clock skew: a snapshot may be dated this far in the future without causing a finding."""
 _LAST_SECOND = 253_402_300_799
 """The end of the year 9999, which is the latest time that datetime supports."""
@@ -161,8 +161,13 @@ def _future_findings(cluster: str, guests: Sequence[GuestSnapshots]) -> Iterator
         f"{guest.vmid}/{snapshot.name}: {snapshot.taken_at}"
         for guest in guests
         for snapshot in guest.snapshots or ()
-        if snapshot.age_seconds is not None and snapshot.age_seconds < -_MAX_CLOCK_SKEW
+        if snapshot.age_seconds is not None and snapshot.age_seconds < -MAX_CLOCK_SKEW
     ]
+    return future_findings(cluster, in_future)
+
+
+def future_findings(cluster: str, in_future: Sequence[str]) -> Iterator[Finding]:
+    """Yield a finding if snapshots are dated in the future. *in_future* has one line of evidence for each."""
     if in_future:
         number = "1 snapshot is" if len(in_future) == 1 else f"{len(in_future)} snapshots are"
         yield SNAPSHOTS_DATED_IN_FUTURE.finding(cluster, f"{number} dated in the future", in_future)
