@@ -8,6 +8,8 @@ from pvefleet.failover.decision import Relocated
 from pvefleet.guests.downtime import data_loss_line, impact_line
 from pvefleet.guests.guest_marks import TYPE_LABELS
 
+_INCONSISTENT = "disks may be inconsistent after an interrupted rollback"
+
 
 def accepted_loss(guests: Sequence[Relocated]) -> str:
     """Return the end of a failover's confirmation text.
@@ -17,7 +19,8 @@ def accepted_loss(guests: Sequence[Relocated]) -> str:
     """
     if any(guest.lost is None for guest in guests):
         return "accept unknown data loss"
-    return "accept data loss" if any(guest.moment is not None for guest in guests) else "lose 0 s"
+    may_lose_data = any(guest.moment is not None or guest.needs_rollback for guest in guests)
+    return "accept data loss" if may_lose_data else "lose 0 s"
 
 
 def accepted_loss_of_0_2(guests: Sequence[Relocated], *, lower_bound: bool) -> str:
@@ -41,4 +44,7 @@ def worst_loss(guests: Sequence[Relocated], last_write: int) -> str:
 def failover_loss(guests: Sequence[Relocated], last_write: int) -> str:
     """Describe the worst data loss of a failover, which is unknown if a replica's timestamp cannot be trusted."""
     unknown = impact_line("worst-case data loss is unknown", (guest for guest in guests if guest.lost is None))
-    return unknown[0] if unknown else worst_loss(guests, last_write)
+    losses = [*unknown, *impact_line(_INCONSISTENT, (guest for guest in guests if guest.needs_rollback))]
+    if not unknown and (not losses or any(guest.moment is not None for guest in guests)):
+        losses.insert(0, worst_loss(guests, last_write))
+    return "; ".join(losses)

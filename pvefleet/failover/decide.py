@@ -152,7 +152,9 @@ def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[Targ
     found = tuple(target_node(facts, node.name) for node in quorate_nodes(facts) if node.name != options.lost)
     view = quorate_view(facts)
     jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
+    job_ids = frozenset(job.id for job in view.jobs) if view else None
     for place in found:
+        place.cluster_jobs = job_ids
         place.allowed = options.to in ("", place.name)
         place.replication_disabled = frozenset(
             job.guest for target, job in jobs if target == place.name and job.disabled

@@ -46,6 +46,7 @@ class Relocated:
             None if that is ruled out or unknown.
         kept_writes: one line for each file system that is used as it is, although it may have been modified.
         destroyed_snapshots: the snapshots that the rollback destroys, apart from those of replication.
+        needs_rollback: a snapshot rollback of the guest was interrupted, so the guest stays stopped and locked.
     """
 
     vmid: int
@@ -69,6 +70,7 @@ class Relocated:
     lost_at_most: int | None = None
     kept_writes: tuple[str, ...] = field(default=(), compare=False)
     destroyed_snapshots: tuple[str, ...] = field(default=(), compare=False)
+    needs_rollback: bool = False
 
 
 @dataclass(frozen=True, slots=True)

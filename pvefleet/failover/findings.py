@@ -35,6 +35,7 @@ from pvefleet.findings.failover import (
     REPLICA_DATED_AFTER_FAILURE,
     REPLICA_IN_UNAVAILABLE_POOL,
     REPLICA_MODIFIED,
+    REPLICA_OF_UNKNOWN_GUEST,
     REPLICA_TIMES_DIFFER,
 )
 from pvefleet.guests.fit import doubt_findings
@@ -64,6 +65,7 @@ PER_GUEST_CODES = frozenset(
         DISK_TIMES_DIFFER,
         KEY_NOT_LOADED,
         REPLICA_IN_UNAVAILABLE_POOL,
+        REPLICA_OF_UNKNOWN_GUEST,
     }
 )
 
@@ -194,7 +196,9 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
         notes.append("the disks are rolled back to their last common replication snapshot")
     if guest.destroyed_snapshots:
         notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
-    if not guest.start:
+    if guest.needs_rollback:
+        notes.append("the guest is not started and stays locked, because its snapshot rollback was interrupted")
+    elif not guest.start:
         notes.append("the guest is not started")
     if guest.unlock:
         notes.append(f"the stale lock ({guest.unlock}) is removed")
@@ -212,7 +216,7 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
         source=lost,
         target=guest.target,
         copy_age=age,
-        lost=guest.lost,
+        lost=None if guest.needs_rollback and guest.moment is None else guest.lost,
         starts=guest.start,
         why="; ".join(notes),
         rejected=_reasons(guest.rejected),

@@ -20,16 +20,18 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover_checks
-from pvefleet.failover.decision import Relocated
+from pvefleet.failover.decision import Relocated, Risk
 from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.jobs import jobs_to_disable
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, toggle_jobs_step
+from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.pending_imports import imports_into
-from pvefleet.guests.replicas import replica_of
+from pvefleet.guests.replicas import identity_doubt, replica_of
+from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.target_node import TargetNode
 from pvefleet.guests.unreplicated_data import Pool, pool_of
@@ -85,21 +87,25 @@ def plan_replica_recovery(
     target: TargetNode,
     pools: Mapping[str, Pool | None],
 ) -> ReplicaRecovery | str:
-    """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not."""
+    """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not.
+
+    The caller must obtain the operator's acceptance for the ``risks`` of the recovered guest.
+    """
     wanted, source = guest
     # If HA has recovered the guest on a node without its disks, the "replica" is the original, with the only current
     # data. Its writes are therefore never rolled back.
-    copy = replica_of(wanted.disks, target.pool, replication_disabled=True) if target.pool else None
+    copy = replica_of(wanted, target.pool, now=view.clock, replication_disabled=True) if target.pool else None
     if copy is None or copy.problem or copy.synced_at is None:
         cause = copy.problem if copy else "its ZFS pools could not be read"
         return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
-    copies = {job.target for job in view.jobs if job.guest == wanted.vmid} - {source, target.name}
+    own_jobs = [job for job in view.jobs if job.guest == wanted.vmid]
+    copies = {job.target for job in own_jobs} - {source, target.name}
     for name in sorted(copies | pools.keys() - {source, target.name}):
         pool = pools.get(name)
         if pool is None:
             if name in copies:
                 return f"{name} could not be read and may have a newer replica"
-        elif (replica_of(wanted.disks, pool).synced_at or 0) > copy.synced_at:
+        elif (replica_of(wanted, pool, now=view.clock).synced_at or 0) > copy.synced_at:
             return f"{name} has a newer replica; use --to {name}"
     if copy.modified_datasets and copy.newer_datasets:
         file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
@@ -110,6 +116,8 @@ def plan_replica_recovery(
             f"ran there, keep that data: mv /etc/pve/nodes/{names[source]}/{file} /etc/pve/nodes/{names[target.name]}/"
             f"{file}; otherwise, discard it on {target.name} and repeat this command: {rollbacks}"
         )
+    is_job_target = any(effective_target(view, job) == target.name for job in own_jobs)
+    doubt = identity_doubt(wanted, copy, target.name, is_job_target=is_job_target, jobs=[job.id for job in own_jobs])
     going = Relocated(
         vmid=wanted.vmid,
         type=wanted.type,
@@ -125,7 +133,7 @@ def plan_replica_recovery(
         pause=0,
         unlock="",
         rejected=(),
-        risks=(),
+        risks=(Risk(REPLICA_OF_UNKNOWN_GUEST, doubt),) if doubt else (),
     )
     jobs = jobs_to_disable(facts, (going,))
     importing = tuple(name for name in sorted(copies) if imports_into(facts, name, (wanted.vmid,)))

@@ -23,17 +23,20 @@ from pvefleet.findings.failover import (
     REPLICA_DATED_AFTER_FAILURE,
     REPLICA_IN_UNAVAILABLE_POOL,
     REPLICA_MODIFIED,
+    REPLICA_OF_UNKNOWN_GUEST,
 )
 from pvefleet.guests.fit import Doubt, Fit, Need
-from pvefleet.guests.needs import LOCKS_OF_DEAD_TASKS, Needs
+from pvefleet.guests.needs import LOCKS_OF_DEAD_TASKS, ROLLBACK_LOCK, Needs
 from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.replicas import NO_REPLICA, Replica, outdated_config_notes, replica_of
+from pvefleet.guests.replicas import NO_REPLICA, Replica, identity_doubt, outdated_config_notes, replica_of
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.target_node import TargetNode
 from pvefleet.guests.unreplicated_data import describe_writes
 
 _MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
+_ABANDONED_REPLICA_AGE = 86400
+"""The age in seconds from which the plan points out that the guest's job may never have updated a replica."""
 _EXCLUDED_BY_TO = "--to selects another node"
 
 
@@ -83,7 +86,9 @@ def _place(
     why = _why_unmovable(guest)
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why)
-    found, rejected = _offers(guest, places, start=terms.starts(guest))
+    needs_rollback = guest.lock == ROLLBACK_LOCK
+    should_start = terms.starts(guest) and not needs_rollback
+    found, rejected = _offers(guest, places, start=should_start, now=terms.end.gone)
     offers = [offer for offer in found if offer.place.allowed]
     for place in places:
         if guest.disks and place.pool is None and guest.vmid in place.replicas:
@@ -96,11 +101,16 @@ def _place(
         return NotMoved(guest.vmid, guest.type, guest.name, "no other node can run the guest", tuple(rejected))
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
-    risks = (*_risks(guest, best, terms), *_newer_replica_risks(best, offers), *_hidden_replica_risks(guest, places))
+    risks = (
+        *_identity_risks(guest, best, found),
+        *_risks(guest, best, terms),
+        *_newer_replica_risks(best, offers),
+        *_hidden_replica_risks(guest, places),
+    )
     unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if unaccepted:
         return NotMoved(guest.vmid, guest.type, guest.name, unaccepted[0].why, tuple(rejected), unaccepted)
-    start = terms.starts(guest) and not best.fit.obstacles
+    start = should_start and not best.fit.obstacles
     best.place.reserve(guest, start=start)
     return Relocated(
         vmid=guest.vmid,
@@ -115,17 +125,19 @@ def _place(
         start=start,
         order=guest.startup.order,
         pause=guest.startup.up or 0,
-        unlock=guest.lock,
+        unlock="" if needs_rollback else guest.lock,
         rejected=tuple(rejected),
         risks=risks,
         stale=(
             *(outdated_config_notes(guest, best.place.pool) if best.place.pool else ()),
             *_missing_files(guest, best.place),
+            *_reused_vmid_notes(guest, best.copy, terms.end),
         ),
         media=guest.media,
         lost_at_most=_max_data_loss(best.copy, terms.end),
         kept_writes=tuple(f"not rolled back: {line}" for line in _writes(best.place, best.copy.unverified_datasets)),
         destroyed_snapshots=best.copy.newer_snapshots,
+        needs_rollback=needs_rollback,
     )
 
 
@@ -133,6 +145,27 @@ def _writes(node: TargetNode, datasets: Sequence[str]) -> Iterator[str]:
     for name in datasets:
         if node.pool and (written := node.pool.datasets[name].written):
             yield f"{name} has {describe_writes(written, may_be_harmless=not node.pool.has_changed(name))}"
+
+
+def _identity_risks(guest: Needs, best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
+    """Yield a risk if the chosen replica may belong to an earlier guest with the same VMID."""
+    node = best.place
+    # Once the guest's jobs have produced a replica, nothing needs the assumption that their target has changed.
+    has_own_replica = any(guest.vmid in offer.place.replicas for offer in offers)
+    jobs = () if has_own_replica else node.cluster_jobs or ()
+    # If replication.cfg was not read, no job is known to be missing. That refuses the whole failover instead.
+    is_job_target = node.cluster_jobs is None or guest.vmid in node.replicas
+    if why := identity_doubt(guest, best.copy, node.name, is_job_target=is_job_target, jobs=jobs):
+        yield Risk(REPLICA_OF_UNKNOWN_GUEST, why)
+
+
+def _reused_vmid_notes(guest: Needs, replica: Replica, end: LastWriteBounds) -> Iterator[str]:
+    """Yield a note for an old replica of a guest whose age is unknown.
+
+    A new job cannot overwrite the replica of an earlier guest. Only the failed node knows whether it ever succeeded.
+    """
+    if not guest.registered and replica.synced_at and end.alive - replica.synced_at > _ABANDONED_REPLICA_AGE:
+        yield f"the replica is more than a day old; if VMID {guest.vmid} was reused since, it has another guest's data"
 
 
 def _hidden_replica_risks(guest: Needs, places: Sequence[TargetNode]) -> Iterator[Risk]:
@@ -146,7 +179,7 @@ def _why_unmovable(guest: Needs) -> str:
     """Return why the guest cannot run on any other node, or an empty string."""
     if guest.template:
         return "the guest is a template"
-    if guest.lock and guest.lock not in LOCKS_OF_DEAD_TASKS:
+    if guest.lock and guest.lock not in LOCKS_OF_DEAD_TASKS and guest.lock != ROLLBACK_LOCK:
         return f"the guest is locked ({guest.lock}) and may be only partially created or destroyed"
     return guest.node_bound[0] if guest.node_bound else ""
 
@@ -158,7 +191,9 @@ def _missing_files(guest: Needs, target: TargetNode) -> Iterator[str]:
             yield f"{obstacle.why}; provide the file on {target.name}, or remove the option"
 
 
-def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple[list[_Offer], list[Rejected]]:
+def _offers(
+    guest: Needs, places: Sequence[TargetNode], *, start: bool, now: int
+) -> tuple[list[_Offer], list[Rejected]]:
     offers: list[_Offer] = []
     rejected: list[Rejected] = []
     wanted = [disk.dataset for disk in guest.disks]
@@ -174,7 +209,8 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
         elif place.pool is None:
             copy = Replica("the node's ZFS pools could not be read")
         else:
-            copy = replica_of(guest.disks, place.pool, replication_disabled=guest.vmid in place.replication_disabled)
+            disabled = guest.vmid in place.replication_disabled
+            copy = replica_of(guest, place.pool, now=now, replication_disabled=disabled)
         # The start step ejects an ISO image that the node does not have.
         fit = can_start(guest, place).without(Need.MEDIUM)
         required = fit.without(Need.DEVICE, Need.FILE, Need.KEY)

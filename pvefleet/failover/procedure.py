@@ -235,6 +235,14 @@ class Failover(Procedure[Premise]):
         lines = list(release_guests.re_add_notes(dict(premise.released), premise.given_up))
         if any(guest.start for guest in premise.going):
             lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
+        lines += (
+            pvefleet_step(
+                f"repeat the interrupted rollback of guest {guest.vmid} before you start it; the command is shown by",
+                f"{PROGRAM} guest.list {guest.vmid}",
+            ).line
+            for guest in premise.going
+            if guest.needs_rollback
+        )
         if premise.staying:
             staying = gates.format_vmids(premise.staying)
             lines.append(f"left on {lost} and down, unless recovered by HA: {staying}")

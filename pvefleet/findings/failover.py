@@ -266,3 +266,19 @@ REPLICA_IN_UNAVAILABLE_POOL = Kind(
     ),
     acceptable=True,
 )
+
+REPLICA_OF_UNKNOWN_GUEST = Kind(
+    "FOV-W-0031",
+    "a replica may belong to an earlier guest with the same VMID",
+    "A replica remains when its guest is destroyed or its job is removed with --keep, and its name contains only the "
+    "VMID. If the VMID was reused, the guest would start with another guest's disks.",
+    manual_step("Check that the guest already existed at the time of the replica"),
+    manual_step("restore the guest from a backup, or repair its node", condition="If it did not"),
+    pvefleet_step(
+        "",
+        "pvefleet guest.failover {lost} --accept FOV-W-0031:{subject}='why'",
+        condition="If the replica belongs to this guest",
+    ),
+    acceptable=True,
+    per_subject=True,
+)

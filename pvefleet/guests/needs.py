@@ -14,6 +14,7 @@ from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
 from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.cpu_models import required_cpu_flags
+from pvefleet.guests.identity import creation_time, registration_time
 from pvefleet.guests.replication_coverage import (
     Volume,
     dataset_of,
@@ -42,9 +43,15 @@ _MAPPINGS = {"hostpci": "pci", "usb": "usb", "virtiofs": "directory"}
 """The options that can name a resource mapping, with the kind of mapping."""
 
 LOCKS_OF_DEAD_TASKS = frozenset(
-    "backup mounted migrate clone rollback snapshot snapshot-delete suspending suspended".split()  # noqa: SIM905 - a table
+    {"backup", "mounted", "migrate", "snapshot", "snapshot-delete", "suspending", "suspended"}
 )
-"""Locks of tasks that died with their node. Proxmox VE's HA removes the same locks after it has fenced a node."""
+"""Locks of tasks that died with their node and left the disks intact.
+
+After it has fenced a node, Proxmox VE's HA removes these locks, and also ``rollback`` and ``clone``. The latter marks
+the new VM of a clone, whose disks are still being copied.
+"""
+ROLLBACK_LOCK = "rollback"
+"""The lock of a guest of which only some disks may have been rolled back. Repeating the rollback repairs the guest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +110,7 @@ class Needs:
         host_paths: the paths that raw ``lxc.mount.entry`` lines mount, unless they are optional.
         machine: the machine version that a VM is pinned to, or None.
         mapped: the devices that each node can provide through a resource mapping.
+        created, registered: the Unix times in the ``meta`` line, or 0. See :mod:`pvefleet.guests.identity`.
     """
 
     vmid: int
@@ -128,6 +136,8 @@ class Needs:
     mapped: tuple[MappedDevice, ...] = ()
     host_paths: tuple[str, ...] = ()
     machine: Version | None = None
+    created: int = 0
+    registered: int = 0
 
 
 def needs_from_config(vmid: int, kind: str, conf: GuestConf, storages: Mapping[str, Storage]) -> Needs:
@@ -184,6 +194,8 @@ def needs_from_config(vmid: int, kind: str, conf: GuestConf, storages: Mapping[s
         mapped=mapped,
         host_paths=() if is_vm else tuple(_host_paths(options)),
         machine=pinned_version(values.get("machine", "")),
+        created=creation_time(conf),
+        registered=registration_time(conf),
     )
 
 

@@ -25,6 +25,7 @@ from pvefleet.guests.identity import guest_uid
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.migration_volumes import MigratingGuest, cloned_from, volume_reasons
 from pvefleet.guests.needs import MappedDevice, NeededFile, Needs, needs_from_config, passthrough_devices
+from pvefleet.guests.replicas import replica_of
 from pvefleet.guests.replication_coverage import split_properties
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.snapshot_disks import cached_replication_view
@@ -62,12 +63,15 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
     reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
-    job = _index(facts).jobs.get((guest.vmid, node))
-    if wanted.disks and cached_replication_view(facts).file is None:
+    job, target = _index(facts).jobs.get((guest.vmid, node)), target_node(facts, node)
+    replication = cached_replication_view(facts)
+    if wanted.disks and replication.file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
         reasons.append(Obstacle(f"{node} has no replica of the guest's disks"))
-    return Fit.of((*reasons, *can_start(wanted, target_node(facts, node)).reasons))
+    elif target.pool and (replica := replica_of(wanted, target.pool, now=replication.clock)).of_earlier_guest:
+        reasons.append(Obstacle(f"on {node}, {replica.problem}"))
+    return Fit.of((*reasons, *can_start(wanted, target).reasons))
 
 
 def can_migrate(

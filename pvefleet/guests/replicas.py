@@ -3,25 +3,29 @@
 Replication copies one disk after another, so an interrupted run leaves some disks newer than others. Only a snapshot
 that all disks share is a state that the guest was ever in. The snapshots of any job qualify: their names contain the
 job and the start time of the run, and they may have arrived in the stream of another job.
+
+A replica has only the VMID in its name, and it outlives its guest after ``qm destroy --purge`` or ``pvesr delete
+--keep``. It may therefore belong to an earlier guest with the same VMID.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from pvefleet.guests.needs import LocalDisk, Needs
+from pvefleet.core.formatting import span
+from pvefleet.guests.needs import Needs
 from pvefleet.guests.unreplicated_data import Pool
 
-_REPLICATION = re.compile(r"__replicate_[1-9][0-9]{2,8}-[0-9]{1,9}_([0-9]{1,12})__")
+_REPLICATION = re.compile(r"__replicate_(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})_(?P<time>[0-9]{1,12})__")
 
 
 def replication_time_of(snapshot: str) -> int | None:
     """Return the Unix time at which the replication run that made *snapshot* began; None for other snapshots."""
     match = _REPLICATION.fullmatch(snapshot)
-    return int(match[1]) if match else None
+    return int(match["time"]) if match else None
 
 
 def latest_common_snapshot(held: Sequence[frozenset[str] | set[str]]) -> tuple[int, str] | None:
@@ -43,6 +47,7 @@ class Replica:
             node, or an operator changed them.
         unverified_datasets: the file systems that may have been modified, or only read or mounted.
         newer_snapshots: the snapshots after *snapshot* that an operator or another tool has taken.
+        of_earlier_guest: the *problem* is that the replica belongs to an earlier guest with the same VMID.
     """
 
     problem: str = ""
@@ -53,17 +58,28 @@ class Replica:
     modified_datasets: tuple[str, ...] = ()
     unverified_datasets: tuple[str, ...] = ()
     newer_snapshots: tuple[str, ...] = ()
+    of_earlier_guest: bool = False
 
 
 NO_REPLICA = Replica("no replica of the guest's disks")
 
 
-def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: bool = False) -> Replica:
-    """Return the replica of a guest's *disks* in a node's *pool*.
+def is_of_earlier_guest(guest: Needs, synced_at: int, *, now: float) -> bool:
+    """Return whether a replica is known to be older than the guest.
+
+    *now* is the Unix time up to which the guest's node can have run. A later creation time comes from a wrong clock,
+    and proves nothing.
+    """
+    return synced_at < guest.created <= now
+
+
+def replica_of(guest: Needs, pool: Pool, *, now: float, replication_disabled: bool = False) -> Replica:
+    """Return the replica of a guest's local disks in a node's *pool*. *now* is as for :func:`is_of_earlier_guest`.
 
     *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then writes
     of unknown cause count as a modification, and so does a newest snapshot that replication did not create.
     """
+    disks = guest.disks
     if not disks:
         return Replica()
     datasets = pool.datasets
@@ -79,6 +95,12 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
     if latest is None:
         return Replica("the replica's disks have no replication snapshot in common")
     moment, snapshot = latest
+    if is_of_earlier_guest(guest, moment, now=now):
+        problem = (
+            f"the replica belongs to an earlier guest with VMID {guest.vmid}: it was last updated "
+            f"{span(guest.created - moment)} before this guest was created"
+        )
+        return Replica(problem, of_earlier_guest=True)
     behind, written = [], []
     unverified: list[str] = []
     newer: set[str] = set()
@@ -103,6 +125,26 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
         unverified_datasets=tuple(unverified),
         newer_snapshots=tuple(sorted(newer)),
     )
+
+
+def identity_doubt(guest: Needs, replica: Replica, node: str, *, is_job_target: bool, jobs: Collection[str]) -> str:
+    """Return why a usable replica on *node* may belong to an earlier guest, or an empty string if nothing suggests so.
+
+    A job explains a replica if it replicates to the node, or if it created the replica before its target changed.
+    *jobs* are the IDs of the jobs that may have done the latter.
+    """
+    match = _REPLICATION.fullmatch(replica.snapshot)
+    if match is None or replica.synced_at is None:
+        return ""
+    if replica.synced_at < guest.created:
+        cause = "it is older than the guest's creation time, although that time comes from a clock that was ahead"
+    elif replica.synced_at < guest.registered:
+        cause = f"it was last updated {span(guest.registered - replica.synced_at)} before this guest was registered"
+    elif not is_job_target and match["job"] not in jobs:
+        cause = f"the guest has no replication job to {node}"
+    else:
+        return ""
+    return f"the replica on {node} may belong to an earlier guest with VMID {guest.vmid}: {cause}"
 
 
 def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:

@@ -37,6 +37,7 @@ class TargetNode:
             than any replica.
         allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
+        cluster_jobs: the IDs of the replication jobs to all nodes.
         fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
     """
 
@@ -54,6 +55,7 @@ class TargetNode:
     replication_disabled: frozenset[int] = frozenset()
     allowed: bool = True
     replicas: frozenset[int] = frozenset()
+    cluster_jobs: frozenset[str] | None = None
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:

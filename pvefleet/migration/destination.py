@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from parsers.replication_cfg import ReplicationJob
@@ -14,6 +14,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
 from pvefleet.cluster.status_report import GuestState
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
@@ -23,7 +24,9 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.room import ROOM
 from pvefleet.failover.decide import cluster_storages, why_left_to_ha
+from pvefleet.failover.decision import Risk
 from pvefleet.failover.from_replica import ReplicaRecovery, plan_replica_recovery
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.guests import guest_lanes, startup
@@ -117,6 +120,7 @@ class Destination:
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
         replicated: the guests that have a replication job to any node.
         unreplicated_data: by guest, the finding that the node has unreplicated data that a migration would overwrite.
+        replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
     """
 
     facts: ClusterFacts = field(repr=False)
@@ -132,6 +136,7 @@ class Destination:
     replicated: frozenset[int]
     accepted: Collection[str]
     unreplicated_data: dict[int, Finding] = field(default_factory=dict)
+    replica_risks: list[Finding] = field(default_factory=list)
 
     def fit(self, guest: Guest, *, by_ha: bool = False, live: bool = True) -> Fit:
         """Check that the guest can migrate to the node, with the capacity that the plan has left there.
@@ -151,10 +156,16 @@ class Destination:
 
     def continues_from_replica(self, guest: Guest) -> ReplicaRecovery | str | None:
         """Return how a guest whose node has lost its disks runs on here, or why not; None if it has its disks."""
-        if self.view and self.place and _missing_disks(self, guest):
-            pools = {name: None if _unavailable(self, guest, name) else pool for name, pool in self.pools.items()}
-            return plan_replica_recovery(self.facts, self.view, (_needs(self, guest), guest.node), self.place, pools)
-        return None
+        if not (self.view and self.place and _missing_disks(self, guest)):
+            return None
+        pools = {name: None if _unavailable(self, guest, name) else pool for name, pool in self.pools.items()}
+        recovery = plan_replica_recovery(self.facts, self.view, (_needs(self, guest), guest.node), self.place, pools)
+        if isinstance(recovery, str):
+            return recovery
+        risks = recovery.guest.risks
+        self.replica_risks.extend(_replica_risk_finding(risk, guest.vmid, self.to) for risk in risks)
+        unaccepted = [risk.why for risk in risks if f"{risk.code}:{guest.vmid}" not in self.accepted]
+        return unaccepted[0] if unaccepted else replace(recovery, guest=replace(recovery.guest, risks=()))
 
     def migration(self, guest: Guest, *, unverified: bool = False) -> Migration:
         """Return the migration of a guest that has no obstacles."""
@@ -294,6 +305,15 @@ def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterat
         yield f"the migration would overwrite the guest's unreplicated data on {node.to}"
 
 
+def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
+    """Return the finding for a risk that a failover shares. Its last step accepts the risk for a switchover."""
+    kind = kind_by_code(risk.code)
+    *checks, accept = kind.fix
+    command = f"pvefleet guest.switchover --guests {vmid} --to {node} --accept {risk.code}:{vmid}='why'"
+    fix = (*checks, pvefleet_step("", command, condition=accept.condition))
+    return kind.finding(str(vmid), f"cannot recover guest {vmid}: {risk.why}", fix=fix)
+
+
 def _needs(node: Destination, guest: Guest) -> Needs:
     wanted = needs_of(node.facts, guest)
     assert isinstance(wanted, Needs)
@@ -327,7 +347,9 @@ def _recovery_obstacles(
     wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
     cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
     if planned.mode is not MigrationMode.SWITCHOVER:
-        copies = ((replica_of(wanted.disks, pool).synced_at or 0, name) for name, pool in planned.pools.items() if pool)
+        now = planned.view.clock if planned.view else 0.0
+        pools = planned.pools.items()
+        copies = ((replica_of(wanted, pool, now=now).synced_at or 0, name) for name, pool in pools if pool)
         moment, node = max(copies, default=(0, ""))
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
         condition = "if the pool is permanently lost, " if unavailable else ""

@@ -35,7 +35,7 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import from_replica, salvage
 from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_replica import ReplicaRecovery
-from pvefleet.findings.failover import UNREPLICATED_DATA
+from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST, UNREPLICATED_DATA
 from pvefleet.findings.guest_power import GUEST_IS_LOCKED
 from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy, power_tasks
 from pvefleet.guests.downtime import impact_line, migration_impact
@@ -128,7 +128,7 @@ class _MigrationProcedure(Procedure[Premise]):
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset({UNREPLICATED_DATA})
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset({UNREPLICATED_DATA, REPLICA_OF_UNKNOWN_GUEST})
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""

@@ -37,6 +37,7 @@ class MigrationPlan:
         doubts: the unread sources on which the choice of a target depends, by guest ID.
         left_behind: the staying guests for which the command must fail: the operator has named them, or it is unknown
             whether they can move.
+        replica_risks: the findings about the replicas from which guests would be recovered, whether accepted or not.
     """
 
     migrations: tuple[Migration, ...]
@@ -45,11 +46,12 @@ class MigrationPlan:
     unreplicated_data: tuple[Finding, ...] = ()
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
     left_behind: tuple[NotMoved, ...] = ()
+    replica_risks: tuple[Finding, ...] = ()
 
     @property
     def findings(self) -> tuple[Finding, ...]:
         """The risks of the plan that the operator can accept."""
-        return (*self.unreplicated_data, *doubt_findings(self.doubts))
+        return (*self.unreplicated_data, *self.replica_risks, *doubt_findings(self.doubts))
 
     def require_complete(self) -> None:
         """Raise Refused if the plan would move some guests and report success although it leaves others behind."""
@@ -127,6 +129,7 @@ def migration_plan(
         tuple(found for node in nodes if to for _, found in sorted(node.unreplicated_data.items())),
         doubts,
         tuple(sorted(left_behind, key=lambda guest: guest.vmid)),
+        tuple(finding for node in nodes for finding in node.replica_risks),
     )
 
 

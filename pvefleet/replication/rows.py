@@ -8,7 +8,7 @@ from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
 from pvefleet.cluster.replication_report import JobRow, JobState, NextRun
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.replicas import latest_common_snapshot
+from pvefleet.guests.replicas import is_of_earlier_guest, latest_common_snapshot
 from pvefleet.guests.replication_view import Owner, ReplicationView, schedule_of
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
 from pvefleet.replication.schedule import MAX_TIMESTAMP, Schedule
@@ -114,9 +114,12 @@ def _replica_timestamp(
     if conf is None or view.storages is None or target is None or target.replication_snapshots is None:
         return None, owner
     kind = (view.guests or {}).get(job.guest, ("", "qemu"))[1]
-    disks = needs_from_config(job.guest, kind, conf, view.storages).disks
-    latest = latest_common_snapshot([target.replication_snapshots.get(disk.dataset, frozenset()) for disk in disks])
-    return (latest[0], target) if latest else (None, owner)
+    guest = needs_from_config(job.guest, kind, conf, view.storages)
+    held = [target.replication_snapshots.get(disk.dataset, frozenset()) for disk in guest.disks]
+    latest = latest_common_snapshot(held)
+    if latest is None or is_of_earlier_guest(guest, latest[0], now=target.clock):
+        return None, owner
+    return latest[0], target
 
 
 def _unread_note(view: ReplicationView, node: str | None) -> str:

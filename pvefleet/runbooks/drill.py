@@ -232,9 +232,10 @@ def _unmoved_guest_row(
     ha_seconds: int,
 ) -> GuestDrill:
     """Return the row of a guest that a failover does not move, because HA manages it or because it is blocked."""
+    now = cluster_time(facts)
     if prediction is not None and prediction.fate is OutcomeKind.RECOVERED and prediction.target:
         pool = pool_of(facts, prediction.target)
-        replica = replica_of(guest_needs.disks, pool) if pool else None
+        replica = replica_of(guest_needs, pool, now=now) if pool else None
         if not guest_needs.node_bound and (not guest_needs.disks or (replica and not replica.problem)):
             moment = replica.synced_at if replica else None
             return replace(
@@ -244,9 +245,7 @@ def _unmoved_guest_row(
     obstacles = [f"HA: {prediction.why}" if prediction.why else no_disks] if prediction else [not_moved.why]
     obstacles += [f"{rejection.node}: {rejection.why}" for rejection in not_moved.rejected]
     pools = [(node.name, pool_of(facts, node.name)) for node in facts.responding_nodes if node.name != row.node]
-    replicas = [
-        (replica_of(guest_needs.disks, pool), name) for name, pool in pools if pool is not None and guest_needs.disks
-    ]
+    replicas = [(replica_of(guest_needs, pool, now=now), name) for name, pool in pools if pool and guest_needs.disks]
     complete = sorted((copy.synced_at or 0, name) for copy, name in replicas if not copy.problem)
     if guest_needs.node_bound or (guest_needs.disks and not complete):
         # A node that was not read may have a replica.

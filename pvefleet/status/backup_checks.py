@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -21,6 +20,7 @@ from pvefleet.findings import backups as kinds
 from pvefleet.findings.backups import KEY_NOT_EXPORTED
 from pvefleet.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_PILED_UP, TOO_MANY_SNAPSHOTS
 from pvefleet.guests.backups import BackupState, backup_times, failed_backups, job_coverage, oldest_listing_time
+from pvefleet.guests.identity import creation_time
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin
@@ -30,7 +30,6 @@ from pvefleet.status.health_check import HealthCheck
 _OLD_SECONDS = 8 * 86400
 """Without an objective, a backup is old if a weekly job would have replaced it."""
 _MANY_MANUAL_SNAPSHOTS, _MANY_SNAPSHOTS = 10, 50
-_CREATED = re.compile(r"(?:^|,)ctime=([0-9]{1,12})(?:,|$)")
 
 
 def backup_checks(objectives: GuestObjectives, is_waived: IsWaived) -> tuple[HealthCheck, ...]:
@@ -133,8 +132,7 @@ def _now(facts: ClusterFacts) -> float:
 
 def _created(guest: Guest) -> int:
     """Return when a VM was created, because its first backup is not due at once. 0 if unknown, as for containers."""
-    match = _CREATED.search(guest.conf.get("meta") or "") if guest.conf else None
-    return int(match[1]) if match else 0
+    return creation_time(guest.conf) if guest.conf else 0
 
 
 def _why_inactive(job: BackupJob) -> str:

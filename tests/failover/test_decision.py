@@ -77,6 +77,7 @@ def test_failover_does_not_silently_roll_back_unreplicated_data_of_a_former_owne
 def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes(world: FailoverWorld) -> None:
     snapshots = "[late]\nsnaptime: 1\n\n[early]\nsnaptime: 1\nvmstate: local-zfs:vm-100-state-early\n"
     world.vm(100, "pve02", f"scsi0: local-zfs:vm-100-disk-0,size=8G\n\n{snapshots}")
+    world.job("100-0", "pve03", on="pve02", exists=False)
     world.pools.snapshot("vm-100-disk-0", "early", 5000, "pve03")
     world.replicated(100, 0, 60, "pve03")
 
@@ -366,6 +367,7 @@ def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(worl
 def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_of_life(world: FailoverWorld) -> None:
     """Replication names its snapshot when it starts, and the peers need some seconds to notice a dead node."""
     world.vm(100, "pve02", "scsi0: local-zfs:vm-100-disk-0,size=4G\nonboot: 1\n", status="running")
+    world.job("100-0", "pve03", on="pve02", exists=False)
     name = f"__replicate_100-0_{int(NOW) - SECONDS_SINCE_FAILURE - 33}__"
     world.pools.snapshot("vm-100-disk-0", name, SECONDS_SINCE_FAILURE + 28, "pve02", "pve03")
     world.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE + 14

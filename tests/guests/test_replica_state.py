@@ -6,12 +6,16 @@ from dataclasses import replace
 
 import pytest
 
+from parsers import guest_conf
 from pvefleet.facts.zfs import Dataset, VolumeSnapshot
-from pvefleet.guests.needs import LocalDisk
+from pvefleet.guests.needs import LocalDisk, needs_from_config
 from pvefleet.guests.replicas import Replica, replica_of, replication_time_of
 from pvefleet.guests.unreplicated_data import Pool
 
 DISKS = (LocalDisk("scsi0", "rpool/data/a"), LocalDisk("scsi1", "rpool/data/b"))
+DISKLESS = needs_from_config(100, "qemu", guest_conf.read("memory: 16\n"), {})
+GUEST = replace(DISKLESS, disks=DISKS)
+NOW = 2000
 OLD, NEW = "__replicate_100-0_1000__", "__replicate_100-0_1900__"
 OTHER = "__replicate_100-1_1500__"
 
@@ -50,11 +54,11 @@ def pool_of(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
     ],
 )  # fmt: skip
 def test_replica_state_is_the_newest_replication_snapshot_common_to_all_disks(pool: Pool, expected: Replica) -> None:
-    assert replica_of(DISKS, pool) == expected
+    assert replica_of(GUEST, pool, now=NOW) == expected
 
 
 def test_a_guest_without_local_disks_needs_no_replica() -> None:
-    assert replica_of((), pool_of()) == Replica()
+    assert replica_of(DISKLESS, pool_of(), now=NOW) == Replica()
 
 
 @pytest.mark.parametrize("disabled", [False, True])
@@ -63,7 +67,7 @@ def test_writes_of_unknown_cause_count_if_the_container_may_have_run_on_the_node
     pool = pool_of(4096, a=(NEW,), b=(NEW,))
     pool = replace(pool, datasets={name: replace(dataset, volume=False) for name, dataset in pool.datasets.items()})
 
-    assert bool(replica_of(DISKS, pool, replication_disabled=disabled).modified_datasets) is disabled
+    assert bool(replica_of(GUEST, pool, now=NOW, replication_disabled=disabled).modified_datasets) is disabled
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])

@@ -35,6 +35,10 @@ def without_crm(world: FailoverWorld) -> None:
     world.ha.manager_age = SECONDS_SINCE_FAILURE
 
 
+def without_jobs(world: FailoverWorld) -> None:
+    world.cfg = ""
+
+
 def mention_pve02(world: FailoverWorld) -> None:
     world.node_mentions.append(("jobs.cfg", "vzdump: nightly", "node pve02"))
 
@@ -77,6 +81,7 @@ CASES = (
     command_case("FOV-W-0028", FAILOVER, lost_guest("onboot: 1\nhookscript: local:snippets/hook.pl\n")),
     command_case("FOV-W-0029", FAILOVER, lost_guest(), replica(locked=True)),
     command_case("FOV-W-0030", FAILOVER, lost_guest(pve01=30, pve03=60), unavailable_pool),
+    command_case("FOV-W-0031", FAILOVER, lost_guest(), without_jobs),
     command_case("JOB-E-0005", "replication.enable 120-0", unreplicated_data(disable=True)),
     command_case("JOB-E-0008", "replication.delete 120-0", unreplicated_data(disable=False), kill("pve02")),
     command_case("JOB-E-0008", "replication.delete 100-0", lost_guest()),
