@@ -7,6 +7,7 @@
 set -u
 id=$1
 shift
+[ -d /etc/pve/nodes ] || { echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit "$REFUSED"; }
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit "$REFUSED"; fi
 exists() { zfs list -H -o name "$1" >/dev/null 2>&1; }
 status=$REFUSED

@@ -70,6 +70,7 @@ _ROLLBACK = f"""\
 {attempts.RECORD_SUCCESS_FUNCTION}{_IS_HELD_BY_HA}
 id=$1 sid=$2 record=$3
 shift 3
+[ -d /etc/pve/nodes ] || {{ echo "/etc/pve is not mounted, so the owner of guest $id is unknown"; exit 1; }}
 if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit 1; fi
 for snapshot; do zfs rollback -r "$snapshot" || exit; done
