@@ -26,6 +26,7 @@ from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.node_restore import RESTORE_STATE
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
 from pvefleet.guests import hold_program
 from pvefleet.recovery.guest_restore.trial_host_program import Host
@@ -93,6 +94,7 @@ NODE_READERS: dict[str, Callable[[Path], Any]] = {
     "emergency-shutdown": _emergency_shutdown,
     "exported-keys": lambda root: _poll(root, BACKUP_KEYS),
     "held-guests": lambda root: _poll(root, HELD_GUESTS),
+    "takeovers": lambda root: _poll(root, TAKEOVERS),
     "released-guests": _settings_after_release,
     "node-restore": lambda root: _poll(root, RESTORE_STATE, "hostname", "programs"),
     "restore-tests": lambda root: _poll(root, restore_tests.RESTORE_TESTS),

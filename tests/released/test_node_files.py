@@ -47,13 +47,15 @@ def test_alerts_queued_by_an_earlier_release_are_delivered_unchanged(
     release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root, sent = copy_node(release, tmp_path), []
-    queued = [json.loads(path.read_text()) for path in sorted(root.glob("var/lib/pvefleet/alerts/webhook/*.json"))]
+    files = sorted(below(root, ALERTS_DIRECTORY).glob("*/*.json"))
+    queued = [(path.parent.name, json.loads(path.read_text())) for path in files]
     outbox = Outbox(load_settings(below(root, SETTINGS_FILE)), time.time, below(root, ALERTS_DIRECTORY))
-    monkeypatch.setattr(outbox, "send", lambda _channel, document: sent.append(document) or Attempt())
+    monkeypatch.setattr(outbox, "send", lambda channel, document: sent.append((channel, document)) or Attempt())
 
     outbox.flush(ignore_backoff=True)
 
-    assert sent == queued != []
+    # The channels are delivered in parallel, each in its own order.
+    assert sorted(sent, key=lambda message: message[0]) == queued != []
     assert not outbox.has_pending()
 
 

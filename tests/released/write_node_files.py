@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from inspect import getsource
 from pathlib import Path
 
@@ -21,11 +21,30 @@ from tests.support.waiting import wait_for_script, wait_until
 _BASE = "/var/lib/pvefleet"
 _ALERTS = """\
 heartbeat.url = "http://127.0.0.1:9/heartbeat"
-webhook = { url = "http://127.0.0.1:9/webhook", headers.Authorization = "Bearer example", timeout_seconds = 2 }
 command.run = ["/bin/true", "ops"]
 prometheus.file = "/var/tmp/pvefleet.prom"
+mail = { to = ["ops@example.net", "root"], from = "pve@example.net", timeout_seconds = 3 }
+
+[webhook]
+url = "http://127.0.0.1:9/webhook"
+headers.Authorization = "Bearer example"
+timeout_seconds = 2
+format = "telegram"
+chat_id = -1001234567890
 """
-"""Nothing listens on that port of a lab node, so alerts stay in the outbox."""
+"""A lab node has no sendmail, and nothing listens on that port, so alerts stay in the outbox."""
+_LOST_SITE = """
+[clusters.lost.nodes.lost01]
+address = "127.{block}.1.99:2222"
+
+[clusters.lab.standby.lost]
+backups = "offsite"
+"""
+"""The lab has no node with that address."""
+_BACKUP_OF_LOST_SITE = """
+mkdir -p /srv/shared/offsite/dump && pvesm add dir offsite --path /srv/shared/offsite --content backup --shared 1 &&
+qm create 160 --name shop --memory 64 --onboot 1 --scsi0 local-zfs:1 && vzdump 160 --storage offsite && qm destroy 160
+"""
 _OBJECTIVES = """\
 rpo_seconds = 3600.0
 rto_seconds = 900.0
@@ -84,6 +103,16 @@ def run_restore_test(writer: Writer) -> None:
     writer.change("guest.restore", "150", "--test")
     writer.store(f"{_BASE}/restore-test/state.json", writer.shell("pve01", "grep . /root/state").encode())
     writer.copy("pve01", "/etc/pve/pvefleet-restore-tests")
+
+
+def take_over_guest(writer: Writer) -> None:
+    """Restore a guest of a lost site under a new VMID. The guest is not started, so it stays held for that site."""
+    writer.shell("pve01", _BACKUP_OF_LOST_SITE)
+    hosts = writer.lab.hosts_toml.with_name("two-sites.toml")
+    hosts.write_text(writer.lab.hosts_toml.read_text() + _LOST_SITE.format(block=writer.lab.spec.block))
+    standby = replace(writer, env={**writer.env, "PVEFLEET_HOSTS": str(hosts)})
+    standby.change("guest.restore", "160", "--from", "lost", "--as", "260", "--to", "pve01", "--start", "none")
+    writer.copy("pve01", "/etc/pve/pvefleet-takeovers")
 
 
 def download_backup(writer: Writer) -> None:
@@ -145,4 +174,11 @@ def restore_node(writer: Writer) -> None:
     writer.copy("pve02", "/etc/pve/nodes/*/*/*.conf /etc/pve/ha/resources.cfg /etc/pve/replication.cfg")
 
 
-SCENARIOS = (download_backup, download_without_secrets, alert_and_repair_database, shut_down_cluster, restore_node)
+SCENARIOS = (
+    take_over_guest,
+    download_backup,
+    download_without_secrets,
+    alert_and_repair_database,
+    shut_down_cluster,
+    restore_node,
+)

@@ -19,6 +19,7 @@ from tests.released.files import RELEASES, parsed_content
 from tests.released.node_files import NODE_READERS, node_meaning
 from tests.released.reports import ARCHIVE, OWN_RUNBOOK, replay, run_fab
 from tests.released.write_node_files import SCENARIOS, Writer, run_restore_test
+from tests.support.waiting import wait_for_script
 
 _ARGUMENTS = {
     "cluster.logs": ["--since", "1h", "--lines", "50"],
@@ -43,7 +44,7 @@ def write(release: Path, checkout: Path) -> None:
             writer = Writer(release, checkout, env, lab)
             # This comes first, so that the recordings contain a backup and a restore test.
             run_restore_test(writer)
-            _record_reports(release, checkout, env, [line.split()[0] for line in tasks if " --record:" in line])
+            _record_reports(writer, [line.split()[0] for line in tasks if " --record:" in line])
             if "fab runbook.run NAME" in tasks:
                 _pause_runbook(release, checkout, env)
             if "fab node.install" in tasks:
@@ -64,7 +65,8 @@ def _write_meanings(release: Path) -> None:
         (release / f"node-meanings/{name}.json").write_text(f"{text}\n")
 
 
-def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: list[str]) -> None:
+def _record_reports(writer: Writer, tasks: list[str]) -> None:
+    release, checkout, env = writer.release, writer.checkout, writer.env
     snapshot = json.loads(run_fab(checkout, "snapshot.list", "--guests", "100", "--json", env=env).stdout)["guests"][0][
         "snapshots"
     ]
@@ -73,14 +75,26 @@ def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: l
     if (runbook := release / f"{OWN_RUNBOOK}.md").exists():
         commands[OWN_RUNBOOK] = ["runbook.show", str(runbook)]
     with tempfile.TemporaryDirectory() as temporary, tarfile.open(release / ARCHIVE, "w:xz") as archive:
-        for name, argv in commands.items():
+        # Only node.why needs an outage, so it is recorded last.
+        for name, argv in sorted(commands.items(), key=lambda command: command[0] == "node.why"):
+            # A replay takes the node from the recording.
+            nodes = ["pve03"] if name == "node.why" else []
+            for node in nodes:
+                _power_cycle(writer.lab, node)
             recording, result = Path(temporary, name), Path(temporary, f"{name}.json")
-            completed = run_fab(checkout, *argv, "--record", recording, env=env)
+            completed = run_fab(checkout, *argv, *nodes, "--record", recording, env=env)
             assert completed.returncode in (0, 4, 5), completed
             text = json.dumps(asdict(replay(argv, "--replay", recording, checkout=checkout)), indent=1)
             result.write_text(text.replace(str(release), "RELEASE").replace(str(checkout), "CHECKOUT"))
             archive.add(recording, recording.name)
             archive.add(result, result.name)
+
+
+def _power_cycle(lab: Lab, node: str) -> None:
+    lab.kill(node)
+    wait_for_script(lab, "pve01", "pvecm status | grep -E '^Nodes: +2$'")
+    lab.start(node)
+    wait_for_script(lab, node, "pvecm status | grep -E '^Quorate: +Yes' && systemctl is-active pve-ha-lrm", 120)
 
 
 def _pause_runbook(release: Path, checkout: Path, env: dict[str, str]) -> None:
