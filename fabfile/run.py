@@ -2,7 +2,9 @@
 
 from pvefleet.app.task import fleet
 
-_YES = "Do not ask for confirmation."
+_YES = "Answer yes to a y/N question."
+_PLAN = "Show the remaining steps and their impact, and exit: 0 if they can run, 3 if they are refused."
+_CONFIRM = "The confirmation text that the plan asks for if data has changed since the run stopped."
 
 
 @fleet(lists=True, name="list")
@@ -54,20 +56,22 @@ def report(c, run=""):
     follows=True,
     iterable=("accept",),
     help={
+        "plan": _PLAN,
         "yes": _YES,
         "confirm": "The confirmation text that the run needs, such as 'pve02 is off' or '3 done'.",
         "accept": "Accept a boot failure that has stopped node.reboot: CODE[:SUBJECT]=REASON. Repeatable.",
     },
 )
-def resume(c, run="", yes=False, confirm="", accept=None):
+def resume(c, run="", yes=False, confirm="", accept=None, plan=False):
     """Resume an interrupted run.
 
     Works from any workstation. Without a run ID, the newest open run is offered.
-    A step that was in progress is awaited first, and any earlier process of the
-    run is locked out. If you had stated that a node is powered off and it is
-    still unreachable, you must confirm this again.
-    With the ID of a run that closed itself after a failure, the same change is
-    planned again and needs a new confirmation.
+    A step that was in progress is awaited first, a finished step is not repeated,
+    and any earlier process of the run is locked out. You must confirm again if a
+    step would discard data that has changed since, or if a node that you had
+    stated to be powered off is still unreachable.
+    With the ID of a run that closed itself after a failure, the change is planned
+    again for the guests that were not finished.
     Exit codes: 0 done, 3 refused, 20 stopped again, 21 manual intervention
     required, 22 outcome unknown.
 
@@ -76,12 +80,12 @@ def resume(c, run="", yes=False, confirm="", accept=None):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import resume_run
 
-    options = ChangeOptions(yes=yes, confirm=confirm, accept=tuple(accept or ()), as_json=c.as_json)
+    options = ChangeOptions(plan=plan, yes=yes, confirm=confirm, accept=tuple(accept or ()), as_json=c.as_json)
     return resume_run(c.fleet, run, options, c.commands)
 
 
-@fleet(positional=("run",), follows=True, help={"yes": _YES})
-def undo(c, run="", yes=False):
+@fleet(positional=("run",), follows=True, help={"plan": _PLAN, "yes": _YES, "confirm": _CONFIRM})
+def undo(c, run="", yes=False, confirm="", plan=False):
     """Undo the changes of a run.
 
     Steps are undone in reverse order, each after its own pre-checks. Without a
@@ -94,7 +98,7 @@ def undo(c, run="", yes=False):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import undo_run
 
-    return undo_run(c.fleet, run, ChangeOptions(yes=yes, as_json=c.as_json))
+    return undo_run(c.fleet, run, ChangeOptions(plan=plan, yes=yes, confirm=confirm, as_json=c.as_json))
 
 
 @fleet(positional=("run",))
@@ -116,14 +120,16 @@ def pause(c, run):
     iterable=("off",),
     help={
         "run": "ID of the run; required if several runs are open.",
+        "plan": _PLAN,
         "yes": _YES,
         "off": "NODE=HOW: how you know that NODE is powered off. Repeatable; not needed if its BMC confirms it.",
     },
 )
-def clean(c, run="", yes=False, off=None):
+def clean(c, run="", yes=False, off=None, plan=False):
     """Abort a run and revert its temporary settings.
 
-    Each setting is reverted after the usual pre-checks, and the run is closed.
+    Each setting is reverted after the usual pre-checks, and the run is closed. A
+    setting whose revert would lose data stays in place and is reported.
     Permanent changes are kept. Also releases a stale lease, such as that of a
     process that was killed before its first step. If a node of the run is down,
     the lease is released first; repeat the command to revert the settings.
@@ -134,4 +140,4 @@ def clean(c, run="", yes=False, off=None):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import clean_run
 
-    return clean_run(c.fleet, run, ChangeOptions(yes=yes, as_json=c.as_json), off=off or ())
+    return clean_run(c.fleet, run, ChangeOptions(plan=plan, yes=yes, as_json=c.as_json), off=off or ())

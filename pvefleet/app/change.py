@@ -163,14 +163,20 @@ def run_context_for(
 
 
 def run_change(
-    fleet: Fleet, request: Procedure[Any] | ProcedureWithFacts | Monitored, options: ChangeOptions
+    fleet: Fleet,
+    request: Procedure[Any] | ProcedureWithFacts | Monitored,
+    options: ChangeOptions,
+    amend: Callable[[planning.Planned], planning.Planned] = lambda planned: planned,
 ) -> PlanReport | RunReport:
-    """Plan the change, obtain consent, run it and return the run's report. Return the plan if nothing is run."""
+    """Plan the change, obtain consent, run it and return the run's report. Return the plan if nothing is run.
+
+    *amend* may change the plan's report before it is shown.
+    """
     procedure = request.procedure if isinstance(request, ProcedureWithFacts | Monitored) else request
     informed = request if isinstance(request, ProcedureWithFacts) else None
     monitor = request.monitor if isinstance(request, Monitored) else None
     fleet = restrict_to_polled_nodes(fleet, informed.poll.facts) if informed else fleet
-    return _plan_and_run(fleet, procedure, options, informed, monitor)
+    return _plan_and_run(fleet, procedure, options, informed, monitor, amend)
 
 
 def _plan_and_run(
@@ -179,6 +185,7 @@ def _plan_and_run(
     options: ChangeOptions,
     with_facts: ProcedureWithFacts | None,
     monitor: LivenessMonitor | None,
+    amend: Callable[[planning.Planned], planning.Planned],
 ) -> PlanReport | RunReport:
     with progress(as_json=options.as_json, quiet=options.unattended or options.quiet) as on_event:
         context = run_context_for(fleet, on_event, procedure=procedure, monitor=monitor)
@@ -193,7 +200,7 @@ def _plan_and_run(
         accepts = parse_accepts(options.accept)
         if options.shared_accepts:
             accepts = planning.accepts_for(procedure, facts, accepts)
-        planned = planning.plan_with_retry(procedure, facts, accepts, polls)
+        planned = amend(planning.plan_with_retry(procedure, facts, accepts, polls))
         typed = "" if options.quiet else typed_command(sys.argv, procedure.name)
         planned = replace(planned, report=with_off_statements(with_typed_options(planned.report, typed), typed))
         if options.plan:

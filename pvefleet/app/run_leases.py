@@ -41,6 +41,8 @@ def release_lease(
         not_reverted = run_report.unreverted_settings(foreign_run.entries, stored_lanes(foreign_run) or ())
     elif any(claim.run == run for claim in known.foreign_leases):
         description = "belongs to another cluster"
+    if options.plan:
+        return RunNoteReport(run, f"the run {description}, so the abort would only release its lease", tuple(nodes), ())
     question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
     require_consent(question, yes=options.yes, environment=fleet.environment)
     own_lease = lease.Lease(run, next_epoch(known, run, 0), context.owner)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
+from pvefleet.app import run_review
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, parse_accepts, require_confirmation_text, require_consent
@@ -25,12 +25,11 @@ from pvefleet.app.run_leases import (
 )
 from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
-from pvefleet.cluster.run import PASSED, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
+from pvefleet.cluster.run import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
-from pvefleet.core.formatting import in_parentheses
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies, run_report, runs
@@ -45,6 +44,7 @@ from pvefleet.fleet.skipped_node import unresponsive_node
 from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 
+_Result = RunReport | RunNoteReport | PlanReport
 _PAUSE_TIMEOUT = 10.0
 LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list").line
 
@@ -166,19 +166,17 @@ def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
     )
 
 
-def resume_run(
-    fleet: Fleet, run: str, options: ChangeOptions, commands: ChildCommands | None = None
-) -> RunReport | RunNoteReport:
+def resume_run(fleet: Fleet, run: str, options: ChangeOptions, commands: ChildCommands | None = None) -> _Result:
     """Resume a run from the end of its journal; by default, the newest open run.
 
     Resuming a runbook run requires *commands*.
     """
-    return _continue_run(fleet, run, options, "Resume", runs.resume, commands=commands)
+    return _continue_run(fleet, run, options, RunState.DONE, commands=commands)
 
 
-def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
+def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> _Result:
     """Undo the changes of a run; by default, of the newest open run."""
-    return _continue_run(fleet, run, options, "Undo", runs.undo)
+    return _continue_run(fleet, run, options, RunState.UNDONE)
 
 
 def _newest_open_run(context: RunContext, known: KnownRuns, options: ChangeOptions) -> KnownRun | str:
@@ -204,7 +202,7 @@ def _newest_open_run(context: RunContext, known: KnownRuns, options: ChangeOptio
 
 def clean_run(
     fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = False, off: Sequence[str] = ()
-) -> RunReport | RunNoteReport:
+) -> _Result:
     """Revert the temporary settings of a run, or release a lease that has no journal or is from another cluster.
 
     Args:
@@ -230,22 +228,19 @@ def clean_run(
         holders = [claim.node for claim in known.leases if claim.run == run]
         if holders and all(known_run.closed for known_run in known.runs):
             return release_lease(fleet, run, known, options, holders)
-    return _continue_run(
-        fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended, off=off
-    )
+    return _continue_run(fleet, run, options, RunState.CLEANED, ended=ended, off=off)
 
 
 def _continue_run(
     fleet: Fleet,
     run: str,
     options: ChangeOptions,
-    verb: str,
-    action: Callable[..., RunReport],
+    goal: RunState,
     *,
     ended: bool = False,
     off: Sequence[str] = (),
     commands: ChildCommands | None = None,
-) -> RunReport | RunNoteReport:
+) -> _Result:
     with progress(as_json=options.as_json, quiet=options.unattended) as on_event:
         context = run_context_for(fleet, on_event)
         known = journal_copies.read_runs(context)
@@ -254,44 +249,54 @@ def _continue_run(
             return _note_report(fleet, known, selected)
         run = selected.header.id
         failed = state(selected.entries) is RunState.PARTLY
-        if failed and action is runs.resume:
+        if failed and goal is RunState.DONE:
             return retry_run(fleet, selected, stored_procedure(selected), options)
-        if failed and action is runs.clean:
+        if failed and goal is RunState.CLEANED:
             return replace(_note_report(fleet, known, "the run is already closed and holds no lease"), run=run)
         if failed:
             _require_latest_change(selected, known)
         elif selected.closed:
             raise _already_closed_error(selected)
         if selected.is_runbook:
-            return _continue_runbook(fleet, known, selected, options, action, commands)
+            return _continue_runbook(fleet, known, selected, options, goal, commands)
         procedure = stored_procedure(selected)
-        if selected.judgement.match is ClusterMatch.NOT_KNOWN:
+        if selected.judgement.match is ClusterMatch.NOT_KNOWN and not options.plan:
             _confirm_run_belongs_to_cluster(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
         down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
-        if down and action is runs.clean:
+        if down and goal is RunState.CLEANED:
             require_down(fleet, run, down, off)
             optional_nodes = (*optional_nodes, *down)
-        if action is runs.clean:
+        if goal is RunState.CLEANED:
             # An abort does not need the nodes that did not respond. An undo may have to wait until they return.
             skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
         context = run_context_for(fleet, on_event, procedure=procedure)
         holders = lease_holders(context, known, selected, optional_nodes=optional_nodes)
         summary = stored_summary(selected, procedure)
-        pending = postponed_reverts(context, selected, procedure, down) if down or action is runs.clean else []
+        pending = postponed_reverts(context, selected, procedure, down) if down or goal is RunState.CLEANED else []
         if pending and any(held.run == run for held in known.leases):
+            if options.plan:
+                what = "the abort would release the lease, and keep the temporary settings for now"
+                return RunNoteReport(run, what, tuple(node.name for node in holders), ())
             question = f"Release the lease of run {run} ({summary}) and keep its temporary settings for now?"
             require_consent(question, yes=options.yes, environment=fleet.environment)
             return release_open_run(context, known, selected, holders, pending)
         procedure, risks = accept_late_risks(procedure, context, options.accept)
-        question = f"{verb} run {run} of {selected.header.owner}{in_parentheses(selected.header.cluster)}: {summary}?"
-        require_consent(question, yes=options.yes, environment=fleet.environment)
-        if action is runs.resume:
-            _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
+        review = runs.review(selected, procedure, context, goal)
+        plan = run_review.plan_of_review(selected, procedure, review)
+        if options.plan:
+            return run_review.with_command_to_apply(plan, run, goal)
+        run_review.obtain_consent(selected, plan, review, options, fleet.environment)
+        takeover = (selected, procedure, context, next_epoch(known, run, last_epoch(selected.entries)), holders)
+        if goal is RunState.DONE:
+            # The procedure's own confirmation text includes the statements.
+            if not plan.confirmation:
+                _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
             collect_secrets(context, runs.lanes_of(selected.header, procedure))
-            action = partial(runs.resume, risks=risks)
-        report = action(selected, procedure, context, next_epoch(known, run, last_epoch(selected.entries)), holders)
+            report = runs.resume(*takeover, risks, review)
+        else:
+            report = (runs.undo if goal is RunState.UNDONE else runs.clean)(*takeover, review)
         if fleet.environment.interactive:
             return report
         return resumable_without_terminal(report, resume_confirmation(procedure))
@@ -302,10 +307,10 @@ def _continue_runbook(
     known: KnownRuns,
     found: KnownRun,
     options: ChangeOptions,
-    action: Callable[..., RunReport],
+    goal: RunState,
     commands: ChildCommands | None,
 ) -> RunReport:
-    if action is runs.undo:
+    if goal is RunState.UNDONE:
         raise Refused(
             "cannot undo a runbook run: each change that it made is a separate run",
             hint=pvefleet_step(
@@ -314,9 +319,12 @@ def _continue_runbook(
         )
     if options.accept:
         raise UsageError("--accept does not apply to a runbook run", hint="resume the run of the failed change instead")
+    if options.plan:
+        # Each change of a runbook shows its own plan when its step is reached.
+        return run_details(run_context_for(fleet), found)
     if found.judgement.match is ClusterMatch.NOT_KNOWN:
         _confirm_run_belongs_to_cluster(fleet, found, options)
-    if action is runs.clean:
+    if goal is RunState.CLEANED:
         report: RunReport = runbook_function("close")(fleet, known, found, options)
     else:
         report = runbook_function("resume")(fleet, known, found, options, commands)

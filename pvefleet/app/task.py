@@ -80,7 +80,7 @@ class FleetTask(TaskDefinition):
             reports[:] = [result]
             return result
 
-        plan_only = bool(options and options["plan"])
+        plan_only = bool((options or kwargs).get("plan"))
         quiet = self.unattended and not plan_only and not context.as_json
         with_progress = body if quiet or context.as_json else with_poll_progress(body, context.fleet)
         with hangup_as_interrupt():

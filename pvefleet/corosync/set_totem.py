@@ -91,9 +91,8 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
             return ()
         return (f"Restart corosync on one node at a time to apply {', '.join(waiting)}.",)
 
-    @property
-    def after_undo(self) -> tuple[str, ...]:
-        """A note to reload corosync after undoing a token change, because the link timers follow one reload late."""
+    def after_undo(self, premise: writing.ConfChangePremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
+        """Advise a reload after undoing a token change, because the link timers follow one reload late."""
         if not {setting.partition("=")[0].strip() for setting in self.settings} & _TOKEN_KEYS:
             return ()
         return (

@@ -192,6 +192,7 @@ class _Edit:
             done=(partial(change_checks.staged_or_written, later=self.later),),
             timeout=_VERIFY_TIMEOUT,
             restored_by=f"cancel/{version}",
+            repeatable=True,
         )
         yield Step(
             id=f"arm/{version}",
@@ -204,6 +205,7 @@ class _Edit:
             done=(partial(change_checks.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
             timeout=_VERIFY_TIMEOUT,
             restored_by=f"cancel/{version}",
+            repeatable=True,
         )
         yield Step(
             id=f"write/{version}",

@@ -98,6 +98,12 @@ class Entry:
         return self.why.partition(_BY)[2] if self.phase == TAKEN else ""
 
     @property
+    def goal(self) -> RunState | None:
+        """Whether the attempt resumes, undoes or aborts the run, for an entry of phase :data:`TAKEN`."""
+        goal = self.why.partition(_BY)[0] if self.phase == TAKEN else ""
+        return next((state for state in RunState if state == goal), None)
+
+    @property
     def reason(self) -> str:
         """``why`` in the form that is shown to the operator."""
         return f"waiting for --confirm {shlex.quote(self.awaits)}" if self.awaits else self.why
@@ -126,6 +132,9 @@ def taken_by(goal: RunState, owner: str) -> str:
 
 TAKEN = "taken"
 """The phase of the entry that a process writes when it starts or takes over a run."""
+
+OBJECTS = "objects"
+"""The step of the entries that record the run's objects. Their phase is RESULT, so older releases ignore them."""
 
 RUNBOOK = "runbook.run"
 """The procedure name in the header of a runbook run."""

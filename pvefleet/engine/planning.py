@@ -184,13 +184,17 @@ def _with_advice(report: PlanReport, blockers: Sequence[Finding]) -> PlanReport:
 def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedStep, ...]:
     """Return the steps of *lanes* as a plan shows them, without cleanup steps that have nothing to do."""
     return tuple(
-        PlannedStep(
-            step.id, step.title, tuple(f"{command.node}: {command.shown}" for command in step.act), step.timeout, number
-        )
+        planned_step(step, number)
         for number, lane in enumerate(lanes)
         for step in lane.steps
         if not (step.is_cleanup and first_unmet(step.done, facts).met)
     )
+
+
+def planned_step(step: Step, lane: int) -> PlannedStep:
+    """Return a step of the lane with this number as a plan shows it."""
+    commands = tuple(f"{command.node}: {command.shown}" for command in step.act)
+    return PlannedStep(step.id, step.title, commands, step.timeout, lane)
 
 
 def _blocked_first_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step, Verdict]]:

@@ -45,6 +45,11 @@ class Poller:
         old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds
         return None if old or not reads <= self._reads else self._facts
 
+    @property
+    def latest(self) -> ClusterFacts | None:
+        """The facts of the latest poll, unless a step has acted since."""
+        return self._facts
+
     def invalidate(self) -> None:
         """Discard the cached facts, because a step is about to act."""
         self._facts = None

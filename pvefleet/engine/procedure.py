@@ -17,6 +17,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -126,7 +127,8 @@ class Step:
     4. polls until ``done`` and ``settled`` pass. The step is then *done*, or *stuck* if ``timeout`` expires first.
 
     A refused or stuck step stops its lane. On resume, a step that was interrupted while acting starts at 4, because its
-    commands may still be running, and goes back to 1 if that fails.
+    commands may still be running, and goes back to 1 if that fails. A finished step never acts again. If its effect
+    is gone, the resume stops at the next step of the lane that has commands.
 
     Attributes:
         id: a name such as ``restart/pve02`` that identifies the step in the journal. It must never change.
@@ -135,6 +137,9 @@ class Step:
         act: the commands, in order.
         done: checks for the step's own lasting effect, independent of events elsewhere. They alone decide a skip.
         timeout: seconds to wait for ``done`` and ``settled`` after acting.
+        targets: the guests, snapshots and jobs that the commands act on. The engine checks their identity in the gate.
+        data_checks: for a step that reverts a setting, the checks that protect data. If one fails, the step is
+            skipped and reported with its ``repair``, and the lane continues.
         reads: the sections of facts that the checks need, besides the base facts.
         allow_cached_facts: the gate may use a poll from a moment ago. Set this only if the commands are harmless or
             repeat the check themselves, or if the previous step ends by polling everything that the gate needs.
@@ -151,15 +156,17 @@ class Step:
         restored_by: the id of the later step that reverts this step's temporary setting. Empty for a lasting change.
         temporary: the setting is temporary although no later step reverts it. ``run.clean`` reverts it with ``undo``.
         is_cleanup: the step removes leftovers of an earlier attempt. It is shown only if there are any.
-        trust_journal: on resume, skip the step if the journal records it as done. For checks that later steps
-            invalidate.
+        trust_journal: on resume, do not check the effect of the finished step, because later steps invalidate it.
+        independent: later steps do not need this step's effect, so a resume only reports if it is gone.
+        repeatable: the step makes a harmless temporary setting, which a resume makes again if it is gone and needed.
         atomic: the step either completes or has no effect, and is complete without its neighbors. A run in which only
             such steps have acted is closed after a failure and does not block other runs.
         verifies: the step has no commands and only checks the outcome of the earlier steps of its lane, which are
             complete at this point. If it fails, the run is closed and releases its lease, even if more steps follow.
         cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
         remedy: tried once if the step has acted and its checks do not pass in time.
-        repair: shown if the step has failed. Its command is advised once the run is undone or aborted.
+        repair: shown if the step has failed, and then advised once the run is undone or aborted. Also shown if a data
+            check has skipped the step.
         leftovers: if the step has acted but not completed, finds the damage that a retry cannot repair, in one more
             poll of ``reads``. Each note is an instruction that introduces its command.
         expects: the findings that the step causes, for which the agent sends no alert until ``timeout`` expires.
@@ -174,6 +181,8 @@ class Step:
     act: tuple[Command, ...]
     done: tuple[Check, ...]
     timeout: float
+    targets: tuple[Target, ...] = ()
+    data_checks: tuple[Check, ...] = ()
     reads: Reads = frozenset()
     allow_cached_facts: bool = False
     parallel: bool = False
@@ -189,6 +198,8 @@ class Step:
     temporary: bool = False
     is_cleanup: bool = False
     trust_journal: bool = False
+    independent: bool = False
+    repeatable: bool = False
     atomic: bool = False
     verifies: bool = False
     cfs_locks: tuple[str, ...] = ()
@@ -373,9 +384,8 @@ class Procedure(ABC, Generic[P]):
         """Return *report* with results that only a poll can show. This is also called for a run that has stopped."""
         return report
 
-    @property
-    def after_undo(self) -> tuple[str, ...]:
-        """What the operator needs to know or do after the run has been undone."""
+    def after_undo(self, premise: P, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
+        """Return what an undo leaves behind, and how to remove it. *acted* is as for :meth:`recovery`."""
         return ()
 
     def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -13,6 +13,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_history, steps_with_leftovers
 from pvefleet.engine.procedure import Lane, Procedure, Repair, Step
+from pvefleet.engine.reverts import can_revert
 from pvefleet.engine.state_machine import History, Phase
 
 _TITLES_SHOWN = 5
@@ -76,7 +77,28 @@ def irreversible_steps(past: History, lanes: Sequence[Lane]) -> tuple[Step, ...]
 def steps_not_undone(entries: Sequence[Entry], lanes: Sequence[Lane]) -> tuple[str, ...]:
     """Return the IDs of the steps that an undo could not revert, or whose leftovers it has found."""
     irreversible = (step.id for step in irreversible_steps(step_history(entries), lanes))
-    return tuple(dict.fromkeys((*irreversible, *steps_with_leftovers(entries))))
+    skipped = {step.id for step, _ in _skipped_reverts(entries, lanes)}
+    kept = (
+        step.id for lane in lanes for step in lane.steps if {step.restored_by, step.undo and step.undo.id} & skipped
+    )
+    return tuple(dict.fromkeys((*irreversible, *kept, *steps_with_leftovers(entries))))
+
+
+def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tuple[Step, str]]:
+    """Return the steps that a data check has skipped, each with the reason."""
+    steps = {part.id: part for lane in lanes for step in lane.steps for part in (step, step.undo) if part}
+    return [
+        (steps[name], entry.why)
+        for name, entry in _last_entries(entries).items()
+        if entry.phase == Phase.SKIPPED and entry.why and name in steps and steps[name].act
+    ]
+
+
+def _skipped_advice(entries: Sequence[Entry], lanes: Sequence[Lane]) -> Iterator[str]:
+    for step, why in _skipped_reverts(entries, lanes):
+        yield f"did not {step.title}: {why}"
+        if step.repair:
+            yield pvefleet_step(step.repair.note, step.repair.command).line
 
 
 def reported_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
@@ -126,7 +148,7 @@ def build_run_report(
         not_undone = steps_not_undone(entries, lanes)
         # A step that failed halfway and cannot be undone still needs its repair.
         needs_repair = bool(repairs) or not set(stuck).isdisjoint(not_undone)
-        advice = (*procedure.after_undo, *(recovery_notes if needs_repair else ()))
+        advice = (*procedure.after_undo(premise, past.acted), *(recovery_notes if needs_repair else ()))
         next_command = (recovery_command or procedure.status_command) if needs_repair else ""
     elif current_state is RunState.CLEANED:
         advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
@@ -135,8 +157,10 @@ def build_run_report(
         advice = tuple(dict.fromkeys((*follow_up, *recovery_notes, *alternatives)))
         next_command = recovery_command or next_command
     elif current_state not in CLOSED:
-        advice = (*recovery_notes, *alternatives, *_open_run_advice(header.id, left=bool(left)))
+        ways = _open_run_advice(header.id, left=bool(left), can_undo=can_revert(lanes, entries))
+        advice = (*recovery_notes, *alternatives, *ways)
         next_command = next_command if stuck and not procedure.resume_repairs else f"{PROGRAM} run.resume {header.id}"
+    advice = (*_skipped_advice(entries, lanes), *advice)
     if next_command and not any(next_command in (line, command_of(line)) for line in advice):
         advice = (*advice, next_command)
     return RunReport(
@@ -222,11 +246,11 @@ def _step(name: str, title: str, entry: Entry | None, *, check_only: bool = Fals
     return RunStep(name, title, entry.phase, entry.why, entry.at, check_only=check_only)
 
 
-def _open_run_advice(run: str, *, left: bool) -> tuple[str, ...]:
+def _open_run_advice(run: str, *, left: bool, can_undo: bool) -> tuple[str, ...]:
     """Return the commands that abort, undo and resume an open run."""
     abort = "abort the run and revert its temporary settings" if left else "abort the run and keep its changes"
     return (
         pvefleet_step(abort, f"{PROGRAM} run.clean --run {run}").line,
-        pvefleet_step("undo the run", f"{PROGRAM} run.undo {run}").line,
+        *((pvefleet_step("undo the run", f"{PROGRAM} run.undo {run}").line,) if can_undo else ()),
         pvefleet_step("resume the run", f"{PROGRAM} run.resume {run}").line,
     )

@@ -4,33 +4,35 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache
 from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
-from pvefleet.cluster.verdict import MET, Verdict, first_unmet
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import backups, guard, journal_copies, lease, split_brain, stopped_runs
+from pvefleet.engine import backups, guard, journal_copies, lease, reverts, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.guard import GuardStatus
-from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, step_history, taken_by, with_leftovers
+from pvefleet.engine.identity_gates import with_identity_gates
+from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Entry, Header, step_history, taken_by, with_leftovers
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.leftovers import find_leftovers, with_leftover_advice
+from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_with_retry
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane, Procedure, Repair, Step
+from pvefleet.engine.procedure import Lane, Procedure, Repair
+from pvefleet.engine.review import Review, reads_for, review_run
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import (
     build_run_report,
@@ -43,12 +45,11 @@ from pvefleet.engine.run_report import (
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
-from pvefleet.engine.timeline import unix_time
+from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 
 _WRITE_TIMEOUT = 10.0
-_DELAYED_EFFECT_SECONDS = 60
-"""A delayed command that has shown no effect this long after its intent is assumed not to have run."""
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""
 _SUMMARY_PREFIXES = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
@@ -117,17 +118,65 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
         scheduler.split_brain.exempt = procedure.allowed_in_split_brain
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
-        _start_journal(scheduler)
+        objects = _planned_objects(planned, poller)
+        scheduler.expected.states.update(objects.objects)
+        _start_journal(scheduler, objects)
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
         raise
-    return _execute(scheduler, procedure, planned.lanes, RunState.DONE, _lease_notes(taken, planned.facts))
+    return _execute(scheduler, procedure, planned.lanes, History(), RunState.DONE, _lease_notes(taken, planned.facts))
+
+
+def _planned_objects(planned: Planned, poller: Poller) -> Observation:
+    """Return the targets of the plan as the operator saw them. Poll only if the plan's facts do not show them."""
+    steps = (part for lane in planned.lanes for step in lane.steps for part in (step, step.undo) if part)
+    targets = list(targets_of(steps))
+    reads = sections_for([target for _, target in targets])
+    have = {
+        *planned.procedure.reads,
+        QUORUM,
+        *((REPLICATION_CONFIG,) if REPLICATION in planned.procedure.reads else ()),
+    }
+    return observe_objects(planned.facts if reads <= have else poller.poll(reads), targets)
 
 
 def _replan(planned: Planned, poller: Poller) -> Planned:
     """Poll the cluster and plan again, with the same accepted risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in planned.report.accepted]
     return plan_with_retry(planned.procedure, poller.poll(planned.procedure.reads), accepts, poller)
+
+
+def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal: RunState) -> Review:
+    """Poll the cluster, and return what a resume (DONE), an undo (UNDONE) or an abort (CLEANED) would do now.
+
+    Raises:
+        Refused: the nodes are not those of the run, or the cluster is split.
+    """
+    header, lanes = known.header, lanes_of(known.header, procedure)
+
+    def poll() -> Review:
+        return review_run(header, known.entries, lanes, context.observe(procedure.reads | reads_for(lanes)), goal)
+
+    # A source may have timed out once.
+    current = poll() if (first := poll()).lapsed or first.changed else first
+    facts = current.facts
+    if (mismatch := next(identity_findings(facts), None)) is not None:
+        raise Refused(f"{mismatch.code}: {mismatch.message}", hint=AdviceLine(*mismatch.advice))
+    if not _is_allowed_in_split_brain(procedure, current) and (split := split_brain.find_split_brain(facts)):
+        raise split_brain.refusal(split, lease_of="" if known.closed or goal is RunState.CLEANED else header.id)
+    judgement = compare_with_cluster(
+        header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
+    )
+    if judgement.match is ClusterMatch.ANOTHER:
+        raise Refused(f"run {header.id} is from another cluster: {judgement.reason}")
+    return current
+
+
+def _is_allowed_in_split_brain(procedure: Procedure[Any], takeover: Review) -> bool:
+    # An undo of a procedure that stops guests would start them. An abort with nothing to revert only closes the run.
+    if takeover.goal is RunState.DONE:
+        return procedure.allowed_in_split_brain
+    return takeover.goal is RunState.CLEANED and not takeover.lanes
 
 
 def resume(
@@ -137,42 +186,48 @@ def resume(
     epoch: int,
     holders: Sequence[Node],
     risks: Sequence[TakenRisk] = (),
+    shown: Review | None = None,
 ) -> RunReport:
     """Continue a run from the end of its journal, taking the lease on *holders*. *epoch* must be the highest yet.
 
-    *risks* were accepted just now, and *procedure* includes them. They are added to the run's header.
+    *risks* were accepted just now, and *procedure* includes them. They are added to the run's header. *shown* is the
+    review to which the operator has consented; the run is refused if more has changed since.
     """
-    lanes = lanes_of(known.header, procedure)
-    return _take_over(known, procedure, context, epoch, holders, lanes, RunState.DONE, risks)
+    return _take_over(known, procedure, context, epoch, holders, RunState.DONE, shown, risks)
 
 
 def undo(
-    known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
+    known: KnownRun,
+    procedure: Procedure[Any],
+    context: RunContext,
+    epoch: int,
+    holders: Sequence[Node],
+    shown: Review | None = None,
 ) -> RunReport:
     """Revert a run's steps in reverse order. Each is reverted by its own undo step, which has its own gate."""
-    lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
-    now = context.time.timestamp()
-    # The journal may come from a host whose clock is ahead.
-    intents = {entry.step: min(entry.at, now, key=unix_time) for entry in known.entries if entry.phase == Phase.INTENT}
-    undo_lanes = tuple(lane for lane in (_undo_lane(lane, past, intents) for lane in lanes) if lane.steps)
-    report = _take_over(known, procedure, context, epoch, holders, undo_lanes, RunState.UNDONE)
-    irreversible = [step.title for step in irreversible_steps(past, lanes)]
+    report = _take_over(known, procedure, context, epoch, holders, RunState.UNDONE, shown)
+    irreversible = irreversible_steps(step_history(known.entries), lanes_of(known.header, procedure))
     if not irreversible:
         return report
-    return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(irreversible)}"))
+    note = f"these steps cannot be undone: {first_titles([step.title for step in irreversible])}"
+    return replace(report, notes=(*report.notes, note))
 
 
 def clean(
-    known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
+    known: KnownRun,
+    procedure: Procedure[Any],
+    context: RunContext,
+    epoch: int,
+    holders: Sequence[Node],
+    shown: Review | None = None,
 ) -> RunReport:
     """Abort a run: revert its temporary settings, and keep its lasting changes."""
-    return _take_over(known, procedure, context, epoch, holders, revert_lanes(known, procedure), RunState.CLEANED)
+    return _take_over(known, procedure, context, epoch, holders, RunState.CLEANED, shown)
 
 
 def revert_lanes(known: KnownRun, procedure: Procedure[Any]) -> tuple[Lane, ...]:
     """Return the lanes that revert the temporary settings of a run."""
-    lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
-    return tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _revert_steps(lane, past)))
+    return reverts.abort_lanes(lanes_of(known.header, procedure), known.entries)
 
 
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:
@@ -203,19 +258,20 @@ def _header(planned: Planned, context: RunContext, run_lease: Lease, holders: Se
     )
 
 
-def _start_journal(scheduler: Scheduler) -> None:
-    """Write the journal's header and first entry locally and on every node, before the first intent."""
+def _start_journal(scheduler: Scheduler, objects: Observation) -> None:
+    """Write the journal's header and first entries locally and on every node, before the first intent."""
     site, run_lease, holders, header = scheduler.context, scheduler.lease, scheduler.holders, scheduler.header
-    first = scheduler.new_entry("", TAKEN, taken_by(RunState.DONE, site.owner))
+    first = [scheduler.new_entry("", TAKEN, taken_by(RunState.DONE, site.owner))]
+    first += [scheduler.new_entry(OBJECTS, Phase.RESULT, objects.text)] if objects.objects else []
     try:
         journal_copies.write_header(site.runs_dir, header)
-        journal_copies.append_entries(site.runs_dir, header.id, [first])
+        journal_copies.append_entries(site.runs_dir, header.id, first)
     except OSError as error:
         raise Refused(
             f"cannot write the run journal to {site.runs_dir}: {error.strerror or error}",
             hint="set PVEFLEET_STATE to a writable directory",
         ) from error
-    text = guard.start_journal_script(header.line, first.line)
+    text = guard.start_journal_script(header.line, "\n".join(entry.line for entry in first))
     summary = f"run {header.id}: {header.procedure} on {header.cluster or 'this host'} started by {header.owner}"
 
     def write(node: Node) -> CommandResult:
@@ -234,24 +290,17 @@ def _take_over(
     context: RunContext,
     epoch: int,
     holders: Sequence[Node],
-    lanes: Sequence[Lane],
     goal: RunState,
+    shown: Review | None,
     risks: Sequence[TakenRisk] = (),
 ) -> RunReport:
-    facts = context.observe(procedure.reads)
-    mismatch = next(identity_findings(facts), None)
-    if mismatch is not None:
-        raise Refused(f"{mismatch.code}: {mismatch.message}", hint=AdviceLine(*mismatch.advice))
-    header = known.header
-    # An undo of a procedure that stops guests would start them. An abort with nothing to revert only closes the run.
-    exempt = procedure.allowed_in_split_brain if goal is RunState.DONE else goal is RunState.CLEANED and not lanes
-    if not exempt and (split := split_brain.find_split_brain(facts)):
-        raise split_brain.refusal(split, lease_of="" if known.closed or goal is RunState.CLEANED else header.id)
-    judgement = compare_with_cluster(
-        header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
-    )
-    if judgement.match is ClusterMatch.ANOTHER:
-        raise Refused(f"run {header.id} is from another cluster: {judgement.reason}")
+    current = review(known, procedure, context, goal)
+    facts, header = current.facts, known.header
+    if shown and (unconfirmed := [why for target, why in current.changed.items() if target not in shown.changed]):
+        raise NotNow(
+            f"the cluster has changed since the plan was shown: {unconfirmed[0]}",
+            hint="run the command again and review the new plan",
+        )
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
@@ -261,8 +310,11 @@ def _take_over(
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries, announcer)
-    scheduler.split_brain.exempt = exempt
-    return _execute(scheduler, procedure, lanes, goal, _lease_notes(taken, facts))
+    scheduler.split_brain.exempt = _is_allowed_in_split_brain(procedure, current)
+    scheduler.expected = current.expected
+    scheduler.expected.states.update(current.consented.objects)
+    notes = (*_lease_notes(taken, facts), *current.notes)
+    return _execute(scheduler, procedure, current.lanes, current.history, goal, notes, current.consented)
 
 
 def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
@@ -279,16 +331,18 @@ def _execute(
     scheduler: Scheduler,
     procedure: Procedure[Any],
     lanes: Sequence[Lane],
+    before: History,
     goal: RunState,
     notes: Sequence[str],
+    consented: Observation | None = None,
 ) -> RunReport:
     """Run the lanes, journal the outcome, release the lease if the run is closed, and return the report."""
     site, run, header, past = scheduler.context, scheduler.lease.run, scheduler.header, scheduler.past
-    before = step_history(past) if goal is RunState.DONE else History()
     scheduler.shown_steps.update(before.acted)
     steps = scheduler.number_steps(lanes)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
+    guarded = with_identity_gates(lanes, scheduler.expected, reverts=goal is not RunState.DONE)
     site.on_event(
         RunEvent(
             event="begun",
@@ -309,7 +363,9 @@ def _execute(
         with journal_copies.mark_active(site.runs_dir, run):
             if not scheduler.entries:
                 scheduler.journal_run_state(TAKEN, taken_by(goal, site.owner))
-            stops = scheduler.run_lanes(lanes, before, stops_all=procedure.stops_all)
+            if consented:
+                scheduler.journal_objects(consented)
+            stops = scheduler.run_lanes(guarded, before, stops_all=procedure.stops_all)
             current_state = _outcome(stops, (*past, *scheduler.entries), goal, lanes, stops_all=procedure.stops_all)
             summary = f"run {run}: {header.procedure} {current_state}"
             why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
@@ -390,45 +446,12 @@ def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[La
     with contextlib.suppress(NodeError, LocalFailure, Superseded, OSError, KeyboardInterrupt):
         scheduler.journal_run_state(RunState.PAUSED, "interrupted", pauses=True)
         consequence_of_pause = consequence_of_pause if scheduler.incomplete_copies else "and no further step starts"
+    can_undo = reverts.can_revert(lanes, entries) or goal is not RunState.DONE
+    other_way = "undo the run with run.undo" if can_undo else "abort the run with run.clean"
     return Interrupted(
         f"interrupted: run {run} is paused; commands already started on the nodes keep running, {consequence_of_pause}",
-        hint=pvefleet_step("undo the run with run.undo, or resume it", f"{PROGRAM} run.resume {run}").line,
+        hint=pvefleet_step(f"{other_way}, or resume it", f"{PROGRAM} run.resume {run}").line,
     )
-
-
-def _undo_lane(lane: Lane, past: History, intents: Mapping[str, str]) -> Lane:
-    """Return a lane that reverts what *lane* has done, in reverse order. *intents* has the time of each intent."""
-    by_id = {step.id: step for step in lane.steps}
-    steps: list[Step] = []
-    for step in reversed(lane.steps):
-        if step.id not in past.acted:
-            continue
-        if step.id not in past.ended and step.id in intents and any(command.delayed for command in step.act):
-            over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
-            title = f"wait for the interrupted step ({step.title})"
-            wait = Step(id=f"await/{step.id}", title=title, gate=(), act=(), done=(over,), timeout=step.timeout)
-            steps.append(replace(wait, reads=step.reads))
-        if step.restored_by:
-            if step.restored_by not in past.ended:
-                steps.append(by_id[step.restored_by])
-        elif step.undo is not None:
-            steps.append(step.undo)
-    return Lane(tuple(dict.fromkeys(steps)), lane.uses, wave=-lane.wave)
-
-
-def _has_taken_effect(facts: ClusterFacts, *, step: Step, deadline: int) -> Verdict:
-    return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)
-
-
-def _revert_steps(lane: Lane, past: History) -> tuple[Step, ...]:
-    """Return the steps that revert the lane's remaining temporary settings, in reverse order."""
-    by_id = {step.id: step for step in lane.steps}
-    steps = []
-    for step in reversed(lane.steps):
-        revert = by_id[step.restored_by] if step.restored_by else step.undo if step.temporary else None
-        if revert is not None and step.id in past.acted and revert.id not in past.ended:
-            steps.append(revert)
-    return tuple(dict.fromkeys(steps))
 
 
 def _lease_notes(taken: lease.AcquiredLease, facts: ClusterFacts) -> tuple[str, ...]:

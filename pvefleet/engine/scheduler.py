@@ -24,8 +24,10 @@ from pvefleet.engine import guard, journal_copies, lease, queued_tasks, stale_le
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.cfs_locks import LockWaiter
 from pvefleet.engine.guard import GuardStatus
-from pvefleet.engine.journal import Entry, Header
+from pvefleet.engine.identity_gates import ExpectedObjects
+from pvefleet.engine.journal import OBJECTS, Entry, Header
 from pvefleet.engine.lease import Lease
+from pvefleet.engine.object_states import Observation
 from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Command, Lane, Step
@@ -100,6 +102,7 @@ class Scheduler:
         holders: the nodes that hold the lease and a copy of the journal.
         past: the journal entries of earlier attempts.
         announcer: None unless a node has alerts configured.
+        expected: the objects that the steps may act on.
         shown_steps: the steps that the plan or an earlier attempt has shown. Other cleanup steps are not counted until
             they have something to do.
         incomplete_copies: the hosts whose copy of the journal has missed an entry.
@@ -113,6 +116,7 @@ class Scheduler:
     past: tuple[Entry, ...] = ()
     announcer: Announcer | None = None
     split_brain: SplitBrainWatch = field(default_factory=SplitBrainWatch)
+    expected: ExpectedObjects = field(default_factory=ExpectedObjects)
     shown_steps: set[str] = field(default_factory=set)
     entries: list[Entry] = field(default_factory=list)
     incomplete_copies: set[str] = field(default_factory=set)
@@ -201,6 +205,9 @@ class Scheduler:
         journaled = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
         # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
         self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in journaled]
+        if facts := self.poller.latest:
+            finished = (record.step for record in records if record.phase in (Phase.DONE, Phase.ALREADY))
+            self.journal_objects(self.expected.adopt(finished, facts))
         for record in records:
             if record.phase is not Phase.ALREADY or not record.step.is_cleanup or record.step.id in self.shown_steps:
                 self._emit("step", record.step, phase=record.phase, why=record.why)
@@ -327,6 +334,11 @@ class Scheduler:
         if alone or player.last_reported != settling.why:
             player.last_reported = settling.why
             self._emit("waiting", settling.step, why=settling.why, left=settling.seconds_left(now))
+
+    def journal_objects(self, seen: Observation) -> None:
+        """Buffer an entry with the objects that later steps and attempts may act on."""
+        if seen.objects:
+            self._unwritten.append(self.new_entry(OBJECTS, Phase.RESULT, seen.text))
 
     def journal_run_state(
         self,

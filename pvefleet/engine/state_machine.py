@@ -33,7 +33,7 @@ class Phase(StrEnum):
     ALREADY = "already"
     """The step was skipped, because its effect already existed."""
     SKIPPED = "skipped"
-    """The step was not needed, according to a decision that a resumed run keeps."""
+    """The step was not needed or would have lost data, according to a decision that a resumed run keeps."""
     REFUSED = "refused"
     """The gate failed, and the step has not acted."""
     STUCK = "stuck"
@@ -149,19 +149,29 @@ class Failed(str):
     """A result of :class:`Act`: the error message of a command that failed."""
 
 
+def pending_steps(lane: Lane, history: History, *, with_finished: bool = False) -> list[Step]:
+    """Return the steps that an attempt drives: the unfinished steps, and the finished steps that only check.
+
+    A step with ``restored_by`` is omitted once the restoring step has started. *with_finished* adds the finished steps
+    with commands whose effect should still exist.
+    """
+    started = history.acted | history.ended
+    return [
+        step
+        for step in lane.steps
+        if not (step.restored_by in started or step.id in history.skipped)
+        and not (step.id in history.ended and (step.trust_journal or (step.act and not with_finished)))
+    ]
+
+
 def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None]:
     """Yield the effects of a lane in order. Return where the lane stopped, or None if it completed.
 
     On resume, a step with an intent but no outcome is waited for first, because its commands may still be running.
-    A completed step is skipped as long as its ``done`` checks pass. A step with ``restored_by`` is skipped regardless
-    of its checks once the restoring step has started.
+    A finished step never acts again. If it has no commands, its checks must still pass.
     """
-    started = history.acted | history.ended
-    steps = [step for step in lane.steps if not (step.restored_by and step.restored_by in started)]
-    steps = [step for step in steps if not (step.trust_journal and step.id in history.ended)]
-    steps = [step for step in steps if step.id not in history.skipped]
-    skipped = set(history.skipped)
-    # Completed steps are checked again. Nothing acts between them, so one poll serves them all.
+    steps, skipped = pending_steps(lane, history), set(history.skipped)
+    # Nothing acts between two finished checks, so one poll serves them all.
     reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
     facts: ClusterFacts | None = None
     for index, step in enumerate(steps):
@@ -217,6 +227,12 @@ def _is_inconclusive(step: Step, facts: ClusterFacts) -> bool:
     return not kinds.isdisjoint({ProblemKind.TIMED_OUT, ProblemKind.FAILED})
 
 
+def _data_loss(step: Step, facts: ClusterFacts) -> str:
+    """Return why a data check skips the step. While the gate fails too, the cause may be the same and may clear."""
+    verdict = first_unmet(step.data_checks, facts)
+    return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, facts).met) else ""
+
+
 def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effect, Any, Stopped | None]:
     settle = Settle(step, step.done + step.settled, next_reads)
     if begun:
@@ -233,6 +249,10 @@ def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effe
             return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))
         yield Record(step, Phase.ALREADY)
         return None
+    if _data_loss(step, facts) and (why := _data_loss(step, facts := (yield Observe(step, reads)))):
+        yield Record(step, Phase.SKIPPED, why)
+        return None
+    step = replace(step, gate=step.gate + step.data_checks) if step.data_checks else step
     gate, failure_phase = first_unmet(step.gate, facts), Phase.REFUSED
     if (step.allow_cached_facts or gate.transient) and not (
         gate.met or gate.final or step.gate_timeout or step.stable_for

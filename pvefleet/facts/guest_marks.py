@@ -20,8 +20,9 @@ from pvefleet.facts.sources import Answers, Source
 class MarkedGuest:
     """The part of a guest's configuration that waiting steps need.
 
-    *conf* has the lock, template flag, startup option, parent and snapshots, and other keys only if the poll read the
-    complete file anyway. It is None if the lines could not be parsed, and *problem* then has the reason.
+    *conf* has the identity, lock, template flag, startup option, parent and snapshots with their ``keep`` lines, and
+    other keys only if the poll read the complete file anyway. It is None if the lines could not be parsed, and
+    *problem* then has the reason.
     """
 
     vmid: int
@@ -40,13 +41,16 @@ class GuestMarks:
 
 
 NAME = "guest-marks"
-_MARKED = r"^(lock|template|startup|parent|snapstate|vmstate): |^\["
+_IDENTITY = "name|hostname|meta|smbios1|net[0-9]+"
+MARKED = rf"^(lock|template|startup|parent|snapstate|snaptime|vmstate|{_IDENTITY}): |^\[|^# *[Kk][Ee][Ee][Pp]"
+# Each snapshot repeats the guest's identity, and these lines are dropped.
 _MARKS = rf"""
 cd /etc/pve/local/ || exit 3
 {guest_configs.CONFIGS}found=$(configs qemu-server && configs lxc) || exit 3
 [ -n "$found" ] || exit 0
 echo "$found"
-grep -HsE '{_MARKED}' -- $found || :
+grep -HsE '{MARKED}' -- $found |
+  awk -F : '$1 != file {{ file = $1; old = 0 }} $2 ~ /^\[/ {{ old = 1 }} !old || $2 !~ /^({_IDENTITY})$/'
 """
 # Usually nothing is being replicated, and then this is one short command.
 _SYNCING = f"grep -s '\"pid\"' {STATE} || exit 0\n{PROCESSES}"
@@ -68,7 +72,7 @@ def parse_guest_marks(answers: Answers) -> GuestMarks:
 
 
 def _marked(answers: Answers) -> Seen[tuple[MarkedGuest, ...]]:
-    files = guest_configs.own_files(answers, NAME, _MARKED)
+    files = guest_configs.own_files(answers, NAME, MARKED)
     if files.value is None:
         return Seen(files.source, problem=files.problem)
     return Seen(files.source, tuple(_guest(file) for file in files.value))

@@ -15,6 +15,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
@@ -214,6 +215,7 @@ def _rollback_step(recovery: ReplicaRecovery) -> Step:
                 may_refuse=True,
             ),
         ),
+        targets=(Target(guest.vmid, Access.DISCARDS),),
         done=(
             partial(
                 takeover_checks.disks_rolled_back, node=guest.target, guests=(guest,), lost=recovery.source, key=""
@@ -234,6 +236,7 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step
         gate_reads=frozenset({ZFS}),
         gate=(writable, partial(takeover_checks.never_ran_on_target, guests=(guest,), lost=recovery.source)),
         act=(_move(guest.target, new, old),),
+        targets=(Target(guest.vmid),),
         done=(partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),),
         timeout=STEP_TIMEOUT,
     )
@@ -255,6 +258,7 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step
             partial(replica_is_intact, guest=guest),
         ),
         act=(_move(guest.target, old, new),),
+        targets=(Target(guest.vmid),),
         done=(partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),),
         timeout=STEP_TIMEOUT,
         undo=back,

@@ -20,6 +20,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -313,6 +314,7 @@ class Salvage(Procedure[Premise]):
                 reads=frozenset(),
                 gate=(),
                 act=(),
+                targets=(Target(vmid),),
                 done=(partial(is_blocked, reason=reason),),
                 timeout=_TIMEOUT,
                 atomic=True,
@@ -326,6 +328,7 @@ class Salvage(Procedure[Premise]):
             reads=frozenset({ZFS}),
             gate=(partial(datasets_are_absent, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
             act=(self._rename(vmid, volumes, back=True),),
+            targets=(Target(vmid),),
             done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
         )
@@ -340,6 +343,7 @@ class Salvage(Procedure[Premise]):
                 partial(no_import_pending, places=((self.node, vmid),)),
             ),
             act=(self._rename(vmid, volumes, back=False),),
+            targets=(Target(vmid),),
             done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
             undo=with_import_gate(back, (self.node, vmid)),

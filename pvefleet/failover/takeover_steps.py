@@ -15,8 +15,10 @@ from pvefleet.cluster import detached_tasks as detached_rules
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import attempts, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.engine.procedure import REFUSED, Command, Repair, Step
+from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
@@ -27,11 +29,13 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests import gates, replication_jobs
-from pvefleet.guests.guest_lanes import PROGRAMS
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.replica_fit import reenabling_loses_no_data
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
+from pvefleet.replication.steps import COMMAND_TIMEOUT, REPLICA_READS, STEP_TIMEOUT
 
 EVIDENCE_READS = frozenset({HA, EVIDENCE})
 """The sections needed to confirm that a node is down."""
@@ -81,9 +85,12 @@ note_success "$record"
 def toggle_jobs_step(
     name: str, jobs: Sequence[str], *, on: bool, through: str, gate: tuple[Check, ...] = (), restored_by: str = ""
 ) -> Step:
-    """Return the step that enables or disables replication jobs. *through* is a quorate node."""
+    """Return the step that disables replication jobs, or enables them again. *through* is a quorate node.
+
+    The jobs stay disabled if one of them would overwrite data: their guests may have moved since the plan.
+    """
     verb, check = ("enable", replication_jobs.job_is_enabled) if on else ("disable", replication_jobs.job_is_disabled)
-    return Step(
+    step = Step(
         id=name,
         title=f"{verb} {'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}",
         reads=frozenset({REPLICATION_CONFIG}),
@@ -91,10 +98,21 @@ def toggle_jobs_step(
         # Disabling is always safe, because a disabled job overwrites nothing.
         allow_cached_facts=not on,
         act=tuple(Command(through, ("pvesr", verb, job), COMMAND_TIMEOUT) for job in jobs),
+        targets=guests_of_jobs(jobs),
         done=tuple(partial(check, job=job) for job in jobs),
         timeout=STEP_TIMEOUT,
         expects=expected_findings.disabled_jobs(*jobs, until=restored_by),
         restored_by=restored_by,
+    )
+    if not on:
+        return replace(step, repeatable=bool(restored_by))
+    others = f", and then {listed(jobs[1:])}" if jobs[1:] else ""
+    return replace(
+        step,
+        gate_reads=REPLICA_READS,
+        data_checks=(partial(reenabling_loses_no_data, jobs=tuple(jobs)),),
+        independent=True,
+        repair=Repair(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan"),
     )
 
 
@@ -173,6 +191,7 @@ def release_from_ha_step(
         reads=frozenset({HA}),
         gate=(writable, home),
         act=release_guests.restore_commands(handover.through, dict(released), given_up),
+        targets=resource_targets(sids),
         done=tuple(partial(release_guests.has_requested_state, sid=sid, state=state) for sid, state in released),
         timeout=STEP_TIMEOUT,
     )
@@ -183,6 +202,7 @@ def release_from_ha_step(
         gate_reads=EVIDENCE_READS,
         gate=(writable, partial(expected.are_confirmed_down, names=(handover.lost,))),
         act=(release_guests.ignore_command(handover.through, sids, given_up, key=handover.key),),
+        targets=resource_targets(sids),
         done=(partial(takeover_checks.ignored_by_ha_or_failed, sids=sids, key=handover.key),),
         timeout=STEP_TIMEOUT,
         undo=back,
@@ -206,6 +226,7 @@ def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) ->
             partial(gates.still_owns, node=handover.lost, vmids=vmids),
         ),
         act=tuple(_roll_back(guest, handover) for guest in guests),
+        targets=guest_targets(vmids, Access.DISCARDS),
         done=(
             partial(
                 takeover_checks.disks_rolled_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key
@@ -244,6 +265,7 @@ def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
             partial(gates.runs_nowhere_else, guests=tuple(guests)),
         ),
         act=tuple(handover.take(guests)),
+        targets=guest_targets(guest.vmid for guest in guests),
         done=(partial(takeover_checks.moved_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
         timeout=PROPAGATION_SECONDS,
         undo=_give_back_step(guests, handover),
@@ -269,6 +291,7 @@ def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
             partial(takeover_checks.never_ran_on_target, guests=tuple(guests), lost=handover.lost),
         ),
         act=(handover.move(guests, back=True),),
+        targets=guest_targets(guest.vmid for guest in guests),
         done=(partial(gates.still_owns, node=handover.lost, vmids=tuple(guest.vmid for guest in guests)),),
         timeout=PROPAGATION_SECONDS,
     )
@@ -281,21 +304,21 @@ def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
         title=f"remove the stale lock from {format_guests(guests)}",
         reads=frozenset({GUEST_MARKS, TASKS}),
         gate=(),
-        act=tuple(
-            attempts.recorded_command(
-                guest.target,
-                takeover_checks.task_name("unlock", guest, handover.key),
-                (PROGRAMS[guest.type], "unlock", str(guest.vmid)),
-                seconds=COMMAND_TIMEOUT,
-            )
-            for guest in guests
-        ),
+        act=tuple(_unlock(guest, handover) for guest in guests),
+        targets=guest_targets(guest.vmid for guest in guests),
+        independent=True,
         done=tuple(
             partial(takeover_checks.unlocked_or_failed, guest=guest, lost=handover.lost, key=handover.key)
             for guest in guests
         ),
         timeout=PROPAGATION_SECONDS,
     )
+
+
+def _unlock(guest: Relocated, handover: Takeover) -> Command:
+    unlock = unlock_command(PlacedGuest(guest.vmid, guest.type, guest.target), (guest.unlock,))
+    task = takeover_checks.task_name("unlock", guest, handover.key)
+    return attempts.recorded_command(guest.target, task, unlock.argv, seconds=unlock.timeout, note=unlock.note)
 
 
 def format_guests(guests: Sequence[Relocated]) -> str:

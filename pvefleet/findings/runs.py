@@ -12,7 +12,7 @@ RUN_UNFINISHED = Kind(
     "start, and its temporary settings stay in effect. Taking the run over locks out any process that still works on "
     "it.",
     pvefleet_step("Resume the run", "pvefleet run.resume {subject}"),
-    pvefleet_step("undo the run", "pvefleet run.undo {subject}", condition="Alternatively"),
+    pvefleet_step("show how to abort or undo the run", "pvefleet run.show {subject}", condition="Alternatively"),
 )
 
 RUN_IN_PROGRESS = Kind(

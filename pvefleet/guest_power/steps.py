@@ -13,6 +13,7 @@ from pvefleet.cluster.verdict import Check, is_blocked
 from pvefleet.core.formatting import duration
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Step, Use
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_instances import GUEST_INSTANCES
@@ -54,6 +55,16 @@ def power_waves(guests: Sequence[PowerGuest], *, powers_off: bool) -> list[tuple
     if powers_off:
         return [wave.guests[::-1] for wave in stop_waves(guests, position)]
     return [wave.guests for wave in start_waves(guests, position)]
+
+
+_ACCESS = {
+    Action.START: Access.USES,
+    Action.RESUME: Access.USES,
+    Action.SHUTDOWN: Access.INTERRUPTS,
+    Action.REBOOT: Access.INTERRUPTS,
+    Action.STOP: Access.DISCARDS,
+}
+"""A hard stop loses what the guest has not written to its disks."""
 
 
 def power_lanes(premise: Premise, action: Action, default_timeout: int) -> Iterator[Lane]:
@@ -109,6 +120,7 @@ def _blocked_step(blocked: BlockedGuest, action: Action) -> Step:
         allow_cached_facts=True,
         gate=never,
         act=(),
+        targets=(Target(blocked.guest.vmid),),
         done=never,
         timeout=0.0,
     )
@@ -221,7 +233,8 @@ class _StepBuilder:
         assert command.queued is not None
         idle = partial(detached_tasks.is_not_running, node=command.node, task=command.queued.name)
         id_ = f"{action}/{self.guest.vmid}"
-        return self._queued(Step(id=id_, title=title, gate=(idle,), act=(command,), done=(effect,), timeout=timeout))
+        step = Step(id=id_, title=title, gate=(idle,), act=(command,), done=(effect,), timeout=timeout)
+        return self._queued(replace(step, targets=(Target(self.guest.vmid, _ACCESS[action]),)))
 
     def _queued(self, step: Step) -> Step:
         """Complete a step with one queued command and one effect. The command is dropped if the run ends first."""
@@ -263,6 +276,7 @@ class _StepBuilder:
             ),
             gate_timeout=_HA_GATE_TIMEOUT + (0 if running else self.timeout),
             act=(Command(node, ("ha-manager", *arguments), _HA_COMMAND_TIMEOUT),),
+            targets=(Target(guest.vmid, _ACCESS[action]),),
             done=(partial(guest_state.guests_as_promised, promises=(guest.promise(running=running),)),),
             settled=(partial(checks.ha_has_accepted_request, guest=guest, running=running),),
             timeout=timeout + _HA_MARGIN,

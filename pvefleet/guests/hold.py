@@ -18,12 +18,14 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.targets import guest_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.hold_findings import held_guests as held_guests
 from pvefleet.guests.hold_program import LOCKS
+from pvefleet.guests.replica_fit import reenabling_loses_no_data
 from pvefleet.node_runtime.programs import python_program
 
 READS = frozenset({HELD_GUESTS})
@@ -98,6 +100,14 @@ def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
     return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
 
 
+def release_loses_no_data(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check the replication jobs that the release of a guest enables. *facts* must also hold the replicas."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    return reenabling_loses_no_data(facts, jobs=held[vmid].replication_jobs if vmid in held else ())
+
+
 def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
     program = python_program("pvefleet.guests.hold_program")
     return ("python3", "-I", "-S", "-c", program, "/etc/pve", action, detail, *map(str, vmids))
@@ -131,6 +141,7 @@ def hold_step(
         reads=READS | {HA},
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(hold_command(node, vmids, by=by, site=site),),
+        targets=guest_targets(vmids),
         done=(partial(are_held, node=node, vmids=vmids, by=by), *for_site, partial(are_ignored_by_ha, vmids=vmids)),
         timeout=180.0,
         trust_journal=True,
@@ -151,6 +162,7 @@ def release_step(
         reads=READS,
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(release_command(node, vmids, keep),),
+        targets=guest_targets(vmids),
         done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
         timeout=20.0,
         cfs_locks=LOCKS,

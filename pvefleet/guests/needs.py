@@ -12,9 +12,9 @@ from functools import lru_cache
 
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.guest_identity import creation_time, registration_time
 from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.cpu_models import required_cpu_flags
-from pvefleet.guests.identity import creation_time, registration_time
 from pvefleet.guests.replication_coverage import (
     Volume,
     dataset_of,
@@ -110,7 +110,7 @@ class Needs:
         host_paths: the paths that raw ``lxc.mount.entry`` lines mount, unless they are optional.
         machine: the machine version that a VM is pinned to, or None.
         mapped: the devices that each node can provide through a resource mapping.
-        created, registered: the Unix times in the ``meta`` line, or 0. See :mod:`pvefleet.guests.identity`.
+        created, registered: the Unix times in the ``meta`` line, or 0. See :mod:`pvefleet.cluster.guest_identity`.
     """
 
     vmid: int

@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
-from pvefleet.guests.identity import guest_uid
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.migration_volumes import MigratingGuest, cloned_from, volume_reasons
 from pvefleet.guests.needs import MappedDevice, NeededFile, Needs, needs_from_config, passthrough_devices

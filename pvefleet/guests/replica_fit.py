@@ -146,6 +146,33 @@ def enabling_loses_no_data(facts: ClusterFacts, *, job: str) -> Verdict:
     return run_loses_no_data(facts, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))
 
 
+def reenabling_loses_no_data(facts: ClusterFacts, *, jobs: Iterable[str]) -> Verdict:
+    """Check the disabled *jobs* that a run enables again, as ``replication.enable`` does.
+
+    The job of a guest on an unresponsive node cannot be compared, and runs when that node returns. It passes if the
+    replica is known to be unchanged since its last snapshot.
+    """
+    view, wanted = cached_replication_view(facts), set(jobs)
+    if wanted and view.file is None:
+        return unmet("replication.cfg could not be read")
+    for job in (job for job in view.jobs if job.id in wanted and job.disabled):
+        place = JobPlace(job.id, view.node_of(job.guest), effective_target(view, job))
+        verdict = (run_loses_no_data if facts.responding_node(place.owner) else _replica_is_unchanged)(
+            facts, copy=place
+        )
+        if not verdict.met:
+            return verdict
+    return MET
+
+
+def _replica_is_unchanged(facts: ClusterFacts, *, copy: JobPlace) -> Verdict:
+    pool, datasets = pools_by_node(facts).get(copy.target), _datasets(facts, copy)
+    if pool is None or pool.unavailable(datasets):
+        return unmet(f"the replica of guest {copy.guest} on {copy.target} could not be read")
+    changed = next((name for name in datasets if name in pool.datasets and pool.has_changed(name) is not False), "")
+    return unmet(f"{changed} on {copy.target} may have changed since the last replication") if changed else MET
+
+
 def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:
     """Return the jobs whose target already has at least one of the guest's volumes."""
     seen = cached_replication_view(facts)

@@ -16,6 +16,7 @@ from functools import partial
 from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.verdict import Check
 from pvefleet.engine.procedure import Command, Queued, Step
+from pvefleet.engine.targets import Access, guest_targets
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
@@ -116,6 +117,8 @@ def start_step(
             no_import,
         ),
         act=tuple(start.command for start in starts),
+        targets=guest_targets(start.vmid for start in starts),
+        independent=True,
         done=tuple(done) or tuple(partial(gates.runs_on, node=start.target, vmid=start.vmid) for start in starts),
         settled=() if done else _succeeded(tasks),
         timeout=_START_TIMEOUT * math.ceil(_longest_queue(tasks) / MAX_PARALLEL),
@@ -155,6 +158,7 @@ def stop_step(
             guest.command("shutdown", "--timeout", str(timeout), *options, max_parallel=MAX_PARALLEL)
             for guest, timeout in timeouts.items()
         ),
+        targets=guest_targets((guest.vmid for guest in timeouts), Access.INTERRUPTS),
         done=tuple(done) or tuple(partial(gates.does_not_run, node=guest.node, vmid=guest.vmid) for guest in timeouts),
         settled=() if done else _succeeded(tasks),
         timeout=_SHUTDOWN_MARGIN + rounds * max(timeouts.values()),

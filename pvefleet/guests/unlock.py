@@ -15,6 +15,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -170,6 +171,7 @@ class RemoveLock(Procedure[Premise]):
                         ),
                     ),
                     act=(unlock_command(place, (premise.lock,)),),
+                    targets=(Target(place.vmid),),
                     done=(partial(guest_marks.is_unlocked, node=place.node, vmid=place.vmid),),
                     timeout=_TIMEOUT,
                     atomic=True,

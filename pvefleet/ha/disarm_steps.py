@@ -88,6 +88,7 @@ def disarm_step(
         done=(partial(cluster_health.is_ha_disarmed, offline=offline),),
         timeout=_STEP_TIMEOUT,
         expects=expected_findings.HA_DISARMED,
+        repeatable=True,
     )
     if not stop_services_on:
         return step

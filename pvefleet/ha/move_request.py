@@ -16,6 +16,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import (
     AFFINITY_BLOCKS_MIGRATION,
@@ -162,6 +163,7 @@ class MoveRequest:
         effect = "running VMs migrate live, containers restart"
         if self.verb == RELOCATE:
             effect = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
+        restarted = [sid for sid in sids if self.verb == RELOCATE or sid.startswith("ct:")]
         step = Step(
             id=f"{self.verb}/{premise.sid}",
             title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
@@ -172,6 +174,7 @@ class MoveRequest:
             ),
             gate_timeout=_GATE_TIMEOUT,
             act=(crm_commands.crm_move_command(premise.through, self.verb, premise.sid, pve_name),),
+            targets=(*resource_targets(restarted, Access.INTERRUPTS), *resource_targets(sids)),
             done=(partial(_has_moved, promise=promises[0]),),
             settled=(
                 partial(guest_state.guests_as_promised, promises=promises),

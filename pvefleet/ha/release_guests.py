@@ -20,6 +20,7 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import native_step
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.targets import resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import FOLDER
 from pvefleet.facts.ha import HA
@@ -222,10 +223,12 @@ def with_resource_ignored(
         reads=_READS,
         gate=(writable, has_original_state),
         act=(ignore_command(through, (sid,), errored_resources),),
+        targets=resource_targets((sid,)),
         done=(partial(is_ignored_or_removed, sid=sid) if errored_resources else is_ignored,),
         settled=(partial(is_released_by_crm, sid=sid),),
         timeout=_STEP_TIMEOUT,
         restored_by=f"ha/back/{sid}",
+        repeatable=True,
     )
     restore_step = Step(
         id=f"ha/back/{sid}",
@@ -233,6 +236,7 @@ def with_resource_ignored(
         reads=_READS,
         gate=(writable,),
         act=restore_commands(through, {sid: state}, errored_resources),
+        targets=resource_targets((sid,)),
         done=(partial(has_requested_state, sid=sid, state=state),),
         timeout=_STEP_TIMEOUT,
     )

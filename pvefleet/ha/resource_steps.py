@@ -16,6 +16,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import pve_release
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.targets import Access, resource_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
@@ -161,6 +162,7 @@ def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title:
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import),
         gate_reads=frozenset({GUESTS} if started else ()),
         act=tuple(_commands(guests, through)),
+        targets=resource_targets((guest.sid for guest in guests), Access.INTERRUPTS if stops else Access.USES),
         done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
         settled=tuple(
             partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "")

@@ -155,6 +155,7 @@ def noout_step(through: Sequence[str], *, by: str) -> Step:
         timeout=_TIMEOUT,
         undo=unset_noout_step(through),
         temporary=True,
+        repeatable=True,
     )
 
 

@@ -10,6 +10,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Step, Use
+from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_tasks import GUEST_TASKS
@@ -134,7 +135,11 @@ def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, all
     last.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
-    return replace(_lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1], id=f"home/{migration.vmid}")
+    return replace(
+        _lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1],
+        id=f"home/{migration.vmid}",
+        independent=True,
+    )
 
 
 def _lane(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Lane:
@@ -197,6 +202,7 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
             Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
             for medium in media
         ),
+        targets=(Target(vmid),),
         done=(
             partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),
         ),

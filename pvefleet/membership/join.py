@@ -103,9 +103,8 @@ class JoinCluster(Procedure[JoinPremise]):
         """The joining nodes: one that died during its join cannot harm the other nodes."""
         return tuple(joiner.name for joiner in self.joiners)
 
-    @property
-    def after_undo(self) -> tuple[str, ...]:
-        """How to remove the cluster configuration that the join left on a node."""
+    def after_undo(self, premise: JoinPremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
+        """Return how to remove the cluster configuration that the join left on a node."""
         names = ",".join(joiner.name for joiner in self.joiners)
         reset = f"{PROGRAM} -H {names} cluster.reset"
         condition = "If a node received cluster configuration but is not a member"

@@ -151,9 +151,8 @@ class RemoveNode(Procedure[RemovePremise]):
         ).line
         return (*self.general_notes, *deferred_qdevice_note(premise), *((deleted_jobs_note,) if jobs else ()))
 
-    @property
-    def after_undo(self) -> tuple[str, ...]:
-        """How to bring back a node that was shut down or removed from the nodelist."""
+    def after_undo(self, premise: RemovePremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
+        """Return how to bring back a node that was shut down or removed from the nodelist."""
         names = ",".join(self.nodes)
         return (
             f"If you want {names} back in the cluster, power it on. A node that was already removed from the nodelist "

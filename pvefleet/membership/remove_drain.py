@@ -9,6 +9,7 @@ from functools import partial
 from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.engine.procedure import Step
+from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replication_jobs import effective_target, quorate_view
 from pvefleet.maintenance.drain_plan import DrainPlan
@@ -51,9 +52,9 @@ def drain_for_removal_steps(
     for group in jobs:
         step = delete_step(group, RemovalMode.DELETE, through=leaving.through)
         ids = tuple(job.id for job in group)
-        yield replace(
-            step, done=(partial(_passes_or_not_targeted, checks=step.done, jobs=ids, node=leaving.node),), atomic=False
-        )
+        done = partial(_passes_or_not_targeted, checks=step.done, jobs=ids, node=leaving.node)
+        # The drain's own migrations reverse some of these jobs.
+        yield replace(step, targets=guests_of_jobs(ids), done=(done,), atomic=False)
 
 
 def _passes_or_node_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:

@@ -25,6 +25,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
@@ -271,6 +272,18 @@ class _MigrationProcedure(Procedure[Premise]):
             for job in recovery.stopped
         )
 
+    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
+        moved: dict[str, list[str]] = {}
+        for guest in (guest for guest in (*premise.trips, *premise.spread) if f"move/{guest.vmid}" in acted):
+            moved.setdefault(guest.source, []).append(str(guest.vmid))
+        return tuple(
+            pvefleet_step(
+                f"migrated guests stay on their new nodes; to move them back to {source}",
+                f"{PROGRAM} guest.migrate {','.join(vmids)} {source}",
+            ).line
+            for source, vmids in moved.items()
+        )
+
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
 
@@ -326,6 +339,7 @@ class _MigrationProcedure(Procedure[Premise]):
             ),
             gate_timeout=600.0,
             act=(place.command("migrate", target, *(online if guest.running else ()), max_parallel=_LIMITS.node),),
+            targets=(Target(guest.vmid, Access.INTERRUPTS if guest.type == "lxc" else Access.USES),),
             done=(has_left,),
             settled=(
                 partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
@@ -387,6 +401,7 @@ def _clear_step(guest: Migration) -> Step:
         reads=frozenset({ZFS}),
         gate=(),
         act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_TIMEOUT) for name in guest.in_the_way),
+        targets=(Target(guest.vmid),),
         done=(partial(salvage.datasets_are_absent, node=guest.target, datasets=guest.in_the_way),),
         timeout=STEP_TIMEOUT,
     )
@@ -447,3 +462,9 @@ class Failback(_MigrationProcedure):
     @property
     def next_command(self) -> str:
         return f"{PROGRAM} replication.status"
+
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the guests whose jobs this run has enabled, because the default selection no longer finds them."""
+        vmids = ",".join(str(guest.vmid) for guest in premise.trips if f"enable/{guest.job}" in acted)
+        repeat = f"{PROGRAM} guest.failback --to {self.to} --guests {vmids}"
+        return ((pvefleet_step("to repeat the failback, name its guests", repeat).line,) if vmids else ()), ""

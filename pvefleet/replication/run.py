@@ -14,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.targets import job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.health import HOST_KEY
@@ -112,6 +113,7 @@ def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
         reads=READS,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner),),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_TIMEOUT),),
+        targets=job_targets(place.job),
         done=(partial(run_checks.run_has_succeeded, place=place, since=since),),
         timeout=timeout,
         atomic=True,

@@ -16,6 +16,7 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.targets import Access, Target, job_targets
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION
@@ -86,6 +87,7 @@ def _step(
     title: str,
     argv: Sequence[str],
     done: Check,
+    targets: tuple[Target, ...],
     *,
     through: str,
     gate: tuple[Check, ...] = (),
@@ -99,6 +101,7 @@ def _step(
         gate_reads=reads,
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         act=(Command(through, ("pvesr", *argv), COMMAND_TIMEOUT),),
+        targets=targets,
         done=(done,),
         timeout=STEP_TIMEOUT,
         atomic=True,
@@ -111,7 +114,14 @@ def disable_step(job: str, *, through: str, restored_by: str = "") -> Step:
     *restored_by* is the ID of the step that enables it again, if there is one.
     """
     disabled = partial(replication_jobs.job_is_disabled, job=job)
-    step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
+    step = _step(
+        f"disable/{job}",
+        f"disable replication job {job}",
+        ("disable", job),
+        disabled,
+        job_targets(job),
+        through=through,
+    )
     gate = (partial(enabling_loses_no_data, job=job),)
     undo = None if restored_by else enable_step(job, through=through, gate=gate, reads=REPLICA_READS)
     expects = expected_findings.disabled_jobs(job, until=restored_by)
@@ -128,7 +138,9 @@ def enable_step(
     """
     enabled = partial(replication_jobs.job_is_enabled, job=job)
     title = f"enable replication job {job}"
-    return _step(f"enable/{job}", title, ("enable", job), enabled, through=through, gate=gate, reads=reads)
+    return _step(
+        f"enable/{job}", title, ("enable", job), enabled, job_targets(job), through=through, gate=gate, reads=reads
+    )
 
 
 def create_step(new: NewJob, *, through: str) -> Step:
@@ -139,7 +151,8 @@ def create_step(new: NewJob, *, through: str) -> Step:
     argv += ["--comment", settings.comment] if settings.comment else []
     argv += ["--disable", "1"] if settings.disabled else []
     created = partial(replication_jobs.job_has_settings, job=new.id, target=new.target, settings=settings)
-    step = _step(f"create/{new.id}", f"create replication job {new.id} to {new.target}", argv, created, through=through)
+    title, targets = f"create replication job {new.id} to {new.target}", job_targets(new.id, Access.CREATES)
+    step = _step(f"create/{new.id}", title, argv, created, targets, through=through)
     undo = delete_step((OldJob(new.id),), RemovalMode.KEEP if new.copied else RemovalMode.DELETE, through=through)
     return replace(step, undo=undo)
 
@@ -162,6 +175,7 @@ def update_step(
         f"update replication job {job}",
         ("update", job, *_update_options(before, after)),
         partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
+        job_targets(job, Access.DISCARDS, Access.CREATES),
         through=through,
         gate=gate,
         reads=REPLICA_READS if gate else frozenset(),
@@ -172,6 +186,7 @@ def update_step(
         f"restore the previous settings of replication job {job}",
         ("update", job, *_update_options(after, before)),
         partial(replication_jobs.job_has_settings, job=job, target=target, settings=before),
+        job_targets(job, Access.DISCARDS, Access.CREATES),
         through=through,
         gate=undo_gate,
         reads=REPLICA_READS if undo_gate else frozenset(),
@@ -197,6 +212,7 @@ def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step
         gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
         gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate),
         act=tuple(act),
+        targets=tuple(target for job in ids for target in job_targets(job, Access.DISCARDS)),
         done=(
             partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]) if mode in _MARKS else gone,
         ),

@@ -118,6 +118,9 @@ class ApplySnapshots(Procedure[Premise]):
             tuple((vmid, reason) for vmid, reason in blocked.items() if vmid not in unsupported),
         )
 
+    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
+        return self.create.after_undo(premise.taken, acted)
+
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: first the new snapshot, then the deletions."""
         pruned_vmids = [deletion.place.vmid for deletion in premise.pruned.going]

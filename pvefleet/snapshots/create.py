@@ -16,6 +16,7 @@ from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -169,6 +170,11 @@ class CreateSnapshots(Procedure[Premise]):
         vmids = [place.vmid for place in premise.guests]
         return (snapshot_guests.time_spread_note(facts, vmids, name=premise.name, with_ram=premise.with_ram),)
 
+    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
+        vmids = ",".join(str(place.vmid) for place in premise.guests if f"create/{place.vmid}" in acted)
+        delete = f"{PROGRAM} snapshot.delete {vmids} {premise.name}"
+        return (pvefleet_step("the snapshots that were taken remain; to remove them", delete).line,) if vmids else ()
+
     def _limits(self, premise: Premise) -> Limits:
         return Limits(len(premise.guests), len(premise.guests)) if self.group else self.limits
 
@@ -192,6 +198,7 @@ class CreateSnapshots(Procedure[Premise]):
             ),
             gate_timeout=self.wait,
             act=(queue_snapshot(place, name, options, max_parallel=self._limits(premise).node),),
+            targets=(Target(vmid),),
             done=(partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=name),),
             settled=(
                 partial(

@@ -10,7 +10,7 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.cluster.verdict import Check, is_blocked
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -18,6 +18,7 @@ from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.procedure import Command, Lane, Procedure, Repair, Step
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -266,6 +267,33 @@ class PruneSnapshots(_Deletion):
         coming = self.coming if takes else ""
         return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
 
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Add the gate that each snapshot may still be pruned, because somebody may change the others meanwhile."""
+        for deletion, lane in zip(premise.going, _Deletion.lanes(self, premise), strict=True):
+            check = partial(may_still_be_pruned, planned=deletion, series=self.series)
+            gates = {f"delete/{deletion.place.vmid}/{name}": (partial(check, name=name),) for name in deletion.names}
+            steps = (replace(step, gate=(*step.gate, *gates.get(step.id, ()))) for step in lane.steps)
+            yield replace(lane, steps=tuple(steps))
+
+
+def may_still_be_pruned(facts: ClusterFacts, *, planned: GuestDeletions, series: Series, name: str) -> Verdict:
+    """Check the two promises of a prune: the snapshot has no ``keep`` line, and a newer or spared one remains."""
+    place = planned.place
+    guest = guest_marks.marked_guest(facts, node=place.node, vmid=place.vmid)
+    if guest is None or guest.conf is None:
+        return unmet(f"the configuration of guest {place.vmid} could not be read on {place.node}")
+    snapshot = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None)
+    if snapshot is None or snapshot.snapstate:
+        return MET
+    if not series.has(snapshot):
+        return failed_permanently(f"snapshot {name} has been marked with a keep line since the plan")
+    pruned = frozenset(planned.names)
+    if any(
+        other.name not in pruned and delete_checks.is_restore_point(guest.type, other) for other in guest.conf.snapshots
+    ):
+        return MET
+    return failed_permanently(f"the snapshots of {place.label} that the plan kept have been deleted since")
+
 
 def plan_deletions(
     facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str]
@@ -356,6 +384,8 @@ def deletion_step(
         gate=gate,
         gate_timeout=wait,
         act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),
+        targets=(Target(vmid), Target(vmid, Access.DISCARDS, snapshot=name)),
+        independent=True,
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
         settled=(
             partial(

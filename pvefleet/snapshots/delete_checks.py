@@ -119,6 +119,11 @@ def snapshots_to_prune(
     return (*half_deleted, *(name for name in expired if name not in spared))
 
 
+def is_restore_point(guest_type: str, snapshot: GuestSnapshot) -> bool:
+    """Return whether the snapshot is complete, and is not one that Proxmox VE removes by itself."""
+    return snapshot.snapstate is None and snapshot_origin(guest_type, snapshot.name) in _PRUNABLE_ORIGINS
+
+
 def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
     """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
     newest_first = sorted(complete, key=lambda snapshot: snapshot.snaptime or 0, reverse=True)

@@ -26,6 +26,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Repair, Step
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -260,6 +261,12 @@ class RollbackGuest(Procedure[Premise]):
                 unlock_command(place, (_LOCK,), only_if="if an interrupted rollback has left its lock"),
                 detached.start(node, task, argv, seconds=TASK_SECONDS),
             ),
+            targets=(
+                Target(vmid, Access.DISCARDS, task="rollback"),
+                Target(vmid, snapshot=self.snapshot),
+                Target(vmid, Access.CREATES),
+            ),
+            trust_journal=True,
             done=(partial(rollback_succeeded, node=node, vmid=vmid, task=task),),
             settled=(
                 partial(guest_marks.is_unlocked, node=node, vmid=vmid),

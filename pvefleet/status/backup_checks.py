@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from pvefleet.cluster.guest_identity import creation_time
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
@@ -20,7 +21,6 @@ from pvefleet.findings import backups as kinds
 from pvefleet.findings.backups import KEY_NOT_EXPORTED
 from pvefleet.findings.guests import SNAPSHOT_EXEMPTION_IGNORED, SNAPSHOTS_PILED_UP, TOO_MANY_SNAPSHOTS
 from pvefleet.guests.backups import BackupState, backup_times, failed_backups, job_coverage, oldest_listing_time
-from pvefleet.guests.identity import creation_time
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin

@@ -212,9 +212,6 @@ class DefaultAnswers:
     def _boot_records(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
-    def _task_history(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, "complete\n", ""
-
     def _recent_boot_tasks(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "complete\n", ""
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
-from pvefleet.facts import follow_up_poll
+from pvefleet.facts import follow_up_poll, guest_marks
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import ALL_NODES_SOURCE, GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -174,7 +174,7 @@ class GuestWorld(World):
             f"{paths[place]}:{line}\n"
             for place, text in own.items()
             for line in text.splitlines()
-            if re.match(r"(lock|template|startup|parent|snapstate|vmstate): |\[", line)
+            if re.match(guest_marks.MARKED, line)
         ]
         return 0, "".join([*(f"{path}\n" for path in paths.values()), *marks]), ""
 

@@ -99,6 +99,18 @@ class World(DefaultAnswers, DefaultUsage):
         """The removed nodes whose directories remain in /etc/pve."""
         self.node_mentions: list[tuple[str, str, str]] = []
         """The file, section and line of each setting that mentions a node."""
+        self.finished_tasks: dict[str, list[str]] = {}
+        """The lines of each node's /var/log/pve/tasks/index."""
+
+    def finished_task(self, node: str, kind: str, vmid: int, *, at: float, status: str = "OK") -> None:
+        """Add a task such as ``qmstart`` to a node's history. *at* is its time in seconds since the epoch."""
+        tasks = self.finished_tasks.setdefault(node, [])
+        tasks.append(
+            f"UPID:{node}:{len(tasks) + 1:08X}:00001234:{int(at):08X}:{kind}:{vmid}:root@pam: {int(at):08X} {status}"
+        )
+
+    def _task_history(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "".join(f"{line}\n" for line in ("complete", *self.finished_tasks.get(node.name, ()))), ""
 
     def node_name(self, nodeid: int) -> str:
         """Return the Proxmox VE name of the node with this ID."""

@@ -11,6 +11,7 @@ from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.expected_votes import are_confirmed_down
+from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.finding import Finding
@@ -30,7 +31,6 @@ from pvefleet.findings.guest_restore import (
 from pvefleet.guests import hold
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.identity import guest_uid
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_coverage import (

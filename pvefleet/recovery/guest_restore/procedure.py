@@ -229,8 +229,7 @@ class RestoreGuests(Procedure[Premise]):
             *notes.held_notes([vmid for vmid in held if vmid in touched]),
         ), ""
 
-    @property
-    def after_undo(self) -> tuple[str, ...]:
+    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
         return (
             pvefleet_step(
                 "guests that were already restored are kept; check them, and their holds", f"{PROGRAM} cluster.status"

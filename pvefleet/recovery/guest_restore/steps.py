@@ -12,6 +12,7 @@ from pvefleet.cluster.expected_votes import are_confirmed_down
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, is_blocked
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
+from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
@@ -31,6 +32,7 @@ from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.recovery.guest_restore.scripts import TASK_SECONDS, GuestCommands
+from pvefleet.replication.steps import REPLICA_READS
 
 _QUEUE_AHEAD = 100
 _SMALL_BACKUP = 256 * 2**20
@@ -196,6 +198,8 @@ class _GuestSteps:
             recorded = partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key)
             step = replace(step, act=(record, *step.act), reads=step.reads | {TAKEOVERS}, done=(*step.done, recorded))
         release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
+        keeps_data = partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid)
+        release = replace(release, data_checks=(keeps_data,), gate_reads=REPLICA_READS)
         undo = None if guest.was_held else self._unless_restored(release)
         return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
 
@@ -229,6 +233,7 @@ class _GuestSteps:
             ),
             gate_timeout=_SYNC_TIMEOUT if replicates else _GATE_TIMEOUT,
             act=tuple(self.commands.set_aside()),
+            targets=(Target(guest.vmid, Access.DISCARDS),),
             done=(self._owned_by(""), partial(checks.volumes_are_renamed, volumes=guest.volumes)),
             timeout=_STEP_TIMEOUT,
             trust_journal=True,
@@ -244,7 +249,8 @@ class _GuestSteps:
         # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
         hold_again = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
         act = (*hold_again, *step.act) if guest.needs_release and not guest.needs_hold else step.act
-        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act)
+        targets = (Target(guest.vmid, Access.CREATES),)
+        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act, targets=targets)
 
     def _put_back(self) -> Step:
         guest = self.guest
@@ -256,6 +262,7 @@ class _GuestSteps:
             gate=(self._writable(), self._idle(), self._owned_by("", guest.node, owner)),
             gate_timeout=_GATE_TIMEOUT,
             act=tuple(self.commands.put_back()),
+            targets=(Target(guest.vmid, Access.CREATES),),
             done=(
                 partial(checks.has_receipt, node=guest.node, receipts=self._receipts("returned")),
                 self._owned_by(owner),

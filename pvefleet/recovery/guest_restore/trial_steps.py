@@ -76,6 +76,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         act=(Command(node, arm_argv, _ARM_SECONDS, program, arm_note, may_refuse=True),),
         done=(partial(is_armed, plan=plan),),
         timeout=15.0,
+        repeatable=True,
         atomic=True,
         temporary=True,
         undo=remove,

@@ -9,6 +9,7 @@ from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
@@ -66,6 +67,7 @@ def disable_step(node: str, jobs: Sequence[str]) -> Step:
         gate=(partial(is_pmxcfs_writable, node=node),),
         gate_timeout=_TIMEOUT,
         act=tuple(Command(node, ("pvesr", "disable", job), _TIMEOUT) for job in jobs),
+        targets=guests_of_jobs(jobs),
         done=(partial(have_state, node=node, jobs=jobs, disabled=True),),
         timeout=_TIMEOUT,
     )
@@ -95,6 +97,7 @@ def enable_lane(node: str, job: str) -> Lane:
         gate=(writable, safe),
         gate_timeout=_TIMEOUT,
         act=(Command(node, ("pvesr", "enable", job), _TIMEOUT),),
+        targets=guests_of_jobs((job,)),
         done=(partial(have_state, node=node, jobs=(job,), disabled=False),),
         timeout=_TIMEOUT,
         skipped_with=compare.id,

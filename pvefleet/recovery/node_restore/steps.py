@@ -235,6 +235,7 @@ class RestoreSteps:
             done=(self._staged,),
             timeout=10.0,
             restored_by="discard",
+            repeatable=True,
         )
 
     def _discard(self) -> Step:

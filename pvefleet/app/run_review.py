@@ -1,0 +1,118 @@
+"""Show what a resume, undo or abort would do to the present cluster, and obtain the consent to that."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Any
+
+from pvefleet.app.change import ChangeOptions
+from pvefleet.app.consent import confirm_plan, require_consent
+from pvefleet.app.registry import view_of
+from pvefleet.app.stored_run import stored_summary
+from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import in_parentheses, listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import planning, run_report, runs
+from pvefleet.engine.journal import step_history
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.manual_changes import is_running
+from pvefleet.engine.procedure import Procedure
+from pvefleet.engine.review import Review
+from pvefleet.engine.targets import Access, Target
+from pvefleet.fleet.environment import Environment
+from pvefleet.views.present import present_plan
+
+_VERBS = {RunState.DONE: "resume", RunState.UNDONE: "undo", RunState.CLEANED: "abort"}
+_COMMANDS = {RunState.DONE: "run.resume", RunState.UNDONE: "run.undo", RunState.CLEANED: "run.clean --run"}
+_LINES_SHOWN = 5
+
+
+def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> PlanReport:
+    """Return the remaining steps of *run* and their present impact as a plan."""
+    header, is_resume = run.header, review.goal is RunState.DONE
+    # Independent lanes go on without the blocked ones, and so does a revert.
+    refusals = tuple(f"cannot {step.title}: {why}" for step, why in review.blocked if is_resume and procedure.stops_all)
+    original = procedure.confirmation_text(run_report.premise_of(header, procedure)) if is_resume else ""
+    confirmation = (original or discard_text(review.changed)) if review.changed else ""
+    abort = pvefleet_step(
+        f"abort the run, and then repeat {header.procedure} if it is still needed",
+        f"{PROGRAM} run.clean --run {header.id}",
+    )
+    return PlanReport(
+        cluster=header.cluster,
+        procedure=_COMMANDS[review.goal].split()[0],
+        steps=tuple(planning.planned_step(step, lane) for lane, step in review.remaining),
+        findings=(),
+        accepted=(),
+        refusals=refusals,
+        confirmation=confirmation,
+        summary=f"{_VERBS[review.goal]} run {header.id} ({stored_summary(run, procedure)})",
+        idle=f"no step is left to run, so this only closes run {header.id}",
+        next_command=abort.command if refusals else "",
+        impact=() if refusals else tuple(_impact(run, procedure, review)),
+        advice=(abort,) if refusals else (),
+    )
+
+
+def discard_text(targets: Iterable[Target]) -> str:
+    """Return the confirmation text for discarding changed objects, if the procedure has no text of its own."""
+    return f"discard changes to {','.join(map(str, sorted({target.vmid for target in targets})))}"
+
+
+def with_command_to_apply(plan: PlanReport, run: str, goal: RunState) -> PlanReport:
+    """Return the result of ``--plan``, which ends with the command that carries the plan out."""
+    return plan if plan.refusals else replace(plan, next_command=f"{PROGRAM} {_COMMANDS[goal]} {run}")
+
+
+def obtain_consent(
+    run: KnownRun, plan: PlanReport, review: Review, options: ChangeOptions, environment: Environment
+) -> None:
+    """Show *plan*, and raise Refused unless it can run and the operator agrees."""
+    if plan.refusals:
+        raise Refused(f"refused, no changes were made: {plan.refusals[0]}", hint=AdviceLine(*plan.advice))
+    if not (options.as_json or options.quiet or options.unattended):
+        present_plan(plan, view_of)
+    header = run.header
+    if not plan.confirmation:
+        question = (
+            f"{_VERBS[review.goal].capitalize()} run {header.id} of {header.owner}{in_parentheses(header.cluster)}?"
+        )
+        require_consent(question, yes=options.yes, environment=environment)
+    elif not (options.confirm or environment.interactive):
+        command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"
+        raise Refused(
+            f"a new confirmation is required, no changes were made: {next(iter(review.changed.values()))}",
+            hint=pvefleet_step("run.clean keeps that data. To discard it, review the plan and run", command).line,
+        )
+    else:
+        confirm_plan(plan, yes=options.yes, confirm=options.confirm, environment=environment)
+
+
+def _impact(run: KnownRun, procedure: Procedure[Any], review: Review) -> Iterator[str]:
+    yield from _first(review.notes)
+    yield from _first(f"will not {step.title}: {why}" for step, why in review.blocked)
+    if review.goal is RunState.UNDONE:
+        kept = run_report.irreversible_steps(step_history(run.entries), runs.lanes_of(run.header, procedure))
+        if kept:
+            yield f"cannot be undone: {run_report.first_titles([step.title for step in kept])}"
+    targets = [target for _, step in review.remaining for target in step.targets]
+    stopped = {target.vmid for target in targets if target.access is Access.INTERRUPTS}
+    if running := sorted(vmid for vmid in stopped if is_running(review.facts, vmid)):
+        yield f"running guests that are shut down or restarted: {listed(running)}"
+    if discarded := list(dict.fromkeys(target.label for target in targets if target.access is Access.DISCARDS)):
+        yield f"data is deleted or overwritten: {listed(discarded)}"
+        # The procedure's own lines describe the whole change.
+        if review.goal is RunState.DONE and procedure.stops_all:
+            with contextlib.suppress(Refused, UsageError):
+                yield from procedure.impact(run_report.premise_of(run.header, procedure), review.facts)
+    yield from _first(review.changed.values())
+
+
+def _first(lines: Iterable[str]) -> list[str]:
+    unique = list(dict.fromkeys(lines))
+    return unique[:_LINES_SHOWN] + ([f"and {len(unique) - _LINES_SHOWN} more"] if len(unique) > _LINES_SHOWN else [])

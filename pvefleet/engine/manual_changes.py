@@ -1,0 +1,135 @@
+"""Find out what has happened to the targets of a run since the operator consented to it. No I/O.
+
+An identity cannot show that a guest was started and stopped again, or re-created with the same MAC address. The task
+history of the nodes can. Times are compared on the clock of the node that reports them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from parsers.task_index import Task
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.core.formatting import listed, span
+from pvefleet.engine.journal import OBJECTS, Entry, Header
+from pvefleet.engine.object_states import Observation, RecordedObject, owner_of, recorded_objects, state_of
+from pvefleet.engine.procedure import Step
+from pvefleet.engine.state_machine import Phase
+from pvefleet.engine.targets import Target
+from pvefleet.engine.timeline import unix_time
+from pvefleet.facts.boot_records import TASK_HISTORY
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests import GUESTS
+
+READS = frozenset({GUESTS, TASK_HISTORY})
+CONSENT_SECONDS = 600
+"""How long consent covers what a running guest writes. A run itself waits that long for a locked guest."""
+_WRITING_TASKS = {"start": "started", "restore": "restored", "rollback": "rolled back"}
+
+
+@dataclass(frozen=True, slots=True)
+class ManualChanges:
+    """The evidence about one stopped run.
+
+    Attributes:
+        started: the start of the run, which counts as the time of consent for an object that is not *recorded*.
+        last_active: when the run last acted or got consent.
+    """
+
+    facts: ClusterFacts
+    recorded: Mapping[str, RecordedObject]
+    started: str
+    last_active: str
+
+    @classmethod
+    def of_run(cls, header: Header, entries: Sequence[Entry], facts: ClusterFacts) -> ManualChanges:
+        """Return the evidence in a run's journal and in *facts*, which must hold :data:`READS`."""
+        active = [entry.at for entry in entries if entry.phase == Phase.INTENT or entry.step == OBJECTS]
+        return cls(facts, recorded_objects(entries), header.started, active[-1] if active else header.started)
+
+    def with_own_changes(self, created: Observation) -> ManualChanges:
+        """Return the evidence with the objects that the run has *created* but not journaled."""
+        own = {key: RecordedObject(state, {}, self.last_active) for key, state in created.objects.items()}
+        return replace(self, recorded={**self.recorded, **own})
+
+    def why_recreated(self, step: Step, target: Target) -> str:
+        """Return why the target is known to be newer than the run, or an empty string."""
+        now = state_of(self.facts, step, target)
+        if target.job or not (now and now.identity):
+            return ""
+        recreated = not target.snapshot and any(task.succeeded for task in self._tasks(target, "destroy"))
+        if target.key not in self.recorded and (node := owner_of(self.facts, target.vmid)):
+            recreated |= int(now.identity.get("snaptime") or now.identity.get("ctime") or 0) > self._since(target, node)
+        return f"{target.label} has been deleted and created again since the plan" if recreated else ""
+
+    def was_completed(self, target: Target) -> bool:
+        """Return whether the task that does a step's work has succeeded on the target."""
+        return bool(target.task) and any(task.succeeded for task in self._tasks(target, target.task))
+
+    def why_newer_data(self, target: Target) -> str:
+        """Return why a guest is known to hold data that the consent did not cover, or an empty string."""
+        if target.job or target.snapshot:
+            return ""
+        for kind, participle in _WRITING_TASKS.items():
+            if any(task.succeeded or task.endtime is None for task in self._tasks(target, kind) if kind != target.task):
+                return f"{target.label} has been {participle} since the plan"
+        stopped_for = abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
+        if stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
+            return f"{target.label} is running, and the run stopped {span(stopped_for)} ago"
+        return ""
+
+    def why_changed(self, step: Step, target: Target) -> str:
+        """Return why the consent to discard the target's data has expired, or an empty string. Unknown counts too."""
+        before, now = self.recorded.get(target.key), state_of(self.facts, step, target, content=True)
+        if now and not now.identity:
+            return ""
+        if newer_data := self.why_newer_data(target):
+            return newer_data
+        if before is None:
+            return f"the run journal does not record the earlier state of {target.label}"
+        if now is None or not (target.job or target.snapshot or self._is_history_known(target)):
+            return f"it could not be checked whether {target.label} has changed"
+        if before.state.content is None or now.content is None:
+            return ""
+        parts = [name for name, digest in now.content.items() if before.state.content.get(name) != digest]
+        return f"{target.label} has changed since the plan: {listed(parts)}" if parts else ""
+
+    def _is_history_known(self, target: Target) -> bool:
+        node = owner_of(self.facts, target.vmid)
+        if node is None:
+            return True  # The gates decide whether a step may act on the guest of an unresponsive node.
+        history = seen.value if (seen := node.get(TASK_HISTORY)) else None
+        has_processes = node.guest_processes is not None and node.guest_processes.value is not None
+        return has_processes and history is not None and history.complete_since <= self._since(target, node)
+
+    def _tasks(self, target: Target, kind: str) -> Iterator[Task]:
+        """Yield the guest's tasks of this kind that have started since the consent, on any node."""
+        for node, task in _tasks_by_guest(self.facts).get(str(target.vmid), ()):
+            if task.upid.type in (f"qm{kind}", f"vz{kind}") and task.upid.starttime > self._since(target, node):
+                yield task
+
+    def _since(self, target: Target, node: NodeFacts) -> int:
+        """Return the time of the consent on the clock of *node*."""
+        recorded = self.recorded.get(target.key)
+        if recorded and node.name in recorded.clocks:
+            return recorded.clocks[node.name]
+        now = unix_time(self.facts.taken_at)
+        elapsed = now - unix_time(recorded.at if recorded else self.started)
+        return (int(node.machine.value.clock) if node.machine.value else now) - elapsed
+
+
+def is_running(facts: ClusterFacts, vmid: int) -> bool:
+    """Return whether any node is known to run the guest."""
+    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
+    return any(vmid in found.vms or vmid in found.containers for found in processes if found)
+
+
+@cached_per_facts
+def _tasks_by_guest(facts: ClusterFacts) -> Mapping[str, Sequence[tuple[NodeFacts, Task]]]:
+    found: dict[str, list[tuple[NodeFacts, Task]]] = {}
+    for node in facts.responding_nodes:
+        history = node.get(TASK_HISTORY)
+        for task in history.value.tasks if history and history.value else ():
+            found.setdefault(task.upid.id, []).append((node, task))
+    return found

@@ -1,0 +1,207 @@
+"""Read the identity and content of a step's targets from facts, and keep them in the run journal. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+from parsers.guest_conf import GuestConf
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.guest_identity import identity_of, is_same_guest
+from pvefleet.engine.codec import decode, encode
+from pvefleet.engine.journal import OBJECTS, Entry
+from pvefleet.engine.procedure import Step
+from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.base import BASE, QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.section import Reads
+
+_CHANGED_BY_RUNS = ("lock", "parent", "onboot", "unused", "meta")
+"""The guest options that a run's own earlier steps and failed attempts change."""
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectState:
+    """An object as one poll has shown it.
+
+    Attributes:
+        identity: what tells the object from another with the same name. Empty if there is no such object.
+        content: a digest of each part that a step would discard, by the part's name. None if it was not recorded.
+    """
+
+    identity: Mapping[str, str]
+    content: Mapping[str, str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """The objects of one journal entry, by key, with the Unix time on each node when they were read."""
+
+    objects: Mapping[str, ObjectState] = field(default_factory=dict)
+    clocks: Mapping[str, int] = field(default_factory=dict)
+
+    @property
+    def text(self) -> str:
+        """The JSON text that the journal stores."""
+        return json.dumps(encode(self), separators=(",", ":"))
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedObject:
+    """An object as the operator has last consented to it, or as the run has created it, at the journal's time *at*."""
+
+    state: ObjectState
+    clocks: Mapping[str, int]
+    at: str
+
+
+def recorded_objects(entries: Iterable[Entry]) -> dict[str, RecordedObject]:
+    """Return the latest record of each object in a journal. Releases up to 0.4.0 wrote none."""
+    found: dict[str, RecordedObject] = {}
+    for entry in (entry for entry in entries if entry.step == OBJECTS):
+        seen = decode(Observation, json.loads(entry.why))
+        found |= {key: RecordedObject(state, seen.clocks, entry.at) for key, state in seen.objects.items()}
+    return found
+
+
+def targets_of(steps: Iterable[Step]) -> Iterator[tuple[Step, Target]]:
+    """Yield each step with each of its targets."""
+    return ((step, target) for step in steps for target in step.targets)
+
+
+def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]]) -> Observation:
+    """Return the state of each target that *facts* show. The content is kept only where a step discards it."""
+    pairs = list(targets)
+    with_content = {target.key for _, target in pairs if target.access in (Access.DISCARDS, Access.CREATES)}
+    objects: dict[str, ObjectState] = {}
+    for step, target in pairs:
+        if target.key not in objects and (state := state_of(facts, step, target, content=target.key in with_content)):
+            objects[target.key] = state
+    clocks = {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.value}
+    return Observation(objects, clocks)
+
+
+def sections_to_add(step: Step, reads: Reads) -> Reads:
+    """Return the cheapest sections that a poll of *reads* lacks to identify the targets of *step*."""
+    added: Reads = frozenset()
+    if any(not target.job for target in step.targets) and reads.isdisjoint({GUEST_MARKS, GUEST_CONFIGS}):
+        # A queued command runs on the guest's own node, and is one of many.
+        added = frozenset({GUEST_MARKS if any(command.queued for command in step.act) else GUEST_CONFIGS})
+        # GUEST_MARKS and TASKS alone would make the poll omit BASE.
+        added |= {BASE} if GUEST_MARKS in added and reads <= {TASKS} else set()
+    if any(target.job for target in step.targets) and reads.isdisjoint({REPLICATION, REPLICATION_CONFIG}):
+        added |= {REPLICATION_CONFIG}
+    return added
+
+
+def sections_for(targets: Collection[Target]) -> Reads:
+    """Return the sections that show the identity and the content of *targets*."""
+    jobs = {REPLICATION_CONFIG} if any(target.job for target in targets) else set()
+    return frozenset({QUORUM, GUEST_CONFIGS, *jobs} if targets else ())
+
+
+def is_same(target: Target, before: ObjectState, now: ObjectState) -> bool:
+    """Return whether *now*, which exists, is the object that *before* describes."""
+    if target.job or target.snapshot:
+        return before.identity == now.identity
+    return is_same_guest(before.identity, now.identity)
+
+
+def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool = False) -> ObjectState | None:
+    """Return the present state of a target of *step*, or None if it could not be read."""
+    nodes = _nodes_for(facts, step)
+    if target.job:
+        return _job_state(nodes, target)
+    guest = _find_guest(facts, nodes, target.vmid)
+    if guest is None or guest.conf is None:
+        return ObjectState({}) if guest is _ABSENT else None
+    if target.snapshot:
+        found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == target.snapshot), None)
+        return ObjectState({"snaptime": str(found.snaptime or 0)} if found else {})
+    state = ObjectState(identity_of(guest.type, guest.conf))
+    return replace(state, content=dict(_guest_content(guest.conf))) if content and guest.is_complete else state
+
+
+def owner_of(facts: ClusterFacts, vmid: int) -> NodeFacts | None:
+    """Return the guest's node if it has responded."""
+    owner = next(filter(None, (_owner_in(node, vmid) for node in _by_quorum(facts))), "")
+    return next((node for node in facts.responding_nodes if node.pve_name == owner), None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Guest:
+    type: str
+    conf: GuestConf | None
+    is_complete: bool = False
+
+
+_ABSENT = _Guest("", None)
+
+
+def _by_quorum(facts: ClusterFacts) -> list[NodeFacts]:
+    return sorted(facts.responding_nodes, key=lambda node: not node.is_known_quorate)
+
+
+def _nodes_for(facts: ClusterFacts, step: Step) -> list[NodeFacts]:
+    """Return the nodes in the order in which their copies of /etc/pve count: first those on which *step* acts."""
+    acting = {command.node for command in step.act}
+    return sorted(_by_quorum(facts), key=lambda node: node.name not in acting)
+
+
+@cached_per_facts
+def _guests_by_node(facts: ClusterFacts) -> Mapping[str, Mapping[int, _Guest]]:
+    """Return the guests that each node has read. A node whose read has failed is missing."""
+    found = {}
+    for node in facts.responding_nodes:
+        configs, marks = node.get(GUEST_CONFIGS), node.get(GUEST_MARKS)
+        if configs and configs.files.value:
+            found[node.name] = {file.vmid: _Guest(file.type, file.conf, True) for file in configs.files.value.files}
+        elif marks and marks.guests.value is not None:
+            found[node.name] = {guest.vmid: _Guest(guest.type, guest.conf) for guest in marks.guests.value}
+    return found
+
+
+def _find_guest(facts: ClusterFacts, nodes: Collection[NodeFacts], vmid: int) -> _Guest | None:
+    by_node = _guests_by_node(facts)
+    for node in nodes:
+        if guest := by_node.get(node.name, {}).get(vmid):
+            return guest
+    first = next(iter(nodes), None)
+    if first is None or first.name not in by_node:
+        return None
+    # GUEST_MARKS has no guests of unresponsive nodes, on which a step cannot act anyway.
+    return None if GUEST_CONFIGS in first.sections and _owner_in(first, vmid) else _ABSENT
+
+
+def _owner_in(node: NodeFacts, vmid: int) -> str:
+    listed = node.guests_owned.value.guests if node.guests_owned.value else ()
+    return next((guest.node for guest in listed if guest.vmid == vmid), "")
+
+
+def _guest_content(conf: GuestConf) -> Iterator[tuple[str, str]]:
+    yield from ((key, _digest(value)) for key, value in conf.options if not key.startswith(_CHANGED_BY_RUNS))
+    yield from ((f"snapshot {snapshot.name}", str(snapshot.snaptime or 0)) for snapshot in conf.snapshots)
+
+
+def _job_state(nodes: Iterable[NodeFacts], target: Target) -> ObjectState | None:
+    """Identify a job by the node that it writes to. The scheduler reverses a job whose guest has moved there."""
+    for node in nodes:
+        if node.replication and (file := node.replication.jobs.value):
+            job = next((job for job in file.jobs if job.id == target.job), None)
+            if job is None:
+                return ObjectState({})
+            writes_to = job.source if job.source and job.target == _owner_in(node, job.guest) else job.target
+            settings = {"schedule": job.schedule, "rate": job.rate, "comment": job.comment}
+            return ObjectState({"target": writes_to}, {name: _digest(str(value)) for name, value in settings.items()})
+    return None
+
+
+def _digest(value: str) -> str:
+    """Return a short digest, because a value may be long or secret."""
+    return hashlib.sha256(value.encode(errors="replace")).hexdigest()[:8]

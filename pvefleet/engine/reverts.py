@@ -1,0 +1,108 @@
+"""Derive the lanes that undo or abort a run from its journal, and what is left of the run after them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster.run import RunState
+from pvefleet.cluster.verdict import MET, Verdict, first_unmet
+from pvefleet.engine.journal import Entry, step_history
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
+from pvefleet.engine.timeline import unix_time
+from pvefleet.facts.cluster_facts import ClusterFacts
+
+_DELAYED_EFFECT_SECONDS = 60
+"""A delayed command that has shown no effect this long after its intent is assumed not to have run."""
+
+
+def undo_lanes(lanes: Sequence[Lane], entries: Sequence[Entry], *, now: str) -> tuple[Lane, ...]:
+    """Return the lanes that revert what *lanes* have done, in reverse order."""
+    past, finished = step_history(entries), _finished_reverts(lanes, entries)
+    # The journal may come from a host whose clock is ahead.
+    intents = {entry.step: min(entry.at, now, key=unix_time) for entry in entries if entry.phase == Phase.INTENT}
+    return tuple(
+        Lane(steps, lane.uses, wave=-lane.wave)
+        for lane in lanes
+        if (steps := _unfinished(_undo_steps(lane, past, intents), finished))
+    )
+
+
+def abort_lanes(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Lane, ...]:
+    """Return the lanes that revert the remaining temporary settings of *lanes*, in reverse order."""
+    acted, finished = step_history(entries).acted, _finished_reverts(lanes, entries)
+    found = []
+    for lane in lanes:
+        temporary = (
+            revert
+            for step, revert in _with_reverts(lane)
+            if revert and step.id in acted and (step.restored_by or step.temporary)
+        )
+        if steps := _unfinished(temporary, finished):
+            found.append(Lane(steps, lane.uses))
+    return tuple(found)
+
+
+def can_revert(lanes: Sequence[Lane], entries: Sequence[Entry]) -> bool:
+    """Return whether an undo has any command to run."""
+    acted, finished = step_history(entries).acted, _finished_reverts(lanes, entries)
+    reverts = (revert for lane in lanes for step, revert in _with_reverts(lane) if revert and step.id in acted)
+    return any(revert.act and revert.id not in finished for revert in reverts)
+
+
+def forward_history(lanes: Sequence[Lane], entries: Sequence[Entry]) -> History:
+    """Return the history for a resume. A step that an incomplete undo or abort has reverted is no longer finished."""
+    reverted_by: dict[str, list[str]] = {}
+    for step, revert in (pair for lane in lanes for pair in _with_reverts(lane)):
+        reverted_by.setdefault(revert.id if revert else "", []).append(step.id)
+    reverting = {entry.epoch for entry in entries if entry.goal not in (None, RunState.DONE)}
+    reverted: set[str] = set()
+    for entry in (entry for entry in entries if entry.step and entry.phase in (Phase.INTENT, *COMPLETED_PHASES)):
+        if entry.epoch in reverting:
+            reverted.update(reverted_by.get(entry.step, ()))
+        else:
+            reverted.discard(entry.step)
+    past = step_history(entry for entry in entries if entry.epoch not in reverting)
+    return replace(past, ended=past.ended - reverted)
+
+
+def _with_reverts(lane: Lane) -> Iterator[tuple[Step, Step | None]]:
+    """Yield the lane's steps in reverse order, each with the step that reverts it."""
+    by_id = {step.id: step for step in lane.steps}
+    return ((step, by_id[step.restored_by] if step.restored_by else step.undo) for step in reversed(lane.steps))
+
+
+def _finished_reverts(lanes: Sequence[Lane], entries: Sequence[Entry]) -> frozenset[str]:
+    """Return the steps that have finished since the steps that they revert have last acted."""
+    revert_of = {step.id: revert.id for lane in lanes for step, revert in _with_reverts(lane) if revert}
+    finished: set[str] = set()
+    for entry in entries:
+        if entry.phase == Phase.INTENT:
+            finished -= {entry.step, revert_of.get(entry.step, "")}
+        elif entry.step and entry.phase in COMPLETED_PHASES:
+            finished.add(entry.step)
+    return frozenset(finished)
+
+
+def _unfinished(steps: Iterator[Step], finished: Collection[str]) -> tuple[Step, ...]:
+    return tuple(dict.fromkeys(step for step in steps if step.id not in finished))
+
+
+def _undo_steps(lane: Lane, past: History, intents: Mapping[str, str]) -> Iterator[Step]:
+    """Yield the steps that revert *lane*. *intents* has the time of each intent."""
+    for step, revert in _with_reverts(lane):
+        if step.id not in past.acted:
+            continue
+        if step.id not in past.ended and step.id in intents and any(command.delayed for command in step.act):
+            over = partial(_has_taken_effect, step=step, deadline=unix_time(intents[step.id]) + _DELAYED_EFFECT_SECONDS)
+            title = f"wait for the interrupted step ({step.title})"
+            wait = Step(id=f"await/{step.id}", title=title, gate=(), act=(), done=(over,), timeout=step.timeout)
+            yield replace(wait, reads=step.reads)
+        if revert is not None:
+            yield revert
+
+
+def _has_taken_effect(facts: ClusterFacts, *, step: Step, deadline: int) -> Verdict:
+    return MET if unix_time(facts.taken_at) >= deadline else first_unmet(step.done, facts)

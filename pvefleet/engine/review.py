@@ -1,0 +1,207 @@
+"""Compare a stopped run with the present cluster, and decide what a resume, undo or abort may still do. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from pvefleet.cluster.run import RunState
+from pvefleet.cluster.verdict import first_unmet, is_blocked
+from pvefleet.engine import manual_changes, reverts
+from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
+from pvefleet.engine.journal import Entry, Header, step_history
+from pvefleet.engine.manual_changes import ManualChanges
+from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.state_machine import History, pending_steps
+from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
+
+
+@dataclass(frozen=True, slots=True)
+class Review:
+    """What a takeover of a stopped run would do now.
+
+    Attributes:
+        goal: DONE for a resume, UNDONE for an undo, and CLEANED for an abort.
+        lanes, history: what the scheduler executes.
+        expected: the objects that the steps may act on.
+        remaining: the steps that are left, each with the number of its lane.
+        lapsed: the finished steps whose effect is gone, each with what was observed instead.
+        blocked: the steps that must not act, each with the reason. A resume stops there, and a revert leaves them out.
+        changed: why the consent to discard an object has expired, by target.
+        to_be_created: the keys of the objects that a remaining step creates or replaces.
+        consented: the objects to journal if the takeover goes ahead.
+    """
+
+    goal: RunState
+    facts: ClusterFacts
+    lanes: tuple[Lane, ...]
+    history: History
+    expected: ExpectedObjects
+    remaining: tuple[tuple[int, Step], ...]
+    lapsed: tuple[tuple[Step, str], ...]
+    blocked: tuple[tuple[Step, str], ...]
+    changed: Mapping[Target, str]
+    to_be_created: frozenset[str]
+    consented: Observation
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """A line for each finished step whose effect is gone."""
+        return tuple(f"the finished step '{step.title}' is not repeated, although {why}" for step, why in self.lapsed)
+
+
+def reads_for(lanes: Sequence[Lane]) -> Reads:
+    """Return the sections that :func:`review_run` needs for a run with these lanes."""
+    steps = [part for lane in lanes for step in lane.steps for part in (step, step.undo) if part]
+    targets = [target for step in steps for target in step.targets]
+    evidence = sections_for(targets) | manual_changes.READS if targets else Reads()
+    return evidence.union(*(step.reads for step in steps))
+
+
+def review_run(
+    header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], facts: ClusterFacts, goal: RunState
+) -> Review:
+    """Return the review of the run with the original *lanes*. *facts* must hold :func:`reads_for`."""
+    evidence = ManualChanges.of_run(header, entries, facts)
+    if goal is RunState.DONE:
+        to_run, history = tuple(lanes), reverts.forward_history(lanes, entries)
+    elif goal is RunState.UNDONE:
+        to_run, history = reverts.undo_lanes(lanes, entries, now=facts.taken_at), History()
+    else:
+        to_run, history = reverts.abort_lanes(lanes, entries), History()
+    steps = [step for lane in (*lanes, *to_run) for step in lane.steps]
+    recreated = {target.key: evidence.why_recreated(step, target) for step, target in targets_of(steps)}
+    expected = ExpectedObjects(
+        {key: recorded.state for key, recorded in evidence.recorded.items()},
+        {key: why for key, why in recreated.items() if why},
+    )
+    # The run may have been killed before it could journal the object that a step had created.
+    begun = step_history(entries).begun
+    adopted = expected.adopt((step for step in steps if step.id in begun and _is_done(step, facts)), facts)
+    evidence = evidence.with_own_changes(adopted)
+    reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE)
+    reviewed = tuple(replace(lane, steps=tuple(reviewer.review_lane(n, lane))) for n, lane in enumerate(to_run))
+    confirmed = observe_objects(facts, (pair for pair in targets_of(steps) if pair[1] in reviewer.changed))
+    return Review(
+        goal=goal,
+        facts=facts,
+        lanes=reviewed,
+        history=reviewer.history,
+        expected=expected,
+        remaining=tuple(reviewer.remaining),
+        lapsed=tuple(reviewer.lapsed),
+        blocked=tuple(reviewer.blocked),
+        changed=reviewer.changed,
+        to_be_created=frozenset(reviewer.to_be_created),
+        consented=replace(confirmed, objects={**adopted.objects, **confirmed.objects}),
+    )
+
+
+def _is_done(step: Step, facts: ClusterFacts) -> bool:
+    return first_unmet(step.done, facts).met
+
+
+@dataclass
+class _Reviewer:
+    """Collects the fields of :class:`Review`, lane by lane."""
+
+    evidence: ManualChanges
+    expected: ExpectedObjects
+    history: History
+    reverts: bool
+    remaining: list[tuple[int, Step]] = field(default_factory=list)
+    lapsed: list[tuple[Step, str]] = field(default_factory=list)
+    blocked: list[tuple[Step, str]] = field(default_factory=list)
+    changed: dict[Target, str] = field(default_factory=dict)
+    to_be_created: set[str] = field(default_factory=set)
+
+    def review_lane(self, number: int, lane: Lane) -> Iterator[Step]:
+        """Yield the lane's steps, of which at most one is replaced by a step that stops the lane."""
+        stop, why = self._check_finished_steps(lane)
+        pending = {step.id for step in pending_steps(lane, self.history)} - self.history.ended
+        has_stopped = False
+        for step in lane.steps:
+            if has_stopped or step.id not in pending:
+                yield step
+            elif step is not stop and self._was_completed_manually(step):
+                yield replace(step, done=step.settled)
+            elif reason := why if step is stop else self._check_pending_step(number, step):
+                self.blocked.append((step, reason))
+                has_stopped = not self.reverts
+                yield self._blocked(step, reason)
+            else:
+                yield step
+
+    def _check_finished_steps(self, lane: Lane) -> tuple[Step | None, str]:
+        """Find the finished steps whose effect is gone. Return the first step that depends on one, and the reason."""
+        steps = pending_steps(lane, self.history, with_finished=True)
+        unfinished = [(index, step) for index, step in enumerate(steps) if self._has_work(step)]
+        positions = {step.id: index for index, step in enumerate(steps)}
+        stop, why, repeated = None, "", set[str]()
+        for index, step in enumerate(steps):
+            if not step.act or step.id not in self.history.ended:
+                continue
+            if (verdict := first_unmet(step.done, self.evidence.facts)).met:
+                continue
+            # A temporary setting matters only until the step that restores it.
+            end = positions.get(step.restored_by, len(steps))
+            dependent = next((later for position, later in unfinished if index < position < end), None)
+            if step.repeatable or step.is_cleanup:
+                repeated |= {step.id} if dependent else set()
+                continue
+            self.lapsed.append((step, verdict.why))
+            if dependent and not step.independent and stop is None:
+                stop, why = dependent, f"it depends on the finished step '{step.title}', but {verdict.why}"
+        if stop is None:
+            self.history = replace(self.history, ended=self.history.ended - repeated)
+        return stop, why
+
+    def _has_work(self, step: Step) -> bool:
+        return bool(step.act) and not step.is_cleanup and step.id not in self.history.ended
+
+    def _was_completed_manually(self, step: Step) -> bool:
+        return (
+            any(map(self.evidence.was_completed, step.targets))
+            and first_unmet(step.settled, self.evidence.facts).met
+            and not self._why_replaced(step)
+        )
+
+    def _why_replaced(self, step: Step) -> str:
+        facts, targets = self.evidence.facts, self._existing_targets(step)
+        reasons = (self.expected.why_replaced(facts, step, target, must_exist=self.reverts) for target in targets)
+        return next(filter(None, reasons), "")
+
+    def _existing_targets(self, step: Step) -> list[Target]:
+        return [target for target in checked_targets(step) if target.key not in self.to_be_created]
+
+    def _check_pending_step(self, number: int, step: Step) -> str:
+        """Note what an unfinished step would do. Return why it must not act, or an empty string."""
+        is_done = _is_done(step, self.evidence.facts)
+        # An earlier step may still reverse the effect, as a shutdown does for the start that follows it.
+        follows_work = bool(self.remaining) and self.remaining[-1][0] == number
+        if is_done and (step.is_cleanup or not follows_work):
+            return ""
+        if not is_done and (why := self._why_replaced(step)):
+            return why
+        discarded = [target for target in self._existing_targets(step) if target.access is Access.DISCARDS]
+        for target in discarded if not is_done else ():
+            # Another attempt is meant to repair what the first has left half done, and that state is gone.
+            if step.id in self.history.acted and (why := self.evidence.why_newer_data(target)):
+                return f"its first attempt was interrupted, and {why}"
+            if why := self.evidence.why_changed(step, target):
+                self.changed[target] = why
+        self.to_be_created.update(target.key for target in step.targets if target.access is Access.CREATES)
+        self.remaining.append((number, step))
+        return ""
+
+    def _blocked(self, step: Step, reason: str) -> Step:
+        """Return a step that runs nothing, and at which the lane stops or which a revert leaves out."""
+        never = (partial(is_blocked, reason=reason),)
+        self.history = replace(self.history, begun=self.history.begun - {step.id})
+        if self.reverts:
+            return replace(step, data_checks=never)
+        return replace(step, gate=never, done=never, gate_timeout=0.0, data_checks=(), skip_if=None)
