@@ -30,7 +30,7 @@ from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.program import program_name
-from pvefleet.engine import planning, runs
+from pvefleet.engine import lease_storage, planning, runs
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
@@ -194,7 +194,7 @@ def _plan_and_run(
             poll = with_facts.poll
             facts = polls.store(poll.facts, poll.sections, poll.started, poll.ended)
         else:
-            facts = polls.poll(procedure.reads)
+            facts = polls.poll(planning.plan_reads(procedure))
         if options.unattended:
             require_matching_identity(facts)
         accepts = parse_accepts(options.accept)
@@ -209,6 +209,8 @@ def _plan_and_run(
             return replace(
                 planned.report, next_command=_command_to_apply(sys.argv, asks_to_apply=options.asks_to_apply)
             )
+        if options.unattended:
+            lease_storage.raise_if_only_blocker(planned.report)
         if planned.report.refusals:
             raise _refusal_error(planned.report, options, typed)
         if options.unattended:

@@ -14,13 +14,14 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import lease, run_report, runs
+from pvefleet.engine import lease, lease_storage, run_report, runs
 from pvefleet.engine.journal import last_epoch
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import first_titles
 from pvefleet.engine.split_brain import find_split_brain
+from pvefleet.facts.run_storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -47,7 +48,7 @@ def release_lease(
     require_consent(question, yes=options.yes, environment=fleet.environment)
     own_lease = lease.Lease(run, next_epoch(known, run, 0), context.owner)
     holders = [context.nodes[name] for name in nodes]
-    lease.take(own_lease, holders, context.on_nodes, quorate=())
+    lease.take(own_lease, holders, context.on_nodes, quorate=(), optional=nodes)
     all_nodes = [*holders, *(node for node in context.nodes.values() if node.name not in nodes)]
     still_held = lease.release(own_lease, all_nodes, context.on_nodes)
     released = tuple(name for name in nodes if name not in still_held)
@@ -110,12 +111,16 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
 def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[Any], down: Sequence[str]) -> list[str]:
     """Return the titles of the run's revert steps if they have to wait for a repair, which the lease would block.
 
-    They wait while the lease holders *down* are offline, and during a split brain.
+    They wait while the lease holders *down* are offline, during a split brain, and while a node on which they act has
+    a full or read-only disk.
     """
-    titles = [step.title for lane in runs.revert_lanes(run, procedure) for step in lane.steps]
+    lanes = runs.revert_lanes(run, procedure)
+    titles = [step.title for lane in lanes for step in lane.steps]
     if not titles or down:
         return titles
-    return titles if find_split_brain(context.observe(frozenset())) else []
+    facts = context.observe(frozenset({RUN_STORAGE}))
+    unwritable = lease_storage.blocking_findings(facts, lease_storage.acting_nodes(lanes))
+    return titles if unwritable or find_split_brain(facts) else []
 
 
 def release_open_run(
@@ -125,7 +130,7 @@ def release_open_run(
     run_id = run.header.id
     epoch = next_epoch(known, run_id, last_epoch(run.entries))
     own_lease = lease.Lease(run_id, epoch, context.owner, run.header.fingerprint)
-    lease.take(own_lease, holders, context.on_nodes, quorate=())
+    lease.take(own_lease, holders, context.on_nodes, quorate=(), optional=run.header.nodes)
     still_held = lease.release(own_lease, holders, context.on_nodes)
     message = pvefleet_step(
         f"lease released, so that you can recover the cluster; still to do: {first_titles(pending)}. "

@@ -3,6 +3,8 @@
 Each node has the directory ``/var/lib/pvefleet`` (0700). It contains ``lock`` (held with flock while a script runs),
 ``lease`` (the run that may act, and the cluster in which the lease was taken) and ``runs/ID/`` with ``header``,
 ``journal``, ``pause``, ``expected`` and ``out``. Every write is synced before anything depends on it.
+
+A lease that cannot be deleted, as on a read-only file system, is void while ``/run`` has a copy of it.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.alerts import SETTINGS_FILE
 from pvefleet.facts.fingerprint import CA_CERTIFICATE
+from pvefleet.facts.held_run import HAS_LEASE, VOID_LEASE
 from pvefleet.node_runtime.scripts import shell_script
 
 _EXIT_LINE = re.compile(r"exit (\d+)")
@@ -47,11 +50,19 @@ class GuardStatus(IntEnum):
     PAUSED = 94
     """A pause was requested for this run."""
     DISK = 95
-    """The journal could not be written, so nothing was run."""
+    """The lease or the journal could not be written, so nothing was run."""
 
 
 SET_ENVIRONMENT = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
-_HEAD = shell_script(__package__, "guard.sh", SET_ENVIRONMENT, BASE=BASE, BUSY=GuardStatus.BUSY, DISK=GuardStatus.DISK)
+_HEAD = shell_script(
+    __package__,
+    "guard.sh",
+    SET_ENVIRONMENT,
+    BASE=BASE,
+    VOID_LEASE=VOID_LEASE,
+    BUSY=GuardStatus.BUSY,
+    DISK=GuardStatus.DISK,
+)
 """The start of every guarded script. Unless stated otherwise, the arguments are run, epoch and lock timeout."""
 
 _REQUIRE_LEASE = f"""\
@@ -86,6 +97,11 @@ def take_lease_script(*, cluster_lock: bool) -> str:
 def has_alerts(output: str) -> bool:
     """Check whether the node has alerts configured, from the output of :func:`take_lease_script`."""
     return _ALERTS in output.split()
+
+
+def reports_read_only(output: str) -> bool:
+    """Check whether a script that ended with :attr:`GuardStatus.DISK` has quoted the C library's text for EROFS."""
+    return "Read-only file system" in output
 
 
 def announce_script(line: str) -> str:
@@ -277,7 +293,7 @@ set -u
 {SET_ENVIRONMENT}\
 nonce=$1 only=${{2:-*}}
 {_CLUSTER}\
-[ ! -s {BASE}/lease ] || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}
+! {HAS_LEASE} || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}
 {_prune(closed) if closed else ""}\
 # One process reads all files, and prints the name of each before its content.
 [ ! -d {BASE}/runs ] || (

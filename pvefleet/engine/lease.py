@@ -1,15 +1,16 @@
 """The lease, which allows one run at a time to change a cluster. It is taken on all reachable nodes, or on none.
 
 The first node by name is locked before the others. If two runs compete, one fails there and the other gets every node.
+An optional node that cannot write is left out, but only after it has confirmed that no other run holds its lease.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
@@ -25,6 +26,7 @@ from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.run_context import OnNodes
+from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
 NO_CLUSTER_LOCK = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
 _TIMEOUT = 10.0
@@ -49,11 +51,15 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class AcquiredLease:
-    """The result of taking a lease. No other lease was held or released in the preceding *idle_seconds* seconds."""
+    """The result of taking a lease. No other lease was held or released in the preceding *idle_seconds* seconds.
+
+    *left_out* names the optional nodes that could not store the lease.
+    """
 
     notes: tuple[str, ...]
     idle_seconds: float
     has_alerts: bool = False
+    left_out: tuple[str, ...] = ()
 
 
 class LeaseHeld(NotNow):
@@ -70,32 +76,43 @@ class LeaseHeld(NotNow):
         self.run = run
 
 
-def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str]) -> AcquiredLease:
-    """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* node. Raise Refused if not."""
+def take(
+    lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str], optional: Collection[str] = ()
+) -> AcquiredLease:
+    """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* holder. Raise Refused if not.
+
+    A node in *optional* is left out if its disk is full or read-only. No earlier epoch can act there afterwards.
+    """
+    waiting = sorted(nodes, key=lambda node: node.name)
     attempted: list[Node] = []
+    holders: list[Node] = []
+    left_out: dict[str, str] = {}
     idle_seconds, has_alerts = inf, False
-    ordered = sorted(nodes, key=lambda node: node.name)
-    quorate_nodes = [node for node in ordered if node.name in quorate]
-    # Usually the first node can take the lock in /etc/pve in the same command.
-    first_takes_lock = quorate_nodes[:1] == ordered[:1]
 
     def ask(node: Node) -> CommandResult:
-        return request(lease, node, cluster_lock=first_takes_lock and node is ordered[0])
+        # Usually the first node can take the lock in /etc/pve in the same command.
+        return request(lease, node, cluster_lock=not holders and node.name in quorate)
 
     try:
-        for group in (ordered[:1], ordered[1:]):
+        while waiting:
+            group, waiting = (waiting, []) if holders else (waiting[:1], waiting[1:])
             attempted += group
             for node, outcome in zip(group, on_nodes(ask, group, REQUEST_TIMEOUT), strict=True):
+                result = outcome.value
+                if result is not None and result.exit == GuardStatus.DISK and node.name in optional:
+                    left_out[node.name] = _last_line(result)
+                    continue
                 idle_seconds = min(idle_seconds, _idle_seconds(lease, node, outcome))
-                has_alerts |= outcome.value is not None and guard.has_alerts(outcome.value.text)
-        if not quorate_nodes:
-            return AcquiredLease((NO_CLUSTER_LOCK,), idle_seconds, has_alerts)
-        if not first_takes_lock:
-            _take_cluster_lock(lease, quorate_nodes[0])
+                has_alerts |= result is not None and guard.has_alerts(result.text)
+                holders.append(node)
+        locker = next((node for node in holders if node.name in quorate), None)
+        if locker is not None and locker is not holders[0]:
+            _take_cluster_lock(lease, locker)
     except BaseException:
         release(lease, attempted, on_nodes)
         raise
-    return AcquiredLease((), idle_seconds, has_alerts)
+    notes = [f"{name} was left out of this run: {why}" for name, why in left_out.items()]
+    return AcquiredLease((*notes, *([] if locker else [NO_CLUSTER_LOCK])), idle_seconds, has_alerts, tuple(left_out))
 
 
 def request(lease: Lease, node: Node, *, cluster_lock: bool) -> CommandResult:
@@ -121,9 +138,18 @@ def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> 
             if judgement.match is ClusterMatch.ANOTHER
             else _held_error(node, run, owner)
         )
+    if result.exit == GuardStatus.DISK:
+        raise unwritable_error(node.name, "cannot acquire the run lease", result)
     if result.exit != GuardStatus.OK:
         raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_last_line(result)}")
     return guard.lease_idle_seconds(result.text)
+
+
+def unwritable_error(node: str, failure: str, result: CommandResult) -> NodeUnfit:
+    """Return the error for a guarded script that could not write. *failure* is the first clause of its message."""
+    kind = ROOT_READ_ONLY if guard.reports_read_only(result.text) else DISK_FULL
+    finding = kind.finding(node, f"{failure} on {node}: {_last_line(result)}")
+    return NodeUnfit(node, finding.message, hint=AdviceLine(*finding.advice))
 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:

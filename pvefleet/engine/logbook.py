@@ -20,6 +20,7 @@ from pvefleet.engine.lease import LOCK_TIMEOUT
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.stale_leases import release_if_closed
 from pvefleet.engine.step_execution import superseded_error
+from pvefleet.facts.held_run import HAS_LEASE
 
 _WRITE_TIMEOUT = 10.0
 _WRITE = f"""\
@@ -50,7 +51,7 @@ lock={BASE}/lock
 exec 9>>"$lock"
 flock -w {LOCK_TIMEOUT} 9 || \
 {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
-if [ -s {BASE}/lease ]; then
+if {HAS_LEASE}; then
   read -r run _ <{BASE}/lease
   echo "$run"
   exit {GuardStatus.HELD}

@@ -16,11 +16,13 @@ from pvefleet.core.advice import next_steps
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import split_brain
+from pvefleet.engine import lease_storage, split_brain
 from pvefleet.engine.acceptance import Accept, RiskAssessment, assess_risks, require_valid_accepts
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.run_storage import RUN_STORAGE
+from pvefleet.facts.section import Reads
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
@@ -38,6 +40,7 @@ class Planned:
         procedure: the procedure, including the accepted risks.
         premise: None if the premise could not be determined. There are no lanes in that case.
         refusal_is_transient: whether the plan is refused only for reasons that may clear by themselves.
+        optional_nodes: the nodes that the run leaves out if they cannot store the lease.
     """
 
     procedure: Procedure[Any]
@@ -46,6 +49,12 @@ class Planned:
     lanes: tuple[Lane, ...]
     report: PlanReport
     refusal_is_transient: bool = False
+    optional_nodes: frozenset[str] = frozenset()
+
+
+def plan_reads(procedure: Procedure[Any]) -> Reads:
+    """Return what to poll for a plan of *procedure*. Such a poll always includes the corosync membership."""
+    return procedure.reads | {RUN_STORAGE}
 
 
 def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
@@ -84,7 +93,7 @@ def plan_with_retry(
     planned = plan(procedure, facts, accepts)
     while planned.refusal_is_transient and time.monotonic() < end:
         time.pause(_RETRY_DELAY)
-        planned = plan(procedure, poller.poll(procedure.reads), accepts)
+        planned = plan(procedure, poller.poll(plan_reads(procedure)), accepts)
     return planned
 
 
@@ -142,7 +151,18 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     steps = planned_steps(lanes, facts)
     if not refusals and all(first_unmet(step.done, facts).met for lane in lanes for step in lane.steps):
         steps = ()
-    blocking = set(risks.blocking)
+    blocking, moves = set(risks.blocking), procedure.guest_moves(facts)
+    holders = frozenset(node.name for node in facts.responding_nodes).difference(procedure.special_hosts.departing)
+    optional: frozenset[str] = frozenset()
+    if steps:
+        if lease_storage.is_rescue(procedure, premise):
+            optional = lease_storage.uninvolved_nodes(holders, lanes, steps, moves)
+        unwritable = lease_storage.blocking_findings(facts, holders - optional)
+        refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
+        findings += (*unwritable, *lease_storage.left_out_findings(facts, optional))
+    elif refusals:
+        # Such a node may be the reason why no target was found for a guest.
+        findings += lease_storage.blocking_findings(facts, holders)
     if not refusals:
         suggestion = "" if steps else procedure.next_command_for(facts)
     report = PlanReport(
@@ -157,7 +177,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         refusals=tuple(refusals),
         confirmation=procedure.confirmation_text(premise),
         diff=() if premise is None else procedure.diff(premise),
-        guests=procedure.guest_moves(facts),
+        guests=moves,
         summary=procedure.summary if premise is None else procedure.detailed_summary(premise),
         idle="" if steps or refusals else idle_reason,
         next_command=(suggestion or procedure.status_command) if refusals else suggestion,
@@ -168,7 +188,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         # If every guest is excluded, the findings that exclude them are what blocks the change.
         excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
         report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()))
-    return Planned(procedure, facts, premise, lanes, report, transient)
+    return Planned(procedure, facts, premise, lanes, report, transient, optional)
 
 
 def _with_advice(report: PlanReport, blockers: Sequence[Finding]) -> PlanReport:

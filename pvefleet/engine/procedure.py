@@ -278,6 +278,9 @@ class Procedure(ABC, Generic[P]):
     keeps_backup: ClassVar[bool] = False
     """Whether every node backs up its configuration before the first step."""
 
+    is_rescue: ClassVar[bool] = False
+    """Whether to leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``."""
+
     members_only: ClassVar[bool] = False
     """Whether to ignore nodes that hosts.toml lists but that have not joined the cluster yet."""
 

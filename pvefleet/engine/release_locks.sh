@@ -4,7 +4,7 @@
 # shellcheck disable=SC2154 # guard.sh sets $base, $run, $epoch and the fields of the lease.
 
 if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
-  rm -f "$base/lease"
+  drop_lease
   sync "$base"
 fi
 if [ -e "$CLUSTER_LOCK/owner" ] && [ "$(timeout 3 cat "$CLUSTER_LOCK/owner")" = "$run" ]; then

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Any
@@ -12,13 +12,14 @@ from typing import Any
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
+from pvefleet.cluster.run_storage import prefer_writable
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import backups, guard, journal_copies, lease, reverts, split_brain, stopped_runs
+from pvefleet.engine import backups, guard, journal_copies, lease, lease_storage, reverts, split_brain, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
@@ -29,7 +30,7 @@ from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.leftovers import find_leftovers, with_leftover_advice
 from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
-from pvefleet.engine.planning import Planned, plan_with_retry
+from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, Procedure, Repair
 from pvefleet.engine.review import Review, reads_for, review_run
@@ -93,7 +94,9 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
     # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
     departing = procedure.special_hosts.departing
     holders = tuple(context.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
-    taken = take_lease(run_lease, holders, context, quorate=_writable_members(planned.facts))
+    optional = planned.optional_nodes
+    taken = take_lease(run_lease, holders, context, quorate=_writable_members(planned.facts), optional=optional)
+    holders = tuple(node for node in holders if node.name not in taken.left_out)
     poller = poller or Poller(context)
     try:
         # Reuse the plan if its poll is still fresh (there was no prompt) and no other run has held the lease since.
@@ -120,7 +123,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         scheduler.shown_steps.update(step.id for step in planned.report.steps)
         objects = _planned_objects(planned, poller)
         scheduler.expected.states.update(objects.objects)
-        _start_journal(scheduler, objects)
+        _start_journal(scheduler, objects, optional)
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
         raise
@@ -143,19 +146,19 @@ def _planned_objects(planned: Planned, poller: Poller) -> Observation:
 def _replan(planned: Planned, poller: Poller) -> Planned:
     """Poll the cluster and plan again, with the same accepted risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in planned.report.accepted]
-    return plan_with_retry(planned.procedure, poller.poll(planned.procedure.reads), accepts, poller)
+    return plan_with_retry(planned.procedure, poller.poll(plan_reads(planned.procedure)), accepts, poller)
 
 
 def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal: RunState) -> Review:
     """Poll the cluster, and return what a resume (DONE), an undo (UNDONE) or an abort (CLEANED) would do now.
 
     Raises:
-        Refused: the nodes are not those of the run, or the cluster is split.
+        Refused: the nodes are not those of the run, the cluster is split, or a required node cannot store the lease.
     """
     header, lanes = known.header, lanes_of(known.header, procedure)
 
     def poll() -> Review:
-        return review_run(header, known.entries, lanes, context.observe(procedure.reads | reads_for(lanes)), goal)
+        return review_run(header, known.entries, lanes, context.observe(plan_reads(procedure) | reads_for(lanes)), goal)
 
     # A source may have timed out once.
     current = poll() if (first := poll()).lapsed or first.changed else first
@@ -169,7 +172,15 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
     )
     if judgement.match is ClusterMatch.ANOTHER:
         raise Refused(f"run {header.id} is from another cluster: {judgement.reason}")
+    lease_storage.require_writable(facts, _required_nodes(header, procedure, current))
     return current
+
+
+def _required_nodes(header: Header, procedure: Procedure[Any], takeover: Review) -> frozenset[str]:
+    """Return the nodes that a takeover cannot leave out if their disk is full or read-only."""
+    if takeover.goal is RunState.CLEANED or lease_storage.is_rescue(procedure, premise_of(header, procedure)):
+        return frozenset(command.node for _, step in takeover.remaining for command in step.act)
+    return frozenset(header.nodes)
 
 
 def _is_allowed_in_split_brain(procedure: Procedure[Any], takeover: Review) -> bool:
@@ -258,8 +269,8 @@ def _header(planned: Planned, context: RunContext, run_lease: Lease, holders: Se
     )
 
 
-def _start_journal(scheduler: Scheduler, objects: Observation) -> None:
-    """Write the journal's header and first entries locally and on every node, before the first intent."""
+def _start_journal(scheduler: Scheduler, objects: Observation, optional: Collection[str]) -> None:
+    """Write the journal's header and first entries locally and on every node. *optional* nodes may lack the space."""
     site, run_lease, holders, header = scheduler.context, scheduler.lease, scheduler.holders, scheduler.header
     first = [scheduler.new_entry("", TAKEN, taken_by(RunState.DONE, site.owner))]
     first += [scheduler.new_entry(OBJECTS, Phase.RESULT, objects.text)] if objects.objects else []
@@ -279,7 +290,10 @@ def _start_journal(scheduler: Scheduler, objects: Observation) -> None:
 
     for outcome in site.on_nodes(write, holders, _WRITE_TIMEOUT):
         unasked, result = outcome.error, outcome.value
-        if result is None or result.exit != GuardStatus.OK:
+        if result is not None and result.exit == GuardStatus.DISK:
+            if outcome.node not in optional:
+                raise lease.unwritable_error(outcome.node, "cannot write the run journal", result)
+        elif result is None or result.exit != GuardStatus.OK:
             why = unasked.message if unasked else result.text.strip() if result else "no response"
             raise Refused(f"cannot write the run journal on {outcome.node}: {why}", hint="no changes were made")
 
@@ -305,7 +319,9 @@ def _take_over(
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
     run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
-    taken = take_lease(run_lease, holders, context, quorate=_writable_members(facts))
+    optional = set(header.nodes) - _required_nodes(header, procedure, current)
+    taken = take_lease(run_lease, holders, context, quorate=_writable_members(facts), optional=optional)
+    holders = [node for node in holders if node.name not in taken.left_out]
     if claimed != header:
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
@@ -462,8 +478,9 @@ def _lease_notes(taken: lease.AcquiredLease, facts: ClusterFacts) -> tuple[str, 
 
 def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the members that can write to the shared /etc/pve now. A standalone node's /etc/pve is not shared."""
-    return tuple(
+    members = [
         node.name
         for node in facts.responding_nodes
         if node.pmxcfs.value and node.pmxcfs.value.writable and node.is_known_quorate
-    )
+    ]
+    return prefer_writable(facts, members)

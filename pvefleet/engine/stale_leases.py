@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Node
@@ -12,12 +12,14 @@ from pvefleet.engine.lease import AcquiredLease, Lease, LeaseHeld
 from pvefleet.engine.run_context import RunContext
 
 
-def take_lease(wanted: Lease, nodes: Sequence[Node], context: RunContext, *, quorate: Sequence[str]) -> AcquiredLease:
+def take_lease(
+    wanted: Lease, nodes: Sequence[Node], context: RunContext, *, quorate: Sequence[str], optional: Collection[str] = ()
+) -> AcquiredLease:
     """Take the lease as :func:`lease.take` does, after releasing the leases of closed runs that block it."""
     released: list[str] = []
     while True:
         try:
-            taken = lease.take(wanted, nodes, context.on_nodes, quorate=quorate)
+            taken = lease.take(wanted, nodes, context.on_nodes, quorate=quorate, optional=optional)
         except LeaseHeld as error:
             if error.run in released or not release_if_closed(error.run, context):
                 raise

@@ -16,6 +16,10 @@ from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet"
 """The directory in which a node keeps its lease and the run journals."""
+VOID_LEASE = "/run/pvefleet-void-lease"
+"""A copy of a lease that was given up but could not be deleted."""
+HAS_LEASE = f"{{ [ -s {FOLDER}/lease ] && ! {{ [ -e {VOID_LEASE} ] && cmp -s {FOLDER}/lease {VOID_LEASE}; }}; }}"
+"""A shell condition: a run holds the node's lease."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +57,7 @@ _NAME = "held-run"
 _READ_LEASE = shell_script(__package__, "held_run.sh", BASE=FOLDER)
 
 # Usually there is no lease, and then no process is started.
-SOURCES = (Source(_NAME, f"[ ! -s {FOLDER}/lease ] || ({_READ_LEASE})", 3, quick=True, inline=True),)
+SOURCES = (Source(_NAME, f"! {HAS_LEASE} || ({_READ_LEASE})", 3, quick=True, inline=True),)
 
 
 def parse_held_run(answers: Answers) -> Seen[HeldRun | None]:

@@ -15,6 +15,7 @@ from typing import ClassVar
 from pvefleet.cluster import departure
 from pvefleet.cluster.black_box import last_seen_at, last_seen_findings
 from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run_storage import prefer_writable
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -100,6 +101,7 @@ class Failover(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "guest.failover"
+    is_rescue: ClassVar[bool] = True
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", SafetyCritical("replication.jobs"))
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
@@ -206,7 +208,7 @@ class Failover(Procedure[Premise]):
         going = tuple(with_rollback_after_import(facts, guest) for guest in going)
         jobs = failover_jobs.jobs_to_disable(facts, going)
         return Premise(
-            through=members[0].name,
+            through=prefer_writable(facts, [member.name for member in members])[0],
             pve_names={node.name: node.pve_name for node in facts.nodes},
             since=since,
             going=going,

@@ -224,6 +224,7 @@ class Salvage(Procedure[Premise]):
     """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
     name: ClassVar[str] = "guest.salvage"
+    is_rescue: ClassVar[bool] = True
     reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *REPLICA_READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise

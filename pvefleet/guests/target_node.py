@@ -7,6 +7,7 @@ from copy import copy
 from dataclasses import dataclass, field
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.run_storage import run_storage_problem
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import LocalFiles, Qemu
 from pvefleet.facts.room import HostResources
@@ -38,6 +39,7 @@ class TargetNode:
         allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         cluster_jobs: the IDs of the replication jobs to all nodes.
+        storage_problem: why the node cannot store a run, and so should receive no guest; empty if none is known.
         fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
     """
 
@@ -56,6 +58,7 @@ class TargetNode:
     allowed: bool = True
     replicas: frozenset[int] = frozenset()
     cluster_jobs: frozenset[str] | None = None
+    storage_problem: str = ""
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -71,6 +74,8 @@ class TargetNode:
 
         With *source*, disks that have no replica on the node are copied in full from that pool.
         """
+        if self.storage_problem:
+            return self.storage_problem
         if start and self.machinery is not None and guest.memory > self.memory:
             free, needed = max(0.0, self.memory) / _GIB, guest.memory / _GIB
             return f"the guest needs {needed:.1f} GiB of memory, but only {free:.1f} GiB is available"
@@ -156,4 +161,5 @@ def _read(facts: ClusterFacts, name: str) -> TargetNode:
         qemu=room.qemu.value,
         files=room.files.value,
         host_paths=room.host_paths.value,
+        storage_problem=run_storage_problem(facts, name),
     )

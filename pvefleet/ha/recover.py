@@ -87,6 +87,7 @@ class RecoverGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "ha.recover"
+    is_rescue: ClassVar[bool] = True
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} ha.status"

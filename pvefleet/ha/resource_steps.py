@@ -14,6 +14,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import pve_release
+from pvefleet.cluster.run_storage import prefer_writable
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, resource_targets
@@ -130,7 +131,7 @@ def ha_manager_node(facts: ClusterFacts, view: HaModel) -> str:
         for node in facts.responding_nodes
         if cluster_health.is_pmxcfs_writable(facts, node=node.name).met
     }
-    newest = [name for name, release in releases.items() if release == max(releases.values())]
+    newest = prefer_writable(facts, [name for name, release in releases.items() if release == max(releases.values())])
     master = view.manager.master_node if view.manager else None
     return master if master in newest else next(iter(newest), "")
 

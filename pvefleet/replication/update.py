@@ -108,6 +108,7 @@ class DisableJob(_ChangeJob):
     """Disable a job. Its replica is no longer updated."""
 
     name: ClassVar[str] = "replication.disable"
+    is_rescue: ClassVar[bool] = True
 
     @property
     def summary(self) -> str:

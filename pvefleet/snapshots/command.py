@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.polling import start_poll
 from pvefleet.core.errors import UsageError
+from pvefleet.facts.run_storage import RUN_STORAGE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.guests.selector import parse
@@ -34,7 +35,7 @@ _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> ProcedureWithFacts:
     """Return the procedure of ``snapshot.create``. *options* are fields of :class:`CreateSnapshots`."""
-    wait_for_facts = start_poll(fleet, CreateSnapshots.reads)
+    wait_for_facts = start_poll(fleet, CreateSnapshots.reads | {RUN_STORAGE})
 
     # Imported here, so that the import overlaps with the poll.
     from pvefleet.app.change import ProcedureWithFacts as Informed

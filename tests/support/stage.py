@@ -170,6 +170,7 @@ class Stage:
             (node_directory / f"{file}.sum").write_text(digest if isinstance(digest, str) else "")
         text = text.replace("/var/lib/pvefleet", str(node_directory / "pvefleet"))
         text = text.replace("kept=/run/", f"kept={node_directory}/run/")
+        text = text.replace("/run/pvefleet-void-lease", str(node_directory / "void-lease"))
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
         text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")

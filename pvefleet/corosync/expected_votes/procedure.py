@@ -75,6 +75,7 @@ class SetExpectedVotes(Procedure[Premise]):
     """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
+    is_rescue: ClassVar[bool] = True
     reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
     premise_type: ClassVar[type[Premise]] = Premise
     members_only: ClassVar[bool] = True

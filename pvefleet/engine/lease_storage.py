@@ -1,0 +1,82 @@
+"""Decide which nodes a run can do without if their disk is full or read-only. No I/O.
+
+A rescue leaves out such a node if it runs no command and receives no guest. The node is still asked for the lease, so
+that a run which holds the lease there blocks the rescue. Any other change needs all nodes: a node that cannot write
+may lose corosync or pmxcfs at the next change of the membership, and cannot make a backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
+
+from pvefleet.cluster.run import GuestMove, PlannedStep, PlanReport
+from pvefleet.cluster.run_storage import run_storage_finding
+from pvefleet.core.advice import AdviceLine
+from pvefleet.core.errors import NodeUnfit
+from pvefleet.core.finding import Finding
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
+
+_REQUIRED = "so the node cannot store the lease and the journal of this run"
+_LEFT_OUT = "so this run leaves the node out; no step acts there"
+
+
+def is_rescue(procedure: Procedure[Any], premise: Any) -> bool:
+    """Check whether *procedure* may run without the nodes on which no step acts."""
+    return procedure.is_rescue or bool(procedure.rescued_guests(premise))
+
+
+def acting_nodes(lanes: Sequence[Lane], *, without: Collection[str] = ()) -> frozenset[str]:
+    """Return the nodes that run the commands of *lanes*, ignoring the steps whose IDs are in *without*."""
+    steps = (step for lane in lanes for step in lane.steps if step.id not in without)
+    return frozenset(command.node for step in steps for command in step.act)
+
+
+def cleanup_steps(lanes: Sequence[Lane]) -> frozenset[str]:
+    """Return the IDs of the cleanup steps. If one has work to do on a node that was left out, it takes the lease."""
+    return frozenset(step.id for lane in lanes for step in lane.steps if step.is_cleanup)
+
+
+def uninvolved_nodes(
+    nodes: frozenset[str], lanes: Sequence[Lane], planned: Sequence[PlannedStep], moves: Sequence[GuestMove]
+) -> frozenset[str]:
+    """Return those of *nodes* that run no command of the *planned* steps and receive no guest. Never return all."""
+    idle = cleanup_steps(lanes) - {step.id for step in planned}
+    involved = acting_nodes(lanes, without=idle) | {move.target for move in moves}
+    return nodes - involved if nodes & involved else frozenset()
+
+
+def blocking_findings(facts: ClusterFacts, required: Iterable[str]) -> tuple[Finding, ...]:
+    """Return a finding for each of the *required* nodes that cannot store a run."""
+    return _findings(facts, required, _REQUIRED)
+
+
+def left_out_findings(facts: ClusterFacts, optional: Iterable[str]) -> tuple[Finding, ...]:
+    """Return a finding for each of the *optional* nodes that cannot store a run."""
+    return _findings(facts, optional, _LEFT_OUT)
+
+
+def _findings(facts: ClusterFacts, nodes: Iterable[str], consequence: str) -> tuple[Finding, ...]:
+    return tuple(filter(None, (run_storage_finding(facts, node, consequence) for node in sorted(nodes))))
+
+
+def require_writable(facts: ClusterFacts, required: Iterable[str]) -> None:
+    """Raise NodeUnfit if one of the *required* nodes cannot store a run."""
+    if findings := blocking_findings(facts, required):
+        raise _unfit(findings[0])
+
+
+def raise_if_only_blocker(report: PlanReport) -> None:
+    """Raise NodeUnfit if only unwritable nodes block the plan, so that a scheduled change skips them.
+
+    With other refusals, the nodes stay in the plan: without them, it might not show a split brain.
+    """
+    unwritable = [finding for finding in report.blocking_findings if finding.code in (DISK_FULL, ROOT_READ_ONLY)]
+    if unwritable and {f"{finding.code}:{finding.subject}" for finding in unwritable} == set(report.refusals):
+        raise _unfit(unwritable[0])
+
+
+def _unfit(finding: Finding) -> NodeUnfit:
+    return NodeUnfit(finding.subject, f"{finding.message} ({finding.code})", hint=AdviceLine(*finding.advice))
