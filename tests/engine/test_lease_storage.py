@@ -132,8 +132,11 @@ def test_a_change_that_needs_the_full_node_is_refused_in_the_plan(name: str, nod
     report = plan_of(stage, CHANGES[name].procedure).report
 
     assert report.refusals
-    assert any(runbook_for(node) in finding.fix for finding in report.findings)
-    assert f"on {node} is full" in " ".join(report.reasons)
+    (finding,) = (finding for finding in report.findings if finding.code == DISK_FULL)
+    assert f"on {node} is full" in finding.message
+    assert runbook_for(node) in finding.fix
+    # A plan without steps is refused because no target was found.
+    assert not report.steps or report.next_command.endswith(runbook_for(node))
 
 
 @pytest.mark.parametrize("file", ["lease.new", f"runs/{RUN}/header.new"])
