@@ -25,6 +25,7 @@ from pvefleet.facts.run_storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
+from pvefleet.findings.quorum import SPLIT_BRAIN
 
 _RETRY_TIMEOUT = 4.0
 """Seconds for which planning retries a transient refusal. A link that missed one ping has recovered by then."""
@@ -159,7 +160,10 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
             optional = lease_storage.uninvolved_nodes(holders, lanes, steps, moves)
         unwritable = lease_storage.blocking_findings(facts, holders - optional)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
-        findings += (*unwritable, *lease_storage.left_out_findings(facts, optional))
+        # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
+        general = sum(finding.code in {*identity.IDENTITY_CODES, SPLIT_BRAIN} for finding in findings)
+        left_out = lease_storage.left_out_findings(facts, optional)
+        findings = (*findings[:general], *unwritable, *findings[general:], *left_out)
     elif refusals:
         # Such a node may be the reason why no target was found for a guest.
         findings += lease_storage.blocking_findings(facts, holders)

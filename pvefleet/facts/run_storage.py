@@ -20,7 +20,7 @@ _COMMAND = f"""\
 directory={FOLDER}
 [ -d "$directory" ] || directory=${{directory%/*}}
 [ -w "$directory" ] || {{ echo read-only; exit; }}
-stat -f -c '%S %f %a %c %d' "$directory"
+stat -f -c '%S %b %f %a %c %d' "$directory"
 """
 
 
@@ -42,11 +42,11 @@ def _parse(text: str) -> RunStorage:
     if text.strip() == "read-only":
         return RunStorage.READ_ONLY
     try:
-        block_size, free, available, inodes, free_inodes = map(int, text.split())
+        block_size, blocks, free, available, inodes, free_inodes = map(int, text.split())
     except ValueError:
         raise ParseError("stat -f", "expected block and inode counts", excerpt=text[:80]) from None
-    # Root can also use the reserved blocks, which are free but not available.
-    if available * block_size < _MIN_FREE_BYTES and free * block_size < _MAX_RESERVE_BYTES:
+    # A file system without a size limit reports no blocks. Root can use reserved blocks, which are not "available".
+    if blocks and available * block_size < _MIN_FREE_BYTES and free * block_size < _MAX_RESERVE_BYTES:
         return RunStorage.FULL
     # btrfs reports no inodes at all.
     return RunStorage.NO_INODES if inodes and not free_inodes else RunStorage.WRITABLE

@@ -24,7 +24,7 @@ from tests.support.stage import Killed, Stage, apply_corosync_restart
 from tests.support.stage_operator import StageOperator
 from tests.support.world import World
 
-FULL, READ_ONLY = "4096 0 0 6291456 6000000\n", "read-only\n"
+FULL, READ_ONLY = "4096 26214400 0 0 6291456 6000000\n", "read-only\n"
 OTHER_RUN, OWNER = "20261121-032104-0002", "root@workstation"
 FAILOVER = Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),))
 
@@ -65,16 +65,17 @@ def runbook_for(node: str) -> str:
 @pytest.mark.parametrize(
     ("answer", "state"),
     [
-        ("4096 23068672 22000000 6291456 6000000\n", RunStorage.WRITABLE),
-        ("4096 1200000 0 6291456 6000000\n", RunStorage.WRITABLE),
-        ("4096 1200000 1200000 0 0\n", RunStorage.WRITABLE),
-        ("4096 4096 0 6291456 6000000\n", RunStorage.FULL),
-        ("131072 0 0 51234 0\n", RunStorage.FULL),
-        ("4096 1200000 1200000 6291456 0\n", RunStorage.NO_INODES),
+        ("4096 26214400 23068672 22000000 6291456 6000000\n", RunStorage.WRITABLE),
+        ("4096 26214400 1200000 0 6291456 6000000\n", RunStorage.WRITABLE),
+        ("4096 26214400 1200000 1200000 0 0\n", RunStorage.WRITABLE),
+        ("4096 26214400 4096 0 6291456 6000000\n", RunStorage.FULL),
+        ("131072 26214400 0 0 51234 0\n", RunStorage.FULL),
+        ("4096 26214400 1200000 1200000 6291456 0\n", RunStorage.NO_INODES),
         (READ_ONLY, RunStorage.READ_ONLY),
         ("?\n", None),
+        ("4096 0 0 0 0 0\n", RunStorage.WRITABLE),
     ],
-    ids=["free", "reserve of root", "btrfs", "full ext4", "full ZFS", "inodes", "read-only", "unknown"],
+    ids=["free", "reserve of root", "btrfs", "full ext4", "full ZFS", "inodes", "read-only", "unknown", "no limit"],
 )
 def test_the_state_of_the_file_system_is_judged_as_root_sees_it(answer: str, state: RunStorage | None) -> None:
     world = World(1)

@@ -59,7 +59,7 @@ def run_on_tmpfs(directory: Path, *lines: str) -> list[str]:
 def test_a_first_lease_is_refused_with_the_cause(fault: str, cause: str, tmp_path: Path) -> None:
     storage, take = run_on_tmpfs(tmp_path, fault, "run storage", "run take one 1 1 me")
 
-    assert storage == "0 read-only" if fault == READ_ONLY else storage.split()[2:4] == ["0", "0"]
+    assert storage == "0 read-only" if fault == READ_ONLY else storage.split()[3:5] == ["0", "0"]
     assert take == f"{GuardStatus.DISK} cannot write to {tmp_path}/state: {cause}"
 
 

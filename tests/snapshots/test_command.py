@@ -8,11 +8,11 @@ from invoke.parser import Parser
 import fabfile
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Policy, SnapshotPolicy
+from pvefleet.engine.planning import plan_reads
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots import command as snapshot_create
 from pvefleet.snapshots.command import apply, parse_age, parse_count, parse_wait, prune
-from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.naming import check_name, generate_name, label_of, unique_name
 from pvefleet.snapshots.retention import Keep
@@ -121,4 +121,4 @@ def test_snapshot_apply_rejects_a_missing_or_invalid_policy_before_contacting_no
 def test_snapshot_create_prefetches_exactly_the_sections_that_its_procedure_reads() -> None:
     procedure = snapshot_create.create(fleet_of(World(1)), "@all", "before", label="", wait="600")
 
-    assert procedure.poll.sections == CreateSnapshots.reads
+    assert procedure.poll.sections == plan_reads(procedure.procedure)

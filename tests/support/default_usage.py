@@ -42,7 +42,7 @@ class DefaultUsage:
         return root_disk()
 
     def _run_storage(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, "4096 23068672 23068672 6291456 6000000\n", ""
+        return 0, "4096 26214400 23068672 23068672 6291456 6000000\n", ""
 
     def _memory_usage(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, f"MemTotal: {64 * GIB // 1024}\nMemAvailable: {min(node.memory, 64 * GIB) // 1024}\n", ""
