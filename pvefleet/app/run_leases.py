@@ -114,12 +114,12 @@ def postponed_reverts(context: RunContext, run: KnownRun, procedure: Procedure[A
     They wait while the lease holders *down* are offline, during a split brain, and while a node on which they act has
     a full or read-only disk.
     """
-    lanes = runs.revert_lanes(run, procedure)
-    titles = [step.title for lane in lanes for step in lane.steps]
+    steps = [step for lane in runs.revert_lanes(run, procedure) for step in lane.steps]
+    titles = [step.title for step in steps]
     if not titles or down:
         return titles
     facts = context.observe(frozenset({RUN_STORAGE}))
-    unwritable = lease_storage.blocking_findings(facts, lease_storage.acting_nodes(lanes))
+    unwritable = lease_storage.blocking_findings(facts, lease_storage.acting_nodes(steps))
     return titles if unwritable or find_split_brain(facts) else []
 
 

@@ -7,7 +7,7 @@ may lose corosync or pmxcfs at the next change of the membership, and cannot mak
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pvefleet.cluster.run import GuestMove, PlannedStep, PlanReport
@@ -15,7 +15,7 @@ from pvefleet.cluster.run_storage import run_storage_finding
 from pvefleet.core.advice import AdviceLine
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 
@@ -28,23 +28,21 @@ def is_rescue(procedure: Procedure[Any], premise: Any) -> bool:
     return procedure.is_rescue or bool(procedure.rescued_guests(premise))
 
 
-def acting_nodes(lanes: Sequence[Lane], *, without: Collection[str] = ()) -> frozenset[str]:
-    """Return the nodes that run the commands of *lanes*, ignoring the steps whose IDs are in *without*."""
-    steps = (step for lane in lanes for step in lane.steps if step.id not in without)
+def acting_nodes(steps: Iterable[Step]) -> frozenset[str]:
+    """Return the nodes that run the commands of *steps*."""
     return frozenset(command.node for step in steps for command in step.act)
-
-
-def cleanup_steps(lanes: Sequence[Lane]) -> frozenset[str]:
-    """Return the IDs of the cleanup steps. If one has work to do on a node that was left out, it takes the lease."""
-    return frozenset(step.id for lane in lanes for step in lane.steps if step.is_cleanup)
 
 
 def uninvolved_nodes(
     nodes: frozenset[str], lanes: Sequence[Lane], planned: Sequence[PlannedStep], moves: Sequence[GuestMove]
 ) -> frozenset[str]:
-    """Return those of *nodes* that run no command of the *planned* steps and receive no guest. Never return all."""
-    idle = cleanup_steps(lanes) - {step.id for step in planned}
-    involved = acting_nodes(lanes, without=idle) | {move.target for move in moves}
+    """Return those of *nodes* that run no command of the *planned* steps and receive no guest. Never return all.
+
+    If a cleanup step finds work on a node that was left out, the scheduler takes the lease there or refuses the step.
+    """
+    ids = {step.id for step in planned}
+    involved = acting_nodes(step for lane in lanes for step in lane.steps if step.id in ids)
+    involved |= {move.target for move in moves}
     return nodes - involved if nodes & involved else frozenset()
 
 

@@ -179,7 +179,7 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
 def _required_nodes(header: Header, procedure: Procedure[Any], takeover: Review) -> frozenset[str]:
     """Return the nodes that a takeover cannot leave out if their disk is full or read-only."""
     if takeover.goal is RunState.CLEANED or lease_storage.is_rescue(procedure, premise_of(header, procedure)):
-        return frozenset(command.node for _, step in takeover.remaining for command in step.act)
+        return lease_storage.acting_nodes(step for _, step in takeover.remaining)
     return frozenset(header.nodes)
 
 
