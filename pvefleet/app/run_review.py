@@ -11,7 +11,7 @@ from typing import Any
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.consent import confirm_plan, require_consent
 from pvefleet.app.registry import view_of
-from pvefleet.app.stored_run import stored_summary
+from pvefleet.app.stored_run import stored_procedure, stored_summary
 from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -79,9 +79,8 @@ def obtain_consent(
         present_plan(plan, view_of)
     header = run.header
     if not plan.confirmation:
-        question = (
-            f"{_VERBS[review.goal].capitalize()} run {header.id} of {header.owner}{in_parentheses(header.cluster)}?"
-        )
+        which = f"run {header.id} of {header.owner}{in_parentheses(header.cluster)}"
+        question = f"{_VERBS[review.goal].capitalize()} {which}: {stored_summary(run, stored_procedure(run))}?"
         require_consent(question, yes=options.yes, environment=environment)
     elif not (options.confirm or environment.interactive):
         command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import removal
-from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.targets import guests_of_jobs
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -53,8 +53,23 @@ def drain_for_removal_steps(
         step = delete_step(group, RemovalMode.DELETE, through=leaving.through)
         ids = tuple(job.id for job in group)
         done = partial(_passes_or_not_targeted, checks=step.done, jobs=ids, node=leaving.node)
-        # The drain's own migrations reverse some of these jobs.
-        yield replace(step, targets=guests_of_jobs(ids), done=(done,), atomic=False)
+        # The drain's own migrations reverse these jobs, so the engine cannot compare them with the plan.
+        step = replace(step, targets=guests_of_jobs(ids), done=(done,), atomic=False)
+        unchanged = (partial(no_job_targets_another_node, jobs=ids, node=leaving.node),) if ids[1:] else ()
+        yield replace(step, gate=(*step.gate, *unchanged))
+
+
+def no_job_targets_another_node(facts: ClusterFacts, *, jobs: Sequence[str], node: str) -> Verdict:
+    """Check that removing *jobs* deletes replicas only on the leaving *node*."""
+    view = quorate_view(facts)
+    if view is None:
+        return unmet("replication.cfg could not be read")
+    other = next((job for job in view.jobs if job.id in jobs and effective_target(view, job) != node), None)
+    return (
+        unmet(f"replication job {other.id} replicates to {effective_target(view, other)}, not to {node}")
+        if other
+        else MET
+    )
 
 
 def _passes_or_node_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:

@@ -271,7 +271,8 @@ class PruneSnapshots(_Deletion):
         """Add the gate that each snapshot may still be pruned, because somebody may change the others meanwhile."""
         for deletion, lane in zip(premise.going, _Deletion.lanes(self, premise), strict=True):
             check = partial(may_still_be_pruned, planned=deletion, series=self.series)
-            gates = {f"delete/{deletion.place.vmid}/{name}": (partial(check, name=name),) for name in deletion.names}
+            names = () if deletion.unchecked else deletion.names
+            gates = {f"delete/{deletion.place.vmid}/{name}": (partial(check, name=name),) for name in names}
             steps = (replace(step, gate=(*step.gate, *gates.get(step.id, ()))) for step in lane.steps)
             yield replace(lane, steps=tuple(steps))
 

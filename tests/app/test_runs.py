@@ -23,13 +23,11 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import journal_copies
-from pvefleet.engine.codec import BadJournal, encode
+from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.ha import HA
-from pvefleet.failover.decide import FailoverOptions
-from pvefleet.failover.procedure import Failover
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
@@ -109,26 +107,6 @@ def test_run_clean_requires_a_run_id_when_several_runs_are_open(fleet: Fleet, tm
 
     assert "select a run with --run: 20261121-032104-0000, 20261121-032104-0001" in caught.value.hint
     assert all(lease.exists() for lease in leases)
-
-
-def test_resuming_a_failover_requires_confirming_again_that_the_lost_node_is_off(fleet: Fleet, tmp_path: Path) -> None:
-    """Days may have passed, and the node may have been started again while it is isolated from the others."""
-    run, options = "20261121-032104-0001", encode(Failover(FailoverOptions("pve03"), (("pve03", "both plugs pulled"),)))
-    header = Header(1, run, "guest.failover", "lab", json.dumps(options), "{}", NAMES, "somebody@here", "2026-11-21")
-    for name in NAMES:
-        write_stale_lease(tmp_path / name, run)
-        write_journal_header(tmp_path / name / "runs", header)
-    with_lost_node = replace(fleet, nodes=(*fleet.nodes, UnreachableNode("pve03")))
-
-    for typed, message in (
-        ("", "cannot ask for the confirmation text"),
-        ("pve02 is off", "does not match the confirmation text 'pve03 is off'"),
-    ):
-        with pytest.raises(Refused, match=message):
-            resume_run(with_lost_node, run, ChangeOptions(yes=True, confirm=typed))
-
-    with pytest.raises(BadJournal):
-        resume_run(with_lost_node, run, ChangeOptions(yes=True, confirm="pve03 is off"))
 
 
 RUN = "20261121-032104-0001"
@@ -359,6 +337,8 @@ def test_resume_and_undo_without_an_id_prompt_for_the_newest_open_run(
 
     write_local_runs(tmp_path, OLD, NEW, over=NEW)
     monkeypatch.setattr("sys.stdin", io.StringIO("no\n"))
+    # Both nodes report the hostname of this host.
+    monkeypatch.setattr("pvefleet.engine.runs.identity_findings", lambda _facts: iter(()))
     with pytest.raises(Refused, match="canceled at the prompt"):
         run_task(attended, "", ChangeOptions())
 

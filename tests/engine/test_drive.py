@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
-from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.procedure import Command, Lane, Step
 from pvefleet.engine.state_machine import (
     Act,
     Failed,
@@ -222,7 +222,7 @@ def test_a_failed_command_is_reported_only_if_the_step_misses_its_goal() -> None
     assert trace[-1] == "one done"
 
 
-def test_resume_verifies_completed_steps_in_one_poll_and_does_not_repeat_them() -> None:
+def test_resume_verifies_completed_checks_in_one_poll_and_does_not_repeat_them() -> None:
     ended = History(acted=frozenset("abc"), ended=frozenset("abc"))
 
     trace, stopped = run_lane(Lane((*(step(name, done=True) for name in "abc"), step("d"))), ended, {})
@@ -231,7 +231,24 @@ def test_resume_verifies_completed_steps_in_one_poll_and_does_not_repeat_them() 
     assert stopped is None
 
 
-def test_resume_repeats_a_completed_step_whose_effect_is_gone_if_its_gate_passes() -> None:
+def test_a_finished_step_never_acts_again_even_if_its_effect_is_gone() -> None:
+    finished = replace(step("a"), act=(Command("pve01", ("qm", "delsnapshot", "100", "old"), 5.0),))
+
+    trace, _ = run_lane(Lane((finished, step("b", done=True))), History(ended=frozenset("a")), {})
+
+    assert trace == ["b Observe", "b already"]
+
+
+@pytest.mark.parametrize(("gate", "result"), [(True, ["a skipped", "b Observe", "b already"]), (False, ["a refused"])])
+def test_a_failed_data_check_skips_a_step_unless_its_gate_fails_too(gate: bool, result: list[str]) -> None:
+    revert = replace(step("a", gate=gate), data_checks=(lambda _facts: unmet("the target has newer data"),))
+
+    trace, _ = run_lane(Lane((revert, step("b", done=True))), History(), {})
+
+    assert [effect for effect in trace if effect != "a Observe"] == result
+
+
+def test_resume_waits_again_for_a_completed_check_that_no_longer_passes() -> None:
     ended = History(acted=frozenset("ab"), ended=frozenset("ab"))
 
     trace, _ = run_lane(Lane((step("a"), step("b", done=True))), ended, {})

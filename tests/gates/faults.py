@@ -397,6 +397,10 @@ def replication_is_running(state: State, node: str, vmid: int) -> None:
     state.world.processes[node] = [(77, 770)]
 
 
+def job_gets_target(state: State, job: str, node: str) -> None:
+    state.world.cfg = re.sub(rf"(local: {job}\n(?:\t.*\n)*?\ttarget )\w+", rf"\g<1>{node}", state.world.cfg)
+
+
 def disk_is_written(state: State, node: str, vmid: int) -> None:
     state.world.pools.volume(node, f"vm-{vmid}-disk-0", written=2**20)
 
@@ -439,6 +443,11 @@ def snapshots_are_deleted(state: State, vmid: int) -> None:
     conf.snapshots.clear()
     del conf.options["parent"]
     state.world.write(vmid, conf)
+
+
+def snapshot_gets_keep_line(state: State, vmid: int, snapshot: str) -> None:
+    confs, place = state.world.shared.confs, _place(state, vmid)
+    confs[place] = confs[place].replace(f"[{snapshot}]\n", f"[{snapshot}]\n#keep\n")
 
 
 def snapshot_is_held(state: State, node: str, vmid: int, snapshot: str, *, tag: str = "offsite") -> None:

@@ -146,6 +146,14 @@ def _with_incomplete_join(stage: Any) -> None:
     stage.rewrite()
 
 
+def _removal_with_two_jobs(directory: Path) -> Stage:
+    stage: Any = joining_remove_with_guests.make_drain_and_remove_stage(directory)
+    stage.world.vm(106, "pve02", "memory: 512\nscsi0: local-zfs:vm-106-disk-0,size=4G\n", status="running")
+    stage.world.job("106-0", "pve03", on="pve02", exists=False)
+    add_replicas(stage.world, 106, "pve02", "pve03")
+    return stage
+
+
 def _restore_from_dead_node() -> Scenario:
     world = restore_stage.damaged_world()
     world.kill("pve02")
@@ -212,6 +220,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "cluster.remove --drain": Scenario(
         joining_remove_with_guests.DRAIN_AND_REMOVE, joining_remove_with_guests.make_drain_and_remove_stage
     ),
+    "cluster.remove --drain, two jobs": Scenario(joining_remove_with_guests.DRAIN_AND_REMOVE, _removal_with_two_jobs),
     "cluster.renew-certs --authority": variant("cluster.renew-certs", authority=True),
     "cluster.restart-corosync --disarm-ha": variant(
         "cluster.restart-corosync", on=disarmed_ha.stage_with_armed_ha, disarm_ha=True

@@ -95,6 +95,8 @@ def trace_lanes(*plans: Planned) -> Trace:
 def unevaluated_gates(trace: Trace) -> list[str]:
     """Return the expressions under the trace's root that add to a gate, but that the trace has not evaluated."""
     texts = {path: path.read_text() for path in sorted(Path(trace.root).rglob("*.py"))}
+    # The engine adds the same checks to every run. identities.py tests them.
+    texts = {path: text for path, text in texts.items() if path.parent != PRODUCT / "engine"}
     modules = {path: ast.parse(text) for path, text in texts.items() if re.search(r"gate|Check|[Ss]tep", text)}
     # Runbooks and wizards have unrelated types that are also called Check.
     modules = {path: module for path, module in modules.items() if _sets_gate(module) or not _has_other_check(module)}

@@ -11,6 +11,7 @@ from pvefleet.app.registry import PROCEDURES
 from pvefleet.engine import runs
 from tests.gates import faults
 from tests.gates.capture import RUN
+from tests.gates.identities import identity_problems
 from tests.gates.redundant import REDUNDANT
 from tests.gates.scenarios import SCENARIOS
 from tests.gates.source import trace_lanes, unevaluated_gates
@@ -29,8 +30,11 @@ def test_every_pre_check_of_a_procedure_step_blocks_that_step_under_an_injected_
     scenarios = {name for name, scenario in SCENARIOS.items() if scenario.procedure.name == procedure}
     assert scenarios, f"add {procedure} to tests/released/changes.py"
 
-    found = list(problems(gates_of(procedure, tmp_path), [row for row in ROWS if row.scenario in scenarios]))
+    gates = gates_of(procedure, tmp_path)
 
+    found = list(problems(gates, [row for row in ROWS if row.scenario in scenarios]))
+
+    assert not [problem for scenario in gates.values() for gate in scenario for problem in identity_problems(gate)]
     assert not found, "\n".join((*found, f"Suggest missing rows: python -m tests.gates.suggest '{procedure}'"))
 
 

@@ -1,0 +1,70 @@
+"""Every step declares the objects that its commands act on, and the engine tells them from others of the same name."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from parsers import guest_conf
+from pvefleet.cluster.guest_identity import identity_of, is_same_guest
+from pvefleet.engine.targets import Access
+from tests.gates.capture import check_name
+from tests.gates.scenarios import SCENARIOS
+
+ON_OBJECT = re.compile(
+    r"\b(?:qm|pct) (?!status|config)[a-z]+ ([0-9]+)|\bpvesr [a-z-]+ ([0-9]+)-|\b(?:vm|ct):([0-9]+)"
+    r"|\bzfs (?:destroy|rollback|rename) .*?vm-([0-9]+)-|\bmv -n \S+/([0-9]+)\.conf"
+)
+DESTRUCTIVE = re.compile(r"\b(?:qm|pct) (?:rollback|delsnapshot|stop|destroy)\b|\bzfs rollback|\bpvesr delete")
+DATA_CHECKS = {"run_loses_no_data", "enabling_loses_no_data", "reenabling_loses_no_data", "is_safe_to_enable"}
+DATA_CHECKS |= {"no_last_copy_lost", "data_survives_job_removal"}
+WITHOUT_TARGETS = ("rule/", "suspend/", "restore/pve", "test/", "arm/")
+"""HA rules only mention guests, and the guest of a restore test is identified by its marker on the node."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(SCENARIOS))
+def test_every_step_declares_its_targets_and_repeats_only_temporary_settings(tmp_path: Path, name: str) -> None:
+    scenario = SCENARIOS[name]
+    lanes = scenario.plan(scenario.make_stage(tmp_path)).lanes
+    steps = [part for lane in lanes for step in lane.steps for part in (step, step.undo) if part]
+
+    for step in steps:
+        commands = "\n".join(command.shown for command in step.act)
+        named = {int("".join(groups)) for groups in ON_OBJECT.findall(commands)}
+        if not step.id.startswith(WITHOUT_TARGETS):
+            assert named <= {target.vmid for target in step.targets}, step.id
+        # The removal of a node reverses the jobs that it deletes, and has its own checks for them.
+        if DESTRUCTIVE.search(commands) and not (step.id.startswith(WITHOUT_TARGETS) or "cluster.remove" in name):
+            assert Access.DISCARDS in {target.access for target in step.targets}, step.id
+        if "pvesr enable" in commands:
+            assert DATA_CHECKS & set(map(check_name, step.gate + step.data_checks)), step.id
+        if step.repeatable:
+            assert step.restored_by or step.temporary, step.id
+
+
+VM = "name: web\nmeta: creation-qemu=10.0.2,ctime=1700000000\nsmbios1: uuid=aa11\nnet0: virtio=BC:24:11:00:00:01\n"
+CT = "hostname: web\nnet0: name=eth0,hwaddr=BC:24:11:00:00:01\n"
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "now", "expected"),
+    [
+        ("qemu", VM, VM.replace("web", "shop").replace(":01", ":02"), True),
+        ("qemu", VM, VM.replace("1700000000", "1700000000,uid=abcdefghijklmnopqrst"), True),
+        ("qemu", VM, VM.replace("1700000000", "1800000000"), False),
+        ("qemu", VM, VM.replace("aa11", "bb22"), False),
+        ("qemu", "name: web\n", VM, False),
+        ("lxc", CT, CT.replace("web", "shop") + "net1: name=eth1,hwaddr=BC:24:11:00:00:09\n", True),
+        ("lxc", CT, CT.replace(":01", ":02"), False),
+        ("lxc", "hostname: web\n", "hostname: web\n", True),
+        ("lxc", "hostname: web\n", "hostname: shop\n", False),
+        ("lxc", f"{CT}meta: uid={'a' * 20}\n", f"{CT}meta: uid={'b' * 20}\n", False),
+    ],
+)
+def test_guests_are_compared_by_their_most_reliable_property(kind: str, before: str, now: str, expected: bool) -> None:
+    identities = (identity_of(kind, guest_conf.read(text)) for text in (before, now))
+
+    assert is_same_guest(*identities) is expected
