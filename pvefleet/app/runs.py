@@ -34,6 +34,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies, run_report, runs
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
+from pvefleet.engine.fired_timer_report import with_fired_timers, without_fired_timers
 from pvefleet.engine.journal import last_epoch, step_history
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
@@ -105,8 +106,9 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         report = run_report.build_run_report(
             known_run.header, known_run.entries, runs.lanes_of(known_run.header, procedure), procedure
         )
+        report = with_fired_timers(report, runs.lanes_of(known_run.header, procedure), known_run.fired_timers)
         notes += report.notes
-    if report.state is RunState.STUCK and not known_run.is_runbook:
+    if report.state is RunState.STUCK and not (known_run.is_runbook or known_run.fired_timers):
         # Status reports and refused changes lead here, so the way on is not another status report.
         advice = tuple(line for line in report.next if line != report.next_command)
         report = replace(report, next=advice, next_command=f"{PROGRAM} run.resume {report.id}")
@@ -398,7 +400,8 @@ def _row(known: KnownRun) -> RunRow:
         summary = stored_summary(known, stored_procedure(known))
         visible_steps = run_report.reported_steps(lanes, known.entries)
         steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
-        not_reverted = len(run_report.unreverted_settings(known.entries, lanes))
+        left = run_report.unreverted_settings(known.entries, lanes)
+        not_reverted = len(without_fired_timers(left, lanes, known.fired_timers))
     run_state = state(known.entries)
     not_undone = len(run_report.steps_not_undone(known.entries, lanes or ())) if run_state is RunState.UNDONE else 0
     return RunRow(

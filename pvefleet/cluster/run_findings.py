@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from pvefleet.cluster.fired_timers import closing_fix, describe_fired_timers
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
@@ -46,6 +47,15 @@ def _run_finding(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -
     evidence.append(f"lease held on {', '.join(copies)}; last journal entry {span(max(0.0, idle_seconds))} ago")
     if stale_reason := _stale_reason(facts, latest, copies) if idle_seconds > _PROPAGATION_SECONDS else "":
         return STALE_LEASE.finding(run, f"stale lease on {', '.join(copies)}: {description} {stale_reason}", evidence)
+    if timers := {node: copy.fired_timer for node, copy in copies.items() if copy.fired_timer}:
+        decisive, *others = describe_fired_timers(timers)
+        # The attempt that missed the deadline is over. A later attempt may be closing the run right now.
+        is_taken_over = max(copy.epoch for copy in copies.values()) > max(timer.epoch for timer in timers.values())
+        is_active = idle_seconds < _MAX_IDLE_SECONDS and is_taken_over
+        if latest.state in _STOPPED or not (is_active or any(copy.has_running_command for copy in copies.values())):
+            message = f"{description} is unfinished: {decisive}"
+            return RUN_UNFINISHED.finding(run, message, [*evidence, *others], fix=closing_fix(run, timers))
+        evidence += [decisive, *others]
     if latest.state in _STOPPED:
         return RUN_UNFINISHED.finding(run, f"{description} {_STOPPED[latest.state]}", evidence)
     if any(copy.has_running_command for copy in copies.values()) or idle_seconds < _MAX_IDLE_SECONDS:

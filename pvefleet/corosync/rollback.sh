@@ -6,7 +6,7 @@
 #
 # FOLDER       the directory that stage_conf.sh and arm_rollback.sh have filled
 # UNIT, UNITS  the name of the timer and its service, and the directory of their unit files
-# Needs LOCK_FUNCTIONS.
+# Needs LOCK_FUNCTIONS and record_fired.
 
 set -u
 export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -27,8 +27,11 @@ while read -r key value; do
 done <"$FOLDER/plan"
 revert_version=$((new_version + 1))
 log() { logger -t pvefleet -- "corosync.conf rollback: $1"; }
+record() { record_fired "$(cat "$FOLDER/fired-path")" "cancel/$new_version" "$1"; }
 finish() {
-  log "$1"
+  # finish OUTCOME MESSAGE
+  record "$1"
+  log "$2"
   release
   systemctl disable "$UNIT.timer" "$UNIT.service" >/dev/null 2>&1
   rm -f "$UNITS/$UNIT.timer" "$UNITS/$UNIT.service"
@@ -76,15 +79,17 @@ while :; do
   version=$(version_in "$local_conf")
   version=${version:-0}
   for file in "$local_conf" "$cluster_conf"; do
-    ! is_superseded "$file" || finish "not needed, a newer configuration is in place (version $file_version)"
+    ! is_superseded "$file" || finish superseded "not needed, a newer configuration is in place (version $file_version)"
   done
   if [ "$version" -ge "$new_version" ]; then
+    # Another node may have restored the previous configuration already.
+    case $version in "$revert_version") outcome=restored ;; *) outcome=kept ;; esac
     all_members_run "$version" && { [ "$version" -eq "$revert_version" ] || linked; } &&
       [ "$(version_in "$cluster_conf")" = "$version" ] &&
-      finish "not needed, all nodes are connected and running version $version"
+      finish "$outcome" "not needed, all nodes are connected and running version $version"
   elif members_run "$version"; then
     # Any offline node is offline for another reason, and could not rejoin if it missed a new version.
-    finish "not needed, the configuration was not changed (version $version)"
+    finish unchanged "not needed, the configuration was not changed (version $version)"
   elif [ "$wait_seconds" -gt 0 ] && ! quorate && systemctl is-active --quiet corosync; then
     # This node was isolated before the change reached it, if there was one. Wait for the other nodes to return.
     wait_seconds=$((wait_seconds - 1)) tries=$((tries + 1))
@@ -93,6 +98,7 @@ while :; do
   [ "$tries" -gt 0 ] || break
   sleep 1
 done
+record restoring
 log "the cluster is not fully connected, restoring the previous configuration as version $revert_version"
 if ! { writable && write_back; } || ! cmp -s "$FOLDER/revert" "$local_conf"; then
   if ! cmp -s "$FOLDER/revert" "$local_conf"; then
@@ -122,9 +128,9 @@ done
 tries=5
 until members_run "$revert_version"; do
   [ "$tries" -gt 0 ] ||
-    finish "restored the previous configuration, but not all members are running version $revert_version"
+    finish restored "restored the previous configuration, but not all members are running version $revert_version"
   tries=$((tries - 1))
   timeout 20 corosync-cfgtool -R >/dev/null 2>&1
   sleep 2
 done
-finish "restored the previous configuration as version $revert_version"
+finish restored "restored the previous configuration as version $revert_version"

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pvefleet.cluster.totem import ConfEdit
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.fallback import FOLDER, UNIT, UNITS
+from pvefleet.node_runtime.revert_timer import FIRED_PATH, RECORD_FIRED
 from pvefleet.node_runtime.scripts import shell_script
 
 _SEPARATOR = "@@ pvefleet: the content that comes back @@"
@@ -29,8 +30,10 @@ release() {{
 """
 """Shell function that releases Proxmox VE's lock on corosync.conf if pvefleet holds it."""
 
-_ROLLBACK = shell_script(__package__, "rollback.sh", LOCK_FUNCTIONS, FOLDER=FOLDER, UNIT=UNIT, UNITS=UNITS)
-_STAGE = shell_script(__package__, "stage_conf.sh", FOLDER=FOLDER, SEPARATOR=_SEPARATOR, ROLLBACK=_ROLLBACK)
+_ROLLBACK = shell_script(
+    __package__, "rollback.sh", LOCK_FUNCTIONS, RECORD_FIRED, FOLDER=FOLDER, UNIT=UNIT, UNITS=UNITS
+)
+_STAGE = shell_script(__package__, "stage_conf.sh", FIRED_PATH, FOLDER=FOLDER, SEPARATOR=_SEPARATOR, ROLLBACK=_ROLLBACK)
 _ARM = shell_script(__package__, "arm_rollback.sh", FOLDER=FOLDER, UNIT=UNIT, UNITS=UNITS)
 
 _CANCEL = f"""\

@@ -6,6 +6,7 @@
 # stdin      the new file, a line with SEPARATOR, and the rollback file
 # FOLDER     the directory to create or replace
 # ROLLBACK   the text of rollback.sh
+# Needs fired_path.
 
 set -eu
 umask 077
@@ -17,6 +18,8 @@ sed "/^$SEPARATOR\$/,\$d" "$staging/both" >"$staging/new"
 sed "1,/^$SEPARATOR\$/d" "$staging/both" >"$staging/revert"
 rm "$staging/both"
 printf 'version %s\nids %s\nlinks %s\n' "$1" "$2" "$3" >"$staging/plan"
+fired_path >"$staging/fired-path"
+rm -f "$(fired_path)"
 printf '#!/bin/sh\n# %s\n%s' "Restores the previous corosync.conf if a change has partitioned this cluster." \
   "$ROLLBACK" >"$staging/script"
 if corosync -t -c "$staging/new" >"$staging/output" 2>&1; then

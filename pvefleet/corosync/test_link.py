@@ -33,7 +33,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_TEST_WATCHDOG_ARMED, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK
 from pvefleet.ha import disarm_steps
-from pvefleet.node_runtime.revert_timer import ARM_REVERT_TIMER
+from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 
 _UNIT = "pvefleet-test-link"
 _MARGIN = 20.0
@@ -43,8 +43,8 @@ _POLL_TIMEOUT = 5.0
 
 _DROP = f"""\
 set -eu
-{ARM_REVERT_TIMER}nft delete table inet {_TABLE} 2>/dev/null || true
-arm_revert_timer {_UNIT} "$2" "$(command -v nft)" delete table inet {_TABLE}
+{ARM_RUN_TIMER}nft delete table inet {_TABLE} 2>/dev/null || true
+arm_run_timer "$3" unblocked {_UNIT} "$2" "$(command -v nft)" delete table inet {_TABLE}
 nft -f - <<END
 table inet {_TABLE} {{
   chain in {{ type filter hook input priority -300; policy accept; udp dport $1 drop; udp sport $1 drop; }}
@@ -161,17 +161,16 @@ class TestLink(Procedure[LinkTestPremise]):
         timers, link, node = premise.timers, self.link, self.node
         detection_seconds = timers.link_loss + _POLL_TIMEOUT
         seconds = math.ceil(detection_seconds + _STABLE_SECONDS + _MARGIN)
-        port = str(premise.port)
+        port, restore = str(premise.port), f"restore/{node}"
         drop = Command(
             node,
-            ("/bin/sh", "-c", _DROP, "pvefleet-test-link", port, str(seconds)),
+            ("/bin/sh", "-c", _DROP, "pvefleet-test-link", port, str(seconds), restore),
             15.0,
             note=f"drop UDP port {port} in both directions with an nftables table that expires after {seconds} s",
         )
         unblock = Command(
             node, ("/bin/sh", "-c", _RESTORE, "pvefleet-test-link"), 15.0, note=f"nft delete table inet {_TABLE}"
         )
-        restore = f"restore/{node}"
         steps = (
             Step(
                 id=f"drop/{node}",

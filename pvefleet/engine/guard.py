@@ -24,6 +24,7 @@ from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.alerts import SETTINGS_FILE
 from pvefleet.facts.fingerprint import CA_CERTIFICATE
 from pvefleet.facts.held_run import HAS_LEASE, VOID_LEASE
+from pvefleet.node_runtime.revert_timer import FIRED
 from pvefleet.node_runtime.scripts import shell_script
 
 _EXIT_LINE = re.compile(r"exit (\d+)")
@@ -297,7 +298,8 @@ nonce=$1 only=${{2:-*}}
 {_prune(closed) if closed else ""}\
 # One process reads all files, and prints the name of each before its content.
 [ ! -d {BASE}/runs ] || (
-  cd {BASE}/runs && printf '%s\\0' $only/header $only/journal | xargs -0 sed -s -e "1i@$nonce file" -e 1F --
+  cd {BASE}/runs && printf '%s\\0' $only/header $only/journal $only/{FIRED} |
+    xargs -0 sed -s -e "1i@$nonce file" -e 1F --
   echo
 ) 2>/dev/null
 printf '@%s end\\n' "$nonce"

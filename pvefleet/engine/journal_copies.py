@@ -12,7 +12,7 @@ import shutil
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pvefleet.cluster.run import CLOSED
@@ -41,6 +41,8 @@ from pvefleet.engine.journal import (
     run_state,
 )
 from pvefleet.engine.run_context import RunContext
+from pvefleet.facts.held_run import FiredTimer, read_fired_timer
+from pvefleet.node_runtime.revert_timer import FIRED
 
 _READ_TIMEOUT = 15.0
 _CLUSTER = re.compile(rb'"cluster":"([^"]*)"(?:,"fingerprint":\{"authkey":"([0-9a-f]*)")?')
@@ -68,6 +70,8 @@ class KnownRun:
     header: Header
     entries: tuple[Entry, ...]
     judgement: ClusterComparison = _SAME_CLUSTER
+    fired_timers: Mapping[str, FiredTimer] = field(default_factory=dict, hash=False)
+    """The run's revert timers that have fired, by node."""
 
     @property
     def closed(self) -> bool:
@@ -121,6 +125,7 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
     copies: dict[str, list[tuple[Entry, ...]]] = {}
     leases: list[HeldLease] = []
     clusters: dict[str, ClusterFingerprint] = {}
+    fired: dict[str, dict[str, FiredTimer]] = {}
     unread, damaged = [], []
     texts: list[tuple[str, str, str, str | None]] = list(_local_files(context.runs_dir, run))
     for outcome in context.on_nodes(read, list(context.nodes.values()), _READ_TIMEOUT):
@@ -135,6 +140,9 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
                 held, epoch, owner, cluster = [*text.rstrip("\n").split("\t"), "", "", "", ""][:4]
                 number = int(epoch) if epoch.isdigit() else 0
                 leases.append(HeldLease(outcome.node, held, number, owner, read_fingerprint(cluster)))
+            elif kind == FIRED:
+                if timer := read_fired_timer(text):
+                    fired.setdefault(name, {})[outcome.node] = timer
             else:
                 texts.append((outcome.node, kind, name, text))
     for location, kind, name, content in texts:
@@ -163,7 +171,7 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
         locations.setdefault(name, set()).add(location)
     known = []
     for name, header in sorted(headers.items(), reverse=True):
-        known_run = KnownRun(header, merge(copies.get(name, ())))
+        known_run = KnownRun(header, merge(copies.get(name, ())), fired_timers=fired.get(name, {}))
         judgement = _identify_cluster(known_run, context, clusters, locations[name])
         if judgement.match is ClusterMatch.SAME:
             # A node that got the lease after the run had started may be missing from some copies of the header, or all.

@@ -12,6 +12,7 @@ from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, r
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.node_runtime.revert_timer import FIRED
 from pvefleet.node_runtime.scripts import shell_script
 
 FOLDER = "/var/lib/pvefleet"
@@ -20,6 +21,31 @@ VOID_LEASE = "/run/pvefleet-void-lease"
 """A copy of a lease that was given up but could not be deleted."""
 HAS_LEASE = f"{{ [ -s {FOLDER}/lease ] && ! {{ [ -e {VOID_LEASE} ] && cmp -s {FOLDER}/lease {VOID_LEASE}; }}; }}"
 """A shell condition: a run holds the node's lease."""
+
+
+@dataclass(frozen=True, slots=True)
+class FiredTimer:
+    """The record of a run's revert timer that has fired on one node.
+
+    Attributes:
+        step: the ID of the step that would have cancelled the timer.
+        outcome: what the timer has done, as a key of the table in ``cluster/fired_timers.py``.
+        epoch: the epoch of the lease when the timer fired; 0 if the lease was free.
+    """
+
+    step: str
+    outcome: str
+    epoch: int
+
+
+def read_fired_timer(text: str) -> FiredTimer | None:
+    """Parse the line that ``record_fired`` writes. Return None if it is empty or was truncated."""
+    step, outcome, epoch = [*text.split(), "", "", ""][:3]
+    return FiredTimer(step, outcome, _epoch(epoch)) if outcome else None
+
+
+def _epoch(text: str) -> int:
+    return int(text) if text.isdecimal() else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +64,8 @@ class HeldRun:
         idle_seconds: seconds since anything about the run was written on this node.
         has_running_command: whether one of the run's commands is running on the node now.
         failed_steps: the IDs of the last steps that have failed after acting.
+        epoch: the epoch of the lease, which each resume, undo or abort increases.
+        fired_timer: the run's revert timer, if it has fired on the node.
     """
 
     run: str
@@ -51,10 +79,12 @@ class HeldRun:
     state: str = ""
     at: str = ""
     failed_steps: tuple[str, ...] = ()
+    epoch: int = 0
+    fired_timer: FiredTimer | None = None
 
 
 _NAME = "held-run"
-_READ_LEASE = shell_script(__package__, "held_run.sh", BASE=FOLDER)
+_READ_LEASE = shell_script(__package__, "held_run.sh", BASE=FOLDER, FIRED=FIRED)
 
 # Usually there is no lease, and then no process is started.
 SOURCES = (Source(_NAME, f"! {HAS_LEASE} || ({_READ_LEASE})", 3, quick=True, inline=True),)
@@ -71,7 +101,7 @@ def _parse(text: str) -> HeldRun | None:
     found = dict(line.partition(" ")[::2] for line in text.splitlines())
     if "lease" not in found or not found.get("quiet", "").lstrip("-").isdecimal():
         raise ParseError(_NAME, "expected the lease of a run", excerpt=text[:80])
-    run, _, owner, cluster = [*found["lease"].split("\t"), "", "", ""][:4]
+    run, epoch, owner, cluster = [*found["lease"].split("\t"), "", "", ""][:4]
     header, last_entry = _object(found.get("header", "")), _object(found.get("said", ""))
     return HeldRun(
         run=run,
@@ -85,6 +115,8 @@ def _parse(text: str) -> HeldRun | None:
         state=str(last_entry.get("phase", "")),
         at=str(last_entry.get("at", "")),
         failed_steps=tuple(found.get("failed", "").split()),
+        epoch=_epoch(epoch),
+        fired_timer=read_fired_timer(found.get("fired", "")),
     )
 
 

@@ -2,7 +2,8 @@
 #
 # The options and the premise in the header may name thousands of guests. They are not needed, so they are not sent.
 #
-# BASE  the directory of the lease and the run journals
+# BASE   the directory of the lease and the run journals
+# FIRED  the name of the file in which a revert timer of the run records that it has fired
 
 cd "$BASE" 2>/dev/null && [ -s lease ] || exit 0
 echo "lease $(cat lease)"
@@ -26,4 +27,5 @@ if [ -r "$run/journal" ]; then
   echo "said $(grep -E '"step":"".*\}$' "$run/journal" | tail -n 1)"
   echo "failed $(sed -n 's/.*"step":"\([^"]*\)","phase":"stuck".*/\1/p' "$run/journal" | tail -n 100 | tr '\n' ' ')"
 fi
+sed 's/^/fired /' "$run/$FIRED" 2>/dev/null
 echo "quiet $(($(date +%s) - $(stat -c %Y "$last")))"

@@ -26,7 +26,7 @@ from pvefleet.membership import reset_checks
 from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
-from pvefleet.node_runtime.revert_timer import ARM_REVERT_TIMER
+from pvefleet.node_runtime.revert_timer import ARM_RUN_TIMER
 from pvefleet.node_runtime.scripts import shell_script
 
 _READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
@@ -42,7 +42,7 @@ def start_reset(
     script = shell_script(
         __package__,
         "reset.sh",
-        ARM_REVERT_TIMER,
+        ARM_RUN_TIMER,
         f"remove_metrics() {alerts.REMOVE_METRICS}",
         LOGIN_KEYS=" ".join(login_keys or ()),
         DROP_ROOT_KEYS="" if login_keys is None else "yes",

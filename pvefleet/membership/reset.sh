@@ -18,7 +18,7 @@
 # BLACK_BOX_UNIT, BLACK_BOX_FILES  the unit and the paths of the black box
 # ALERT_FILES     the paths of the alert settings
 # REFUSED         the exit status if nothing was removed
-# Needs arm_revert_timer and remove_metrics.
+# Needs arm_run_timer and remove_metrics.
 
 set -u
 deletable=$1
@@ -72,7 +72,7 @@ drop_keys() {
 # This finds nothing if pmxcfs is down. The check is repeated once pmxcfs runs in local mode.
 found=$(unproven)
 [ -z "$found" ] || refuse "$found"
-arm_revert_timer pvefleet-reset-guard "$GUARD_SECONDS" systemctl start pve-cluster || exit 1
+arm_run_timer "separate/$own_name" pmxcfs-started pvefleet-reset-guard "$GUARD_SECONDS" systemctl start pve-cluster || exit 1
 trap restart_pmxcfs EXIT
 trap 'exit 1' HUP INT TERM
 # Stop a join that is still waiting for quorum: it would continue once this node is quorate on its own.

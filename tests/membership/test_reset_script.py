@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
+from pvefleet.cluster.fired_timers import describe_fired_timers
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED
+from pvefleet.facts.held_run import read_fired_timer
 from pvefleet.membership.reset import start_reset
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -26,7 +28,7 @@ for unit in "$@"; do
   case $verb in start) : >"$STATE/$unit" ;; stop) rm -f "$STATE/$unit" ;; esac
 done
 """,
-    "systemd-run": 'echo "guard" >>"$STATE/asked"',
+    "systemd-run": 'echo "guard" >>"$STATE/asked"; printf "%s\\0" "$@" >"$STATE/guard"',
     "pmxcfs": """\
 [ ! -e "$STATE/refuses" ] || { echo "no such name" >&2; exit 255; }
 [ ! -e "$STATE/appears" ] || { mkdir -p "$ROOT/etc/pve/nodes/pve02/lxc"; : >"$ROOT/etc/pve/nodes/pve02/lxc/200.conf"; }
@@ -129,6 +131,25 @@ def test_reset_script_deletes_the_cluster_files_and_keeps_the_files_of_the_node(
         "start pve-ha-crm pve-ha-lrm pvescheduler",
         "stop pvefleet-reset-guard.timer",
     ]
+
+
+def test_the_guard_timer_of_a_failed_reset_starts_pmxcfs_and_records_that_for_the_run(node: FakeNode) -> None:
+    run = node.root / "var/lib/pvefleet/runs/RUN"
+    run.mkdir(parents=True)
+    (run.parents[1] / "lease").write_text("RUN\t3\tops@desk\n")
+    (node.state / "refuses").touch()
+    assert node.separate().returncode != 0
+    (node.state / "pve-cluster").unlink()
+    arguments = (node.state / "guard").read_text().split("\0")[:-1]
+    environment = {"PATH": f"{node.root / 'shims'}:/usr/bin:/bin", "STATE": str(node.state), "ROOT": str(node.root)}
+
+    subprocess.run(arguments[arguments.index("/bin/sh") :], env=environment, timeout=HANG_TIMEOUT_SECONDS, check=True)
+
+    timer = read_fired_timer((run / "fired").read_text())
+    assert (node.state / "pve-cluster").exists()
+    assert timer is not None
+    assert (timer.step, timer.epoch) == ("separate/pve03", 3)
+    assert describe_fired_timers({"pve03": timer})[0].endswith("on pve03 and started pve-cluster")
 
 
 def test_reset_script_recreates_the_node_directory_after_a_join_left_an_empty_database(node: FakeNode) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +13,7 @@ from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from tests.support.conf_stage import ConfStage
 from tests.support.stage import Process
+from tests.support.waiting import HANG_TIMEOUT_SECONDS
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
@@ -30,12 +32,16 @@ _SYSTEMD_RUN = """\
 #!/bin/sh
 units=$STAGE_NODE/units
 mkdir -p "$units"
-for word in "$@"; do
-  case $word in
-  --unit=*) unit=${word#--unit=} ;;
-  --on-active=*) seconds=${word#--on-active=} ;;
+while :; do
+  case $1 in
+  --unit=*) unit=${1#--unit=} ;;
+  --on-active=*) seconds=${1#--on-active=} ;;
+  --*) ;;
+  *) break ;;
   esac
+  shift
 done
+printf '%s\\0' "$@" >"$STAGE_NODE/timer-command"
 echo "$seconds" >"$units/$unit.timer"
 """
 
@@ -77,7 +83,9 @@ class LinkStage(ConfStage):
         if name in self._timers:
             self._timers.discard(name)
             self._timer(name).unlink()
-            (self.node(name) / "table").unlink(missing_ok=True)
+            argv = (self.node(name) / "timer-command").read_text().split("\0")[:-1]
+            environment = self.environment(name) | {"PATH": "/usr/bin:/bin"}
+            subprocess.run(argv, env=environment, timeout=HANG_TIMEOUT_SECONDS, check=False)
             self._filter(name)
             self.update_world((name,))
 
