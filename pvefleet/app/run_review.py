@@ -12,6 +12,7 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.consent import confirm_plan, require_consent
 from pvefleet.app.registry import view_of
 from pvefleet.app.stored_run import stored_procedure, stored_summary
+from pvefleet.cluster.fired_timers import closing_fix
 from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
@@ -43,6 +44,8 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
         f"abort the run, and then repeat {header.procedure} if it is still needed",
         f"{PROGRAM} run.clean --run {header.id}",
     )
+    if run.fired_timers:
+        abort = next(step for step in closing_fix(header.id, run.fired_timers) if step.task != "run.resume")
     return PlanReport(
         cluster=header.cluster,
         procedure=_COMMANDS[review.goal].split()[0],

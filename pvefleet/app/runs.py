@@ -299,6 +299,10 @@ def _continue_run(
             report = runs.resume(*takeover, risks, review)
         else:
             report = (runs.undo if goal is RunState.UNDONE else runs.clean)(*takeover, review)
+        if selected.fired_timers:
+            # A resume may have armed a new timer, which clears the record of the old one.
+            for current in journal_copies.read_runs(context, run).runs:
+                report = with_fired_timers(report, runs.lanes_of(current.header, procedure), current.fired_timers)
         if fleet.environment.interactive:
             return report
         return resumable_without_terminal(report, resume_confirmation(procedure))

@@ -67,7 +67,7 @@ def closing_fix(run: str, timers: Mapping[str, FiredTimer]) -> Fix:
     recorded = {timer.outcome for timer in timers.values()}
     outcome = next((outcome for name, outcome in _OUTCOMES.items() if name in recorded), None)
     steps = {outcome.closing: outcome.condition} if outcome else {}
-    steps.setdefault(_ABORT, "If that fails" if outcome else "To close the run")
+    steps.setdefault(_ABORT, "If the run cannot be closed in another way")
     return tuple(
         pvefleet_step(step.text, f"{PROGRAM} {step.command.format(run=run)}", condition=condition)
         for step, condition in steps.items()

@@ -235,3 +235,28 @@ def test_reports_state_that_the_timer_of_a_link_test_has_unblocked_the_link(
 
     assert_reported_and_closed(operator, "has fired on pve02 and unblocked the link", CLEAN, RunState.CLEANED)
     assert stage.world.cut == set()
+
+
+def test_a_resume_after_the_rollback_changes_nothing_and_advises_the_undo(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = killed_change(tmp_path)
+    fire_rollback(stage, "pve01", linked=False)
+    fire_rollback(stage, "pve02", "pve03")
+    operator = StageOperator(stage, monkeypatch)
+
+    assert operator.type(RESUME) == UNDO, operator.transcript
+    assert version(stage) == 5
+    assert_reported_and_closed(operator, "and restored the previous configuration", UNDO, RunState.UNDONE)
+
+
+def test_an_abort_closes_the_run_after_the_rollback_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = killed_change(tmp_path)
+    fire_rollback(stage, "pve01", linked=False)
+    fire_rollback(stage, "pve02", "pve03")
+    operator = StageOperator(stage, monkeypatch)
+
+    operator.type(CLEAN)
+
+    assert (operator.last.state, version(stage)) == (RunState.CLEANED, 5), operator.transcript
+    assert [note for note in operator.last.notes if "restored the previous configuration" in note]
