@@ -26,6 +26,7 @@ class Takeover:
         backup, taken: the volume ID of the backup, and its start in seconds since the epoch.
         key: identifies the restore in the names of its receipts.
         name: the guest's name in the backup.
+        newest_offered: if the operator chose the backup, the start of the newest backup at that time; otherwise 0.
     """
 
     vmid: int
@@ -36,6 +37,7 @@ class Takeover:
     taken: int
     key: str
     name: str = ""
+    newest_offered: int = 0
 
     @property
     def text(self) -> str:
@@ -65,6 +67,7 @@ def _takeover(record: Any) -> Takeover:
         taken=int(record["taken"]),
         key=str(record["key"]),
         name=str(record.get("name", "")),
+        newest_offered=int(record.get("newest_offered", 0)),
     )
 
 

@@ -206,6 +206,19 @@ def _with_held_original() -> standby.SiteWorld:
     return world
 
 
+def _choice_of_restored_backup() -> Scenario:
+    """VM 100 was restored without a start, and the operator now chooses the same backup."""
+    command, world = "guest.restore 100 --from prod --start none", standby.site_lost()
+
+    def make_stage(path: Path) -> Stage:
+        stage = standby.make_standby_stage(path, standby.site_lost())
+        standby.run_standby_command(stage.process("earlier"), command)
+        stage.commands_run.clear()
+        return stage
+
+    return Scenario(standby.procedure_of(world, f"{command} --archive {next(iter(world.archives))}"), make_stage)
+
+
 SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "cluster.join, after an incomplete join": variant("cluster.join", _with_incomplete_join),
     "guest.unlock, after a migration": variant("guest.unlock", on=partial(clusters.snapshots, lock="migrate")),
@@ -245,6 +258,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "guest.restore, no backup": _without_backup("guest.restore", restore_stage.RestoreWorld.restore),
     "guest.restore --from": _at_two_sites(standby.site_lost, "guest.restore 100 --from prod"),
     "guest.restore --from, held guest": _at_two_sites(_with_held_original, "guest.restore 100 --from prod"),
+    "guest.restore --from, restored guest": _choice_of_restored_backup(),
     "guest.shutdown --hold-for": _at_two_sites(
         lambda: standby.two_clusters().other, "guest.shutdown 100 --hold-for dr"
     ),

@@ -56,6 +56,7 @@ class ChosenBackup:
         nodes: the nodes that can read the backup.
         is_file: the backup is a vzdump file, which a node can read through to verify it.
         previous: when the next older backup was taken; None if there is none.
+        newest_offered: if the operator has chosen this backup, when the guest's newest one was taken; otherwise 0.
         options: the options of the backed-up configuration that a plan needs.
         earlier: for a deleted guest, the options in the next older backup, with which its identity is compared.
         copies: the other storages that have a usable copy of the backup.
@@ -86,6 +87,7 @@ class ChosenBackup:
     merged_disks: tuple[str, ...] = ()
     at_source: Options = ()
     should_run: bool = False
+    newest_offered: int = 0
 
     @property
     def listed_vmid(self) -> int:
@@ -105,11 +107,13 @@ class Choice:
     Attributes:
         unusable: a finding for each selected guest without a usable backup. Its subject is the VMID.
         remarks: the findings about the search as a whole.
+        kept: the guests, by their VMIDs at the source, that keep the backup which an earlier takeover chose.
     """
 
     backups: tuple[ChosenBackup, ...] = ()
     unusable: tuple[Finding, ...] = ()
     remarks: tuple[Finding, ...] = ()
+    kept: tuple[int, ...] = ()
 
 
 def points_of(facts: ClusterFacts, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
@@ -127,8 +131,13 @@ def points_of(facts: ClusterFacts, options: RestoreOptions, vmid: int) -> list[R
     return [point for point in points if point.storage in foreign]
 
 
-def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> dict[int, RestorePoint]:
-    """Return each guest's newest restore point that the options allow. A guest without one is omitted."""
+def newest_points(
+    facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+) -> dict[int, RestorePoint]:
+    """Return each guest's newest restore point that the options allow. A guest without one is omitted.
+
+    *kept* has the volume IDs of backups that are preferred to newer ones, if they still exist.
+    """
     found = {}
     for vmid in vmids:
         allowed = [
@@ -137,7 +146,8 @@ def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOpt
             if (options.before is None or point.taken < options.before) and options.archive in ("", point.volid)
         ]
         if allowed:
-            found[vmid] = min(allowed, key=partial(_rank, facts, options.to))
+            preferred = [point for point in allowed if kept and point.volid == kept.get(vmid)]
+            found[vmid] = min(preferred or allowed, key=partial(_rank, facts, options.to))
     return found
 
 
@@ -153,10 +163,12 @@ def _other_copies(facts: ClusterFacts, options: RestoreOptions, point: RestorePo
     return [other for other in points if other.taken == point.taken and other.volid != point.volid and other.is_usable]
 
 
-def points_to_read(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> Iterator[RestorePoint]:
+def points_to_read(
+    facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions, kept: Mapping[int, str] | None = None
+) -> Iterator[RestorePoint]:
     """Yield the restore points whose configuration :func:`choose_backups` needs."""
     existing = {guest.vmid for guest in guest_inventory(facts).guests}
-    for vmid, point in newest_points(facts, vmids, options).items():
+    for vmid, point in newest_points(facts, vmids, options, kept).items():
         older = None if vmid in existing and not options.source else _previous_point(facts, options, point)
         yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
 
@@ -170,9 +182,10 @@ def choose_backups(
     options: RestoreOptions,
     vmids: Sequence[int],
     configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
+    kept: Mapping[int, str] | None = None,
 ) -> Choice:
     """Return the backups of *vmids*. *configs* covers :func:`points_to_read`."""
-    points = newest_points(facts, vmids, options)
+    points = newest_points(facts, vmids, options, kept)
     backups, unusable = [], []
     for vmid in vmids:
         if (point := points.get(vmid)) is None:
@@ -199,9 +212,10 @@ def choose_backups(
                     _chosen(point, config, previous),
                     earlier=planning_options(earlier.conf if earlier else None),
                     copies=storages,
+                    newest_offered=points_of(facts, options, vmid)[0].taken if options.chooses_backup else 0,
                 )
             )
-    return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)))
+    return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)), tuple(kept or ()))
 
 
 def planning_options(conf: GuestConf | None) -> Options:

@@ -14,6 +14,7 @@ from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.other_site import unknown_site_finding
 from pvefleet.guests.selector import named_vmids, parse
+from pvefleet.recovery.guest_restore import earlier_takeovers
 from pvefleet.recovery.guest_restore.archive_command import read_archive_configs
 from pvefleet.recovery.guest_restore.choice import READS, Choice, choose_backups, points_to_read
 from pvefleet.recovery.guest_restore.listing_command import read_restore_points
@@ -41,7 +42,9 @@ def find_backups(
     if source and not reading:
         reading = start_in_background(partial(read_source_guests, fleet, source))
     named = named_vmids(parse(options.guests)) or set(map(int, _SNAPSHOT_OWNER.findall(options.archive)))
-    facts = read_restore_points(fleet, () if for_test else named, *READS)
+    is_takeover = source is not None and not for_test
+    reads = READS | earlier_takeovers.READS if is_takeover else READS
+    facts = read_restore_points(fleet, () if for_test else named, *reads)
     source_guests = reading() if reading else None
     is_unknown = source is not None and source.source not in fleet.other_cluster_names
     problems = (unknown_site_finding(source.source),) if source and is_unknown else ()
@@ -51,8 +54,9 @@ def find_backups(
     if (options.as_id or options.archive) and len(vmids) != 1:
         option, selected = "--as" if options.as_id else "--archive", count(len(vmids), "guest")
         raise UsageError(f"{option} needs exactly one guest, but {options.guests!r} selects {selected}")
-    configs = read_archive_configs(fleet, points_to_read(facts, vmids, options))
-    choice = choose_backups(facts, options, vmids, configs)
+    kept = earlier_takeovers.backups_to_keep(facts, options) if is_takeover else {}
+    configs = read_archive_configs(fleet, points_to_read(facts, vmids, options, kept))
+    choice = choose_backups(facts, options, vmids, configs, kept)
     if for_test:
         backups = tuple(mapped_backup(backup, source) if source else backup for backup in choice.backups)
     else:

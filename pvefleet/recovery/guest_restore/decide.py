@@ -23,7 +23,7 @@ from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
-from pvefleet.recovery.guest_restore import checks, originals, takeover
+from pvefleet.recovery.guest_restore import checks, earlier_takeovers, originals, takeover
 from pvefleet.recovery.guest_restore.archive_check import restore_detects_damage
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
@@ -43,8 +43,9 @@ _LACKING = {
 class Decision:
     """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others.
 
-    *taken_over* are the guests that need nothing, because an earlier takeover has started them. *start_problems* says
-    why a guest that should be started does not fit its node.
+    *taken_over* are the guests that need nothing, because an earlier takeover has restored them. *kept* are those among
+    them for which the operator chose the backup. *start_problems* says why a guest that should be started does not
+    fit its node.
     """
 
     guests: list[RestoredGuest] = field(default_factory=list)
@@ -52,6 +53,7 @@ class Decision:
     findings: list[Finding] = field(default_factory=list)
     blocked: dict[int, Finding] = field(default_factory=dict)
     taken_over: list[int] = field(default_factory=list)
+    kept: list[int] = field(default_factory=list)
     start_problems: dict[int, str] = field(default_factory=dict)
 
 
@@ -59,10 +61,10 @@ def decide_restore(
     facts: ClusterFacts, options: RestoreOptions, choice: Choice, *, key: str, accepted: Collection[str] = ()
 ) -> Decision:
     """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
-    planner = _Planner(facts, options, key, accepted)
+    planner = _Planner(facts, options, key, accepted, choice.kept)
     decision = planner.decision
-    decision.findings += choice.unusable
-    decision.blocked |= {int(finding.subject): finding for finding in choice.unusable}
+    for finding in choice.unusable:
+        planner.add_unusable(finding)
     guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
     for needs, backup in sorted(guests, key=lambda pair: (start_rank(pair[0].startup.order), pair[0].vmid)):
         planner.add(backup, needs)
@@ -99,7 +101,9 @@ def lacking_disk_note(disk: ArchiveDisk) -> str:
 
 
 class _Planner:
-    def __init__(self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str]) -> None:
+    def __init__(
+        self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
+    ) -> None:
         view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
         hint = f"{PROGRAM} cluster.status"
         if why := checks.why_cluster_is_not_ready(facts):
@@ -116,7 +120,18 @@ class _Planner:
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self._kept, self._named = kept, named_vmids(parse(options.guests))
+        self._takeovers = earlier_takeovers.current_takeovers(facts, options.source) if options.source else {}
         self.decision = Decision()
+
+    def add_unusable(self, finding: Finding) -> None:
+        """Exclude the guest that has no usable backup, unless it needs none."""
+        record = self._takeovers.get(vmid := int(finding.subject))
+        if record and (vmid in self._kept or not (vmid in self._named or record.vmid in self._held)):
+            self._leave_alone(record.vmid, vmid)
+        else:
+            self.decision.findings.append(finding)
+            self.decision.blocked[vmid] = finding
 
     def add(self, backup: ChosenBackup, needs: Needs) -> None:
         """Plan one guest, or record why it is excluded."""
@@ -124,11 +139,12 @@ class _Planner:
         existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
         receipts = (f"restored-{vmid}-{self._key}",)
         is_restored = existing is not None and checks.has_receipt(facts, node=existing.node, receipts=receipts).met
-        earlier_key = takeover.earlier_restore_key(facts, backup, existing) if backup.site else ""
+        earlier_key = earlier_takeovers.restore_key(facts, backup, existing) if backup.site else ""
         is_restored |= bool(earlier_key)
-        if not is_restored and self._is_excluded(backup, vmid):
+        should_start = replace(needs, onboot=needs.onboot or backup.should_run)
+        if not is_restored and self._is_excluded(backup, vmid, should_start):
             return
-        start = self._starts(vmid, replace(needs, onboot=needs.onboot or backup.should_run), existing, is_copy=is_copy)
+        start = self._starts(vmid, should_start, existing, is_copy=is_copy)
         start &= self._options.source is not None or not self._owning_site(backup)
         detached = originals.detached_disks(backup, None if is_restored else existing)
         awaits_data = start and bool(detached) and self._options.start is not Start.ALL
@@ -182,14 +198,32 @@ class _Planner:
         self.decision.guests.append(guest)
         self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, lost=lost, why=notes))
 
-    def _is_excluded(self, backup: ChosenBackup, vmid: int) -> bool:
+    def _leave_alone(self, vmid: int, source_vmid: int) -> None:
+        self.decision.taken_over.append(vmid)
+        if source_vmid in self._kept:
+            self.decision.kept.append(vmid)
+
+    def _needs_nothing(self, backup: ChosenBackup, own: Guest, needs: Needs) -> bool:
+        """Check whether an earlier takeover has done for *own*, the backup's guest, all that this restore would do."""
+        is_held, is_named = own.vmid in self._held, backup.listed_vmid in self._named
+        if not is_held and takeover.is_same_template(backup, own):
+            return True
+        if not (self._options.source and takeover.is_taken_over(self._facts, backup, own)):
+            return False
+        is_kept = backup.listed_vmid in self._kept and backup.listed_vmid in self._takeovers
+        if is_named and not is_kept:
+            return False
+        if earlier_takeovers.restore_key(self._facts, backup, own):
+            # The guest is held under another VMID. The advice for that collision starts it.
+            return not self._starts(own.vmid, needs, own, is_copy=False)
+        return is_kept or not is_held
+
+    def _is_excluded(self, backup: ChosenBackup, vmid: int, needs: Needs) -> bool:
         """Record why the guest is left out, if it is."""
         facts, options = self._facts, self._options
         own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
-        is_named = backup.listed_vmid in named_vmids(parse(options.guests))
-        is_left_alone = options.source and not is_named and takeover.is_taken_over(facts, backup, own)
-        if own and own.vmid not in self._held and (is_left_alone or takeover.is_same_template(backup, own)):
-            self.decision.taken_over.append(own.vmid)
+        if own and self._needs_nothing(backup, own, needs):
+            self._leave_alone(own.vmid, backup.listed_vmid)
             return True
         collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
         is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
@@ -300,7 +334,8 @@ class _Planner:
 
     def _notes(self, guest: RestoredGuest, backup: ChosenBackup, placement: Placement) -> Iterator[str]:
         if guest.is_restored:
-            yield "already restored"
+            is_kept = backup.listed_vmid in self._kept
+            yield "already restored from the backup that you chose" if is_kept else "already restored"
         elif guest.vmid != guest.original:
             yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
         if backup.listed_vmid != backup.vmid:

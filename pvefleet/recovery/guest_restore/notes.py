@@ -16,8 +16,9 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.hold import KEEP_HA
+from pvefleet.guests.other_site import site_held_for
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
-from pvefleet.recovery.guest_restore.decide import lacking_disk_note
+from pvefleet.recovery.guest_restore.decide import Decision, lacking_disk_note
 from pvefleet.recovery.guest_restore.options import RestoreOptions
 from pvefleet.recovery.guest_restore.premise import RestoredGuest
 from pvefleet.recovery.guest_restore.scripts import ASIDE, LEFTOVERS
@@ -156,6 +157,17 @@ def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> str:
     """Return the command that checks the other cluster again, and then starts and releases the guests."""
     statements = (f" --off {shlex.quote(f'{node}={how}')}" for node, how in options.off)
     return f"{PROGRAM} guest.start {_selector(vmids)}{''.join(statements)}"
+
+
+def describe_taken_over(decision: Decision, facts: ClusterFacts) -> str:
+    """Return the guests that an earlier takeover has restored, and what the operator can still do with them."""
+    parts = [format_vmids(decision.taken_over)]
+    if decision.kept:
+        kept = format_vmids(sorted(decision.kept))
+        parts.append(f"to replace the backup that you chose for {kept}, pass --archive or --before")
+    if stopped := [vmid for vmid in decision.taken_over if site_held_for(facts, vmid)]:
+        parts.append(f"held until you run {PROGRAM} guest.start {_selector(stopped)}")
+    return "; ".join(parts)
 
 
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:

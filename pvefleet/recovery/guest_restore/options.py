@@ -60,6 +60,11 @@ class RestoreOptions:
     standby_tables: tuple[Standby, ...] = ()
 
     @property
+    def chooses_backup(self) -> bool:
+        """Whether the operator chooses the backup, with ``--before`` or ``--archive``."""
+        return self.before is not None or bool(self.archive)
+
+    @property
     def source_arguments(self) -> tuple[str, ...]:
         """The arguments for :attr:`source`, without the settings that hosts.toml has."""
         if (source := self.source) is None:

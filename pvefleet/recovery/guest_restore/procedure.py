@@ -146,7 +146,7 @@ class RestoreGuests(Procedure[Premise]):
             raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
         decision = self._decide(facts)
         if not (decision.guests or decision.blocked):
-            raise NothingToDo(f"already taken over: {gates.format_vmids(decision.taken_over)}")
+            raise NothingToDo(f"already taken over: {notes.describe_taken_over(decision, facts)}")
         if not decision.guests:
             blocked = list(decision.blocked.values())
             codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
@@ -177,7 +177,7 @@ class RestoreGuests(Procedure[Premise]):
         if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
             lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
         if decision.taken_over:
-            lines.append(f"already taken over, and not changed: {gates.format_vmids(decision.taken_over)}")
+            lines.append(f"already taken over, and not changed: {notes.describe_taken_over(decision, facts)}")
         if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
             lines.append(f"pvefleet cannot stop {sites} from starting its guests when it returns")
         if premise.blocked:

@@ -111,6 +111,8 @@ class _GuestSteps:
     def replace_guest(self) -> Iterator[Step]:
         """Yield the steps up to the restore."""
         guest = self.guest
+        if guest.earlier_key and self.commands.backup.newest_offered:
+            yield self._record_choice()
         if guest.is_restored:
             return
         put_back = self._put_back()
@@ -202,6 +204,19 @@ class _GuestSteps:
         release = replace(release, data_checks=(keeps_data,), gate_reads=REPLICA_READS)
         undo = None if guest.was_held else self._unless_restored(release)
         return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
+
+    def _record_choice(self) -> Step:
+        """Return the step that records that the operator has chosen the backup which the guest already has."""
+        guest, backup, key = self.guest, self.commands.backup, self.commands.key
+        return Step(
+            id=f"choose/{guest.vmid}",
+            title=f"record that {guest.label} keeps its backup",
+            reads=frozenset({TAKEOVERS}),
+            gate=(self._writable(),),
+            act=(takeover.record_command(guest.node, backup, key),),
+            done=(partial(takeover.is_recorded, vmid=guest.vmid, key=key, newest_offered=backup.newest_offered),),
+            timeout=_STEP_TIMEOUT,
+        )
 
     def _renew_hold(self) -> Step:
         """Return the step that records the backup's time. Before the restore, it would describe the old disks."""

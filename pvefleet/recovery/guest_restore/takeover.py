@@ -163,16 +163,6 @@ def collision_finding(
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
-def earlier_restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> str:
-    """Return the key of the restore that has created *existing* from this backup, if the guest is still held."""
-    held = (hold.held_guests(facts) or {}).get(backup.vmid)
-    record = other_site.takeover_of(facts, existing) if existing else None
-    if not (existing and record and held and held.complete and held.from_backup and record.backup == backup.volid):
-        return ""
-    receipts = (f"restored-{backup.vmid}-{record.key}",)
-    return record.key if checks.has_receipt(facts, node=existing.node, receipts=receipts).met else ""
-
-
 def held_for_site(
     facts: ClusterFacts, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None
 ) -> RestoredGuest:
@@ -225,14 +215,24 @@ def _inverted(mapping: tuple[tuple[str, str], ...]) -> dict[str, str]:
 def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
     """Return the command that records where the guest comes from."""
     link = site_link(backup)
-    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key, link.name)
+    record = Takeover(
+        backup.vmid,
+        link.site,
+        link.vmid,
+        link.identity,
+        backup.volid,
+        backup.taken,
+        key,
+        link.name,
+        backup.newest_offered,
+    )
     argv = ("/bin/sh", "-c", _WRITE_RECORD, "pvefleet-takeover", DIRECTORY, str(backup.vmid), record.text)
     return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
 
 
-def is_recorded(facts: ClusterFacts, *, vmid: int, key: str) -> Verdict:
-    """Check that the restore *key* has recorded the guest's takeover."""
+def is_recorded(facts: ClusterFacts, *, vmid: int, key: str, newest_offered: int = 0) -> Verdict:
+    """Check that the restore *key* has recorded the guest's takeover, and any choice up to *newest_offered*."""
     record = (other_site.takeover_records(facts) or {}).get(vmid)
-    return (
-        MET if record and record.key == key else unmet(f"the takeover of guest {vmid} is not recorded in {DIRECTORY}")
-    )
+    if record and record.key == key and record.newest_offered >= newest_offered:
+        return MET
+    return unmet(f"the takeover of guest {vmid} is not recorded in {DIRECTORY}")

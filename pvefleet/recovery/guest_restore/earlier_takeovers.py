@@ -1,0 +1,63 @@
+"""What earlier takeovers have done, so that a repeated ``guest.restore --from`` continues their work."""
+
+from __future__ import annotations
+
+from pvefleet.core.inventory import Standby
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.takeovers import TAKEOVERS, Takeover
+from pvefleet.guests import hold, other_site
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.selector import named_vmids, parse
+from pvefleet.recovery.guest_restore import checks
+from pvefleet.recovery.guest_restore.choice import ChosenBackup, points_of
+from pvefleet.recovery.guest_restore.options import RestoreOptions
+
+READS = frozenset({TAKEOVERS, TASKS})
+
+
+def _is_restored_and_held(facts: ClusterFacts, guest: Guest, record: Takeover) -> bool:
+    """Check that the recorded restore has finished, and that the guest has not run since."""
+    held = (hold.held_guests(facts) or {}).get(guest.vmid)
+    if not (held and held.complete and held.from_backup):
+        return False
+    return checks.has_receipt(facts, node=guest.node, receipts=(f"restored-{guest.vmid}-{record.key}",)).met
+
+
+def restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> str:
+    """Return the key of the restore that has created *existing* from this backup, if the guest is still held."""
+    if existing is None or (record := other_site.takeover_of(facts, existing)) is None:
+        return ""
+    return record.key if record.backup == backup.volid and _is_restored_and_held(facts, existing, record) else ""
+
+
+def current_takeovers(facts: ClusterFacts, source: Standby | None) -> dict[int, Takeover]:
+    """Return the records of the guests that were restored from *source* and not handed back, by their VMIDs there."""
+    held, found = hold.held_guests(facts), {}
+    for guest in guest_inventory(facts).guests:
+        record = other_site.takeover_of(facts, guest)
+        if held is None or record is None or source is None or record.source != source.source:
+            continue
+        if guest.vmid not in held or _is_restored_and_held(facts, guest, record):
+            found[record.source_vmid] = record
+    return found
+
+
+def backups_to_keep(facts: ClusterFacts, options: RestoreOptions) -> dict[int, str]:
+    """Return the backups that the operator chose for earlier takeovers, by their guests' VMIDs at the source.
+
+    Such a choice ends with a new ``--before`` or ``--archive``. It also ends if the command names a guest that has a
+    backup which is newer than all those that the operator could choose from.
+    """
+    if options.chooses_backup:
+        return {}
+    named = named_vmids(parse(options.guests))
+
+    def is_superseded(vmid: int, record: Takeover) -> bool:
+        return vmid in named and any(point.taken > record.newest_offered for point in points_of(facts, options, vmid))
+
+    return {
+        vmid: record.backup
+        for vmid, record in current_takeovers(facts, options.source).items()
+        if record.newest_offered and options.as_id in (None, record.vmid) and not is_superseded(vmid, record)
+    }
