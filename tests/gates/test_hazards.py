@@ -34,7 +34,7 @@ def test_every_pre_check_of_a_procedure_step_blocks_that_step_under_an_injected_
 
     found = list(problems(gates, [row for row in ROWS if row.scenario in scenarios]))
 
-    assert not [problem for scenario in gates.values() for gate in scenario for problem in identity_problems(gate)]
+    assert not [problem for gate in gates.values() for problem in identity_problems(gate)]
     assert not found, "\n".join((*found, f"Suggest missing rows: python -m tests.gates.suggest '{procedure}'"))
 
 
