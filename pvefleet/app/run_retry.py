@@ -98,7 +98,7 @@ def _for_guests(procedure: Procedure[Any], vmids: Sequence[int]) -> Procedure[An
         value = getattr(procedure, option.name)
         if isinstance(value, Procedure):
             changes[option.name] = _for_guests(value, vmids)
-        elif option.name == "guests" and isinstance(value, str):
+        elif isinstance(value, str) and (option.name == "guests" or (option.name == "guest" and len(vmids) == 1)):
             changes[option.name] = ",".join(map(str, vmids))
     return replace(procedure, **changes)  # type: ignore[type-var]
 

@@ -16,7 +16,7 @@ from pvefleet.cluster.fired_timers import closing_fix
 from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.core.advice import AdviceLine, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.formatting import in_parentheses, listed
+from pvefleet.core.formatting import count, in_parentheses, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, run_report, runs
 from pvefleet.engine.journal import step_history
@@ -64,7 +64,9 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
 
 def discard_text(targets: Iterable[Target]) -> str:
     """Return the confirmation text for discarding changed objects, if the procedure has no text of its own."""
-    return f"discard changes to {','.join(map(str, sorted({target.vmid for target in targets})))}"
+    vmids = sorted({target.vmid for target in targets})
+    guests = ",".join(map(str, vmids)) if len(vmids) <= _LINES_SHOWN else count(len(vmids), "guest")
+    return f"discard changes to {guests}"
 
 
 def with_command_to_apply(plan: PlanReport, run: str, goal: RunState) -> PlanReport:
@@ -97,7 +99,7 @@ def obtain_consent(
 
 def _impact(run: KnownRun, procedure: Procedure[Any], review: Review) -> Iterator[str]:
     yield from _first(review.notes)
-    yield from _first(f"will not {step.title}: {why}" for step, why in review.blocked)
+    yield from _first(f"will not {step.title}: {why}" for step, why in (*review.blocked, *review.skipped))
     if review.goal is RunState.UNDONE:
         kept = run_report.irreversible_steps(step_history(run.entries), runs.lanes_of(run.header, procedure))
         if kept:

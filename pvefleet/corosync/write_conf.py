@@ -257,6 +257,8 @@ class _Edit:
             parallel=True,
             act=tuple(rollback_timer.cancel_command(name) for name in nodes),
             done=(change_checks.rollback_is_removed,),
+            # The next edit arms the timer again.
+            trust_journal=True,
             timeout=_VERIFY_TIMEOUT,
         )
 

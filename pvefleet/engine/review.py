@@ -31,6 +31,7 @@ class Review:
         remaining: the steps that are left, each with the number of its lane.
         lapsed: the finished steps whose effect is gone, each with what was observed instead.
         blocked: the steps that must not act, each with the reason. A resume stops there, and a revert leaves them out.
+        skipped: the steps whose data checks fail now, each with the reason. They are checked again when they are due.
         changed: why the consent to discard an object has expired, by target.
         to_be_created: the keys of the objects that a remaining step creates or replaces.
         consented: the objects to journal if the takeover goes ahead.
@@ -44,6 +45,7 @@ class Review:
     remaining: tuple[tuple[int, Step], ...]
     lapsed: tuple[tuple[Step, str], ...]
     blocked: tuple[tuple[Step, str], ...]
+    skipped: tuple[tuple[Step, str], ...]
     changed: Mapping[Target, str]
     to_be_created: frozenset[str]
     consented: Observation
@@ -54,12 +56,31 @@ class Review:
         return tuple(f"the finished step '{step.title}' is not repeated, although {why}" for step, why in self.lapsed)
 
 
-def reads_for(lanes: Sequence[Lane]) -> Reads:
-    """Return the sections that :func:`review_run` needs for a run with these lanes."""
-    steps = [part for lane in lanes for step in lane.steps for part in (step, step.undo) if part]
+def reads_for(header: Header, entries: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Reads:
+    """Return the sections that :func:`review_run` needs."""
+    to_run, _ = _attempt(lanes, entries, goal, now=header.started)
+    steps = [*(step for lane in to_run for step in lane.steps), *_interrupted_creations(lanes, entries)]
     targets = [target for step in steps for target in step.targets]
     evidence = sections_for(targets) | manual_changes.READS if targets else Reads()
-    return evidence.union(*(step.reads for step in steps))
+    return evidence.union(*(step.reads | step.gate_reads if step.data_checks else step.reads for step in steps))
+
+
+def _attempt(
+    lanes: Sequence[Lane], entries: Sequence[Entry], goal: RunState, *, now: str
+) -> tuple[tuple[Lane, ...], History]:
+    """Return the lanes that lead to *goal*, and how far they have got."""
+    if goal is RunState.DONE:
+        return tuple(lanes), reverts.forward_history(lanes, entries)
+    if goal is RunState.UNDONE:
+        return reverts.undo_lanes(lanes, entries, now=now), History()
+    return reverts.abort_lanes(lanes, entries), History()
+
+
+def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> list[Step]:
+    """Return the steps that may have created an object which the run could not journal any more."""
+    begun = step_history(entries).begun
+    steps = (part for lane in lanes for step in lane.steps for part in (step, step.undo) if part and part.id in begun)
+    return [step for step in steps if any(target.access is Access.CREATES for target in step.targets)]
 
 
 def review_run(
@@ -67,21 +88,15 @@ def review_run(
 ) -> Review:
     """Return the review of the run with the original *lanes*. *facts* must hold :func:`reads_for`."""
     evidence = ManualChanges.of_run(header, entries, facts)
-    if goal is RunState.DONE:
-        to_run, history = tuple(lanes), reverts.forward_history(lanes, entries)
-    elif goal is RunState.UNDONE:
-        to_run, history = reverts.undo_lanes(lanes, entries, now=facts.taken_at), History()
-    else:
-        to_run, history = reverts.abort_lanes(lanes, entries), History()
-    steps = [step for lane in (*lanes, *to_run) for step in lane.steps]
+    to_run, history = _attempt(lanes, entries, goal, now=facts.taken_at)
+    interrupted = _interrupted_creations(lanes, entries)
+    steps = [*(step for lane in to_run for step in lane.steps), *interrupted]
     recreated = {target.key: evidence.why_recreated(step, target) for step, target in targets_of(steps)}
     expected = ExpectedObjects(
         {key: recorded.state for key, recorded in evidence.recorded.items()},
         {key: why for key, why in recreated.items() if why},
     )
-    # The run may have been killed before it could journal the object that a step had created.
-    begun = step_history(entries).begun
-    adopted = expected.adopt((step for step in steps if step.id in begun and _is_done(step, facts)), facts)
+    adopted = expected.adopt((step for step in interrupted if _is_done(step, facts)), facts)
     evidence = evidence.with_own_changes(adopted)
     reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE)
     reviewed = tuple(replace(lane, steps=tuple(reviewer.review_lane(n, lane))) for n, lane in enumerate(to_run))
@@ -95,6 +110,7 @@ def review_run(
         remaining=tuple(reviewer.remaining),
         lapsed=tuple(reviewer.lapsed),
         blocked=tuple(reviewer.blocked),
+        skipped=tuple(reviewer.skipped),
         changed=reviewer.changed,
         to_be_created=frozenset(reviewer.to_be_created),
         consented=replace(confirmed, objects={**adopted.objects, **confirmed.objects}),
@@ -116,6 +132,7 @@ class _Reviewer:
     remaining: list[tuple[int, Step]] = field(default_factory=list)
     lapsed: list[tuple[Step, str]] = field(default_factory=list)
     blocked: list[tuple[Step, str]] = field(default_factory=list)
+    skipped: list[tuple[Step, str]] = field(default_factory=list)
     changed: dict[Target, str] = field(default_factory=dict)
     to_be_created: set[str] = field(default_factory=set)
 
@@ -187,6 +204,9 @@ class _Reviewer:
             return ""
         if not is_done and (why := self._why_replaced(step)):
             return why
+        if not follows_work and not (verdict := first_unmet(step.data_checks, self.evidence.facts)).met:
+            self.skipped.append((step, verdict.why))
+            return ""
         discarded = [target for target in self._existing_targets(step) if target.access is Access.DISCARDS]
         for target in discarded if not is_done else ():
             # Another attempt is meant to repair what the first has left half done, and that state is gone.

@@ -156,9 +156,10 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
         Refused: the nodes are not those of the run, the cluster is split, or a required node cannot store the lease.
     """
     header, lanes = known.header, lanes_of(known.header, procedure)
+    reads = plan_reads(procedure) | reads_for(header, known.entries, lanes, goal)
 
     def poll() -> Review:
-        return review_run(header, known.entries, lanes, context.observe(plan_reads(procedure) | reads_for(lanes)), goal)
+        return review_run(header, known.entries, lanes, context.observe(reads), goal)
 
     # A source may have timed out once.
     current = poll() if (first := poll()).lapsed or first.changed else first

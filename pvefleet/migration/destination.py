@@ -309,7 +309,7 @@ def _replica_risk_finding(risk: Risk, vmid: int, node: str) -> Finding:
     """Return the finding for a risk that a failover shares. Its last step accepts the risk for a switchover."""
     kind = kind_by_code(risk.code)
     *checks, accept = kind.fix
-    command = f"pvefleet guest.switchover --guests {vmid} --to {node} --accept {risk.code}:{vmid}='why'"
+    command = f"{PROGRAM} guest.switchover --guests {vmid} --to {node} --accept {risk.code}:{vmid}='why'"
     fix = (*checks, pvefleet_step("", command, condition=accept.condition))
     return kind.finding(str(vmid), f"cannot recover guest {vmid}: {risk.why}", fix=fix)
 

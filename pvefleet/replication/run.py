@@ -114,6 +114,8 @@ def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
         gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner),),
         act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_TIMEOUT),),
         targets=job_targets(place.job),
+        # A later rollback or migration removes the evidence of this run.
+        trust_journal=True,
         done=(partial(run_checks.run_has_succeeded, place=place, since=since),),
         timeout=timeout,
         atomic=True,

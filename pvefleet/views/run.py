@@ -78,7 +78,9 @@ _STATE_STYLE = {
 def print_plan(report: PlanReport, console: Console) -> None:
     """Print the summary, the guests, the steps with their commands, the findings, and last the impact or refusal."""
     if report.steps or report.refusals:
-        summary = Text(_summary(report)) if report.refusals else _plan_status(report)
+        # The plan of a resume, undo or abort has no pre-checks: each step checks its gate when it is due.
+        is_checked = not (report.refusals or report.procedure.startswith("run."))
+        summary = _plan_status(report) if is_checked else Text(_summary(report))
         print_labeled(f"Plan for {report.cluster or _UNNAMED}: ", "title", summary, console)
     if report.guests:
         print_moves(report.guests, console)

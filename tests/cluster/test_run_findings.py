@@ -61,13 +61,13 @@ def test_status_notes_a_recently_active_run_as_in_progress(stage: Stage) -> None
     assert fix_problem(finding) == ""
 
 
-def test_status_advises_resume_or_undo_for_a_run_without_a_journal_entry_for_hours(stage: Stage) -> None:
+def test_status_advises_a_resume_for_a_run_without_a_journal_entry_for_hours(stage: Stage) -> None:
     backdate_run_by_three_hours(stage)
     (finding,) = run_findings(stage)
 
     assert finding.code == "RUN-W-0001"
     assert finding.evidence[1] == "lease held on pve01, pve02, pve03; last journal entry 3h ago"
-    assert finding.fix == f"Resume the run: fab run.resume {RUN}. Alternatively, undo the run: fab run.undo {RUN}"
+    assert [step.command for step in finding.advice] == [f"fab run.resume {RUN}", f"fab run.show {RUN}"]
     assert fix_problem(finding) == ""
 
 

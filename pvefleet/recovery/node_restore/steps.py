@@ -271,7 +271,8 @@ class RestoreSteps:
         applied = partial(has_addresses, node=node, addresses=plan.addresses)
         step = _stage_step(node, "network", title, note, self._has("network-trial", "network"), gate=gate)
         step = replace(step, act=(*_probe(node, self._premise.old_addresses), *step.act), reads=_READS | {NETWORK})
-        yield replace(_with_login(step, node, applied), timeout=REVERT_SECONDS + 90.0, watch=())
+        # The configuration is temporary until the next step confirms it.
+        yield replace(_with_login(step, node, applied), timeout=REVERT_SECONDS + 90.0, watch=(), repeatable=True)
         yield Step(
             id=f"keep-network/{node}",
             title=f"confirm the network configuration of {node}",

@@ -1,0 +1,53 @@
+"""A run's own work never looks like a manual change, so ``--yes`` can resume or undo it wherever it was killed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import runs
+from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.engine.review import reads_for, review_run
+from tests.gates.capture import RUN, Scenario
+from tests.gates.scenarios import SCENARIOS
+from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
+from tests.support.snapshot_stage import make_snapshot_stage
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+ALL_SCENARIOS = SCENARIOS | {
+    "snapshot.rollback, replicated": Scenario(
+        make_rollback("two"),
+        lambda path: make_snapshot_stage(path, world_with_three_snapshots(replicated=True, ha=True)),
+    )
+}
+# The nodes carry out an emergency shutdown, and a procedure from the journal cannot be planned again.
+NAMES = sorted(ALL_SCENARIOS.keys() - {"cluster.shutdown --emergency", "node.restore, resumed without the backup"})
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_an_undisturbed_run_shows_no_manual_change_before_any_poll(tmp_path: Path, name: str) -> None:
+    scenario = ALL_SCENARIOS[name]
+    stage = scenario.make_stage(tmp_path)
+    plan, process = scenario.plan(stage), stage.process("one")
+    context = replace(process.run_context(), read_secret=lambda _name: scenario.secret.encode())
+    directory, reviewed, found = process.runs_directory / RUN, set(), {}
+
+    def review_and_observe(reads):
+        text = (directory / "journal").read_text() if (directory / "journal").exists() else ""
+        if text and text not in reviewed:
+            reviewed.add(text)
+            run = read_header((directory / "header").read_text()), read_entries(text), plan.lanes
+            for goal in (RunState.DONE, RunState.UNDONE):
+                review = review_run(*run, context.observe(plan.procedure.reads | reads_for(*run, goal)), goal)
+                found.update({(goal, step.id): why for step, why in (*review.lapsed, *review.blocked)})
+                found.update({(goal, target.key): why for target, why in review.changed.items()})
+        return context.observe(reads)
+
+    runs.start(plan, replace(context, observe=review_and_observe), RUN)
+
+    assert reviewed
+    assert found == {}
