@@ -43,6 +43,7 @@ _READS = frozenset({GUESTS, *REPLICA_READS})
 
 _ROLLBACK = f"""\
 {attempts.RECORD_SUCCESS_FUNCTION}
+[ -d /etc/pve/nodes ] || {{ echo "/etc/pve is not mounted, so the owner of guest $1 is unknown"; exit {REFUSED}; }}
 if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
   echo "cannot roll back the disks: guest $1 is already on this node"
   exit {REFUSED}
