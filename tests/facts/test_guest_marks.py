@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from parsers import guest_conf
+from pvefleet.cluster.guest_identity import identity_of
 from pvefleet.facts import cluster, guest_marks
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.detached import TASKS
@@ -76,6 +78,18 @@ def test_guest_marks_contain_the_lock_and_snapshots_but_not_the_hardware_options
         ("first", None, False),
         ("second", "prepare", True),
     ]
+
+
+def test_guest_marks_identify_a_guest_and_its_snapshots_as_the_complete_file_does(node: Path) -> None:
+    identity = "meta: ctime=1700000000\nnet0: virtio=BC:24:11:00:00:01\nsmbios1: uuid=aa11\n"
+    text = identity + LOCKED.replace("[first]\n", f"[first]\n#Keep for the audit\n{identity.replace('aa11', 'bb22')}")
+    (node / "local/qemu-server/100.conf").write_text(text)
+
+    (guest,) = read_marks(node).guests.value
+
+    assert identity_of("qemu", guest.conf) == identity_of("qemu", guest_conf.read(text))
+    first = guest.conf.snapshots[0]
+    assert (first.snaptime, first.description.strip(), first.get("smbios1")) == (1795000000, "Keep for the audit", None)
 
 
 def test_guest_marks_are_empty_on_a_node_without_guests(node: Path) -> None:
