@@ -1,4 +1,4 @@
-"""The lab as the campaign uses it: guests that write, power failures, dead connections, and the records on disks."""
+"""The lab as the campaign uses it: guests that write, node failures, dead connections, and the records on disks."""
 
 from __future__ import annotations
 
@@ -109,9 +109,14 @@ class Cluster:
                 shell(self.lab, HOME, f"ha-manager rules add node-affinity replicas-{guest.vmid} {rule}")
                 self.on_any_node(f"ha-manager status | grep -F '{guest.sid} ({HOME}, started)'")
 
-    def slow_down(self, seconds: float) -> None:
-        """Make streams and snapshot tasks last, so that a kill can fall inside them."""
-        durations = json.dumps(dict.fromkeys(("zfs-send", "qmsnapshot", "vzsnapshot"), seconds))
+    def wait_for_tasks(self, guest: Guest) -> None:
+        """Wait until no node runs a task or a migration of the guest."""
+        for node in self.running:
+            wait_for_script(self.lab, node, f"! pgrep -f '^task UPID.*:{guest.vmid}:|[m]igrate {guest.vmid}'", 180)
+
+    def slow_down(self, seconds: float, tasks: Sequence[str] = ("zfs-send", "qmsnapshot", "vzsnapshot")) -> None:
+        """Make *tasks* last, so that a kill can fall inside them. All other tasks are fast again."""
+        durations = json.dumps(dict.fromkeys(tasks, seconds))
         for node in self.running:
             shell(self.lab, node, "cd /etc/pvelab && cat >new && mv new durations.json", stdin=durations)
 
@@ -127,6 +132,25 @@ class Cluster:
     def cut_power(self, node: str) -> None:
         self.lab.kill(node)
         self.note_power_loss(node)
+
+    def isolate(self, node: str) -> None:
+        """Separate *node* from the other nodes, and wait until it has lost quorum. SSH access remains."""
+        self.lab.partition([node])
+        wait_for_script(self.lab, node, "corosync-quorumtool -s | grep -q 'Quorate: *No'")
+        log(f"{node} is isolated")
+
+    def force_quorum(self, node: str) -> None:
+        """Make an isolated node quorate, and wait until the other nodes are quorate without it."""
+        wait_for_script(self.lab, node, "pvecm expected 1 && test -w /etc/pve/local/")
+        for other in self.running.keys() - {node}:
+            wait_for_script(self.lab, other, "corosync-quorumtool -s | grep -q 'Total votes: *2'")
+
+    def wait_until_formed(self) -> None:
+        """Wait until the running nodes form one quorate partition and accept changes."""
+        nodes = list(self.running)
+        self.lab.wait_quorate(nodes, seconds=300)
+        for node in nodes:
+            wait_for_script(self.lab, node, "systemctl -q is-active ssh && test -w /etc/pve/local/")
 
     def note_power_loss(self, node: str) -> None:
         """Note the connections that *node* has left open on the other nodes."""

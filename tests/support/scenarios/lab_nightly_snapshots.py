@@ -5,7 +5,7 @@ from __future__ import annotations
 # The script adds a running vzdump task to the Proxmox VE task list, and locks VM 100 for $1 seconds. Like Proxmox VE,
 # it replaces the configuration atomically, so that no reader sees a partial file.
 SIMULATED_BACKUP_SCRIPT = """\
-conf=/etc/pve/local/qemu-server/100.conf
+conf=/etc/pve/local/qemu-server/${2:-100}.conf
 put() { printf "$@" >"$conf.tmp.$$" && mv "$conf.tmp.$$" "$conf"; }
 sleep "$1" >/dev/null 2>&1 </dev/null & pid=$!
 set -- $(cut -d ')' -f 2 /proc/$pid/stat)
