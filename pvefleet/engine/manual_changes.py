@@ -67,16 +67,19 @@ class ManualChanges:
         """Return whether the task that does a step's work has succeeded on the target."""
         return bool(target.task) and any(task.succeeded for task in self._tasks(target, target.task))
 
-    def why_newer_data(self, target: Target) -> str:
-        """Return why a guest is known to hold data that the consent did not cover, or an empty string."""
+    def why_newer_data(self, target: Target, *, or_running: bool = True) -> str:
+        """Return why a guest is known to hold data that the consent did not cover, or an empty string.
+
+        Without *or_running*, a guest that may have been running all the time does not count.
+        """
         if target.job or target.snapshot:
             return ""
         for kind, participle in _WRITING_TASKS.items():
             if any(task.succeeded or task.endtime is None for task in self._tasks(target, kind) if kind != target.task):
                 return f"{target.label} has been {participle} since the plan"
         stopped_for = abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
-        if stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
-            return f"{target.label} is running, and the run stopped {span(stopped_for)} ago"
+        if or_running and stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
+            return f"{target.label} is running {span(stopped_for)} after the run last acted"
         return ""
 
     def why_changed(self, step: Step, target: Target) -> str:

@@ -197,7 +197,8 @@ class _Reviewer:
 
     def _check_pending_step(self, number: int, step: Step) -> str:
         """Note what an unfinished step would do. Return why it must not act, or an empty string."""
-        is_done = _is_done(step, self.evidence.facts)
+        effect = first_unmet(step.done, self.evidence.facts)
+        is_done = effect.met
         # An earlier step may still reverse the effect, as a shutdown does for the start that follows it.
         follows_work = bool(self.remaining) and self.remaining[-1][0] == number
         if is_done and (step.is_cleanup or not follows_work):
@@ -210,8 +211,9 @@ class _Reviewer:
         discarded = [target for target in self._existing_targets(step) if target.access is Access.DISCARDS]
         for target in discarded if not is_done else ():
             # Another attempt is meant to repair what the first has left half done, and that state is gone.
-            if step.id in self.history.acted and (why := self.evidence.why_newer_data(target)):
-                return f"its first attempt was interrupted, and {why}"
+            has_acted = step.id in self.history.acted
+            if has_acted and (why := self.evidence.why_newer_data(target, or_running=effect.final)):
+                return f"its first attempt did not finish, and {why}"
             if why := self.evidence.why_changed(step, target):
                 self.changed[target] = why
         self.to_be_created.update(target.key for target in step.targets if target.access is Access.CREATES)
