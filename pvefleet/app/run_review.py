@@ -21,7 +21,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, run_report, runs
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.engine.manual_changes import is_running
+from pvefleet.engine.object_states import is_running
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.review import Review
 from pvefleet.engine.targets import Access, Target

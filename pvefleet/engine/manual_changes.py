@@ -13,7 +13,15 @@ from parsers.task_index import Task
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.formatting import listed, span
 from pvefleet.engine.journal import OBJECTS, Entry, Header
-from pvefleet.engine.object_states import Observation, RecordedObject, owner_of, recorded_objects, state_of
+from pvefleet.engine.object_states import (
+    Observation,
+    RecordedObject,
+    is_running,
+    lock_of,
+    owner_of,
+    recorded_objects,
+    state_of,
+)
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.state_machine import Phase
 from pvefleet.engine.targets import Target
@@ -77,9 +85,8 @@ class ManualChanges:
         for kind, participle in _WRITING_TASKS.items():
             if any(task.succeeded or task.endtime is None for task in self._tasks(target, kind) if kind != target.task):
                 return f"{target.label} has been {participle} since the plan"
-        stopped_for = abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
-        if or_running and stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
-            return f"{target.label} is running {span(stopped_for)} after the run last acted"
+        if or_running and self._stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
+            return f"{target.label} is running {span(self._stopped_for)} after the run last acted"
         return ""
 
     def why_changed(self, step: Step, target: Target) -> str:
@@ -91,12 +98,23 @@ class ManualChanges:
             return newer_data
         if before is None:
             return f"the run journal does not record the earlier state of {target.label}"
+        if before.state.running and self._may_have_kept_running(step, target):
+            return f"{target.label} may have kept running for {span(self._stopped_for)} after the run last acted"
         if now is None or not (target.job or target.snapshot or self._is_history_known(target)):
             return f"it could not be checked whether {target.label} has changed"
         if before.state.content is None or now.content is None:
             return ""
         parts = [name for name, digest in now.content.items() if before.state.content.get(name) != digest]
         return f"{target.label} has changed since the plan: {listed(parts)}" if parts else ""
+
+    @property
+    def _stopped_for(self) -> int:
+        return abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
+
+    def _may_have_kept_running(self, step: Step, target: Target) -> bool:
+        """A guest that powers itself off leaves no task. Only the lock of the step's own task shows when it stopped."""
+        is_stopped_by_step = bool(target.task) and lock_of(self.facts, step, target.vmid) == target.task
+        return self._stopped_for > CONSENT_SECONDS and not is_stopped_by_step
 
     def _is_history_known(self, target: Target) -> bool:
         node = owner_of(self.facts, target.vmid)
@@ -120,12 +138,6 @@ class ManualChanges:
         now = unix_time(self.facts.taken_at)
         elapsed = now - unix_time(recorded.at if recorded else self.started)
         return (int(node.machine.value.clock) if node.machine.value else now) - elapsed
-
-
-def is_running(facts: ClusterFacts, vmid: int) -> bool:
-    """Return whether any node is known to run the guest."""
-    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
-    return any(vmid in found.vms or vmid in found.containers for found in processes if found)
 
 
 @cached_per_facts

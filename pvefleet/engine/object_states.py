@@ -33,10 +33,12 @@ class ObjectState:
     Attributes:
         identity: what tells the object from another with the same name. Empty if there is no such object.
         content: a digest of each part that a step would discard, by the part's name. None if it was not recorded.
+        running: the guest was known to be running. This is recorded together with the content.
     """
 
     identity: Mapping[str, str]
     content: Mapping[str, str] | None = None
+    running: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +127,21 @@ def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool =
         found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == target.snapshot), None)
         return ObjectState({"snaptime": str(found.snaptime or 0)} if found else {})
     state = ObjectState(identity_of(guest.type, guest.conf))
-    return replace(state, content=dict(_guest_content(guest.conf))) if content and guest.is_complete else state
+    if not (content and guest.is_complete):
+        return state
+    return replace(state, content=dict(_guest_content(guest.conf)), running=is_running(facts, target.vmid))
+
+
+def is_running(facts: ClusterFacts, vmid: int) -> bool:
+    """Return whether any node is known to run the guest."""
+    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
+    return any(vmid in found.vms or vmid in found.containers for found in processes if found)
+
+
+def lock_of(facts: ClusterFacts, step: Step, vmid: int) -> str:
+    """Return the lock of a guest that *step* acts on; empty if it has none, or if that is unknown."""
+    guest = _find_guest(facts, _nodes_for(facts, step), vmid)
+    return (guest.conf.get("lock") or "") if guest and guest.conf else ""
 
 
 def owner_of(facts: ClusterFacts, vmid: int) -> NodeFacts | None:
