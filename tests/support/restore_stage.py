@@ -209,6 +209,18 @@ class RestoreStage(DrainStage):
         """Return where the data of each volume on *node* came from, by the volume's name."""
         return {file.name: file.read_text().strip() for file in sorted((self.root / "nodes" / node / "zfs").iterdir())}
 
+    def write_volumes(self) -> None:
+        """Make the files match the volumes of the cluster model, after a test has changed those."""
+        for node in self.world.nodes:
+            pool, origins = self.root / "nodes" / node / "zfs", self.data(node)
+            for name in origins:
+                (pool / name).unlink()
+            for dataset, volume in self.cluster.pools.volumes.get(node, {}).items():
+                name = dataset.rpartition("/")[2]
+                origin = origins.get(name, f"{name} of {node}")
+                (pool / name).write_text(f"{origin}\n")
+                self._volumes[origin] = volume
+
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, and update the cluster model from the files that the script has changed."""
         world, node_directory = self.restore_world, self.root / "nodes" / name

@@ -329,6 +329,11 @@ class _Planner:
             needs_hold=needs_hold,
             was_held=held is not None,
             keep_held=tuple(keep),
+            released_jobs=tuple(
+                job.id
+                for job in jobs
+                if job.id not in keep and (not job.disabled or (held and job.id in held.replication_jobs))
+            ),
             enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not has_stale_copy,
         )
 

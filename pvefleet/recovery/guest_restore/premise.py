@@ -52,6 +52,7 @@ class RestoredGuest:
         needs_hold: the guest is not completely held yet, and has settings that a hold disables.
         was_held: the guest is held already, at least in part.
         keep_held: what the release leaves out, as for :func:`pvefleet.guests.hold.release_step`.
+        released_jobs: the replication jobs that the release may enable.
         enables_ha: the guest is started although its HA resource is stopped or disabled, so that state changes.
         order, pause: the guest's startup order, and the seconds to wait after its start.
         media: the drives that hold an ISO image, each with the image.
@@ -78,6 +79,7 @@ class RestoredGuest:
     needs_hold: bool = False
     was_held: bool = False
     keep_held: tuple[str, ...] = ()
+    released_jobs: tuple[str, ...] = ()
     enables_ha: bool = False
     start: bool = False
     order: int | None = None

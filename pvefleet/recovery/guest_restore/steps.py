@@ -26,6 +26,7 @@ from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
+from pvefleet.guests.replica_fit import reenabling_loses_no_data
 from pvefleet.guests.startup import Position, start_waves
 from pvefleet.recovery.guest_restore import checks, takeover
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
@@ -330,7 +331,7 @@ class _GuestSteps:
         )
 
     def _release(self) -> Step:
-        guest = self.guest
+        guest, jobs = self.guest, self.guest.released_jobs
         gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
         step = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=gate, keep=guest.keep_held)
         # The release keeps an HA state that has changed since the hold.
@@ -338,7 +339,8 @@ class _GuestSteps:
         return replace(
             step,
             act=(enable, *step.act) if guest.enables_ha else step.act,
-            gate_reads=frozenset({TASKS}),
+            gate_reads=frozenset({TASKS, *(REPLICA_READS if jobs else ())}),
+            data_checks=(partial(reenabling_loses_no_data, jobs=jobs),) if jobs else (),
             allow_cached_facts=True,
         )
 
