@@ -41,7 +41,8 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
     original = procedure.confirmation_text(run_report.premise_of(header, procedure)) if is_resume else ""
     confirmation = (original or discard_text(review.changed)) if review.changed else ""
     abort = pvefleet_step(
-        f"abort the run, and then repeat {header.procedure} if it is still needed",
+        f"{'restore the effect of that step and resume again, or ' if review.lapsed else ''}abort the run and repeat "
+        f"{header.procedure} if it is still needed",
         f"{PROGRAM} run.clean --run {header.id}",
     )
     if run.fired_timers:

@@ -85,8 +85,8 @@ class ManualChanges:
         for kind, participle in _WRITING_TASKS.items():
             if any(task.succeeded or task.endtime is None for task in self._tasks(target, kind) if kind != target.task):
                 return f"{target.label} has been {participle} since the plan"
-        if or_running and self._stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
-            return f"{target.label} is running {span(self._stopped_for)} after the run last acted"
+        if or_running and self.stopped_for > CONSENT_SECONDS and is_running(self.facts, target.vmid):
+            return f"{target.label} is running {span(self.stopped_for)} after the run last acted"
         return ""
 
     def why_changed(self, step: Step, target: Target) -> str:
@@ -99,7 +99,7 @@ class ManualChanges:
         if before is None:
             return f"the run journal does not record the earlier state of {target.label}"
         if before.state.running and self._may_have_kept_running(step, target):
-            return f"{target.label} may have kept running for {span(self._stopped_for)} after the run last acted"
+            return f"{target.label} may have kept running for {span(self.stopped_for)} after the run last acted"
         if now is None or not (target.job or target.snapshot or self._is_history_known(target)):
             return f"it could not be checked whether {target.label} has changed"
         if before.state.content is None or now.content is None:
@@ -108,13 +108,14 @@ class ManualChanges:
         return f"{target.label} has changed since the plan: {listed(parts)}" if parts else ""
 
     @property
-    def _stopped_for(self) -> int:
+    def stopped_for(self) -> int:
+        """The seconds since the run last acted or got consent."""
         return abs(unix_time(self.facts.taken_at) - unix_time(self.last_active))
 
     def _may_have_kept_running(self, step: Step, target: Target) -> bool:
         """A guest that powers itself off leaves no task. Only the lock of the step's own task shows when it stopped."""
         is_stopped_by_step = bool(target.task) and lock_of(self.facts, step, target.vmid) == target.task
-        return self._stopped_for > CONSENT_SECONDS and not is_stopped_by_step
+        return self.stopped_for > CONSENT_SECONDS and not is_stopped_by_step
 
     def _is_history_known(self, target: Target) -> bool:
         node = owner_of(self.facts, target.vmid)

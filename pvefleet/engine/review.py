@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.run import RunState
-from pvefleet.cluster.verdict import first_unmet, is_blocked
+from pvefleet.cluster.verdict import Verdict, first_unmet, is_blocked, unmet
 from pvefleet.engine import manual_changes, reverts
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
@@ -16,6 +16,7 @@ from pvefleet.engine.object_states import Observation, observe_objects, sections
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.engine.state_machine import History, pending_steps
 from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
@@ -121,6 +122,17 @@ def _is_done(step: Step, facts: ClusterFacts) -> bool:
     return first_unmet(step.done, facts).met
 
 
+def effect_remains(facts: ClusterFacts, *, finished: Step) -> Verdict:
+    """Check the effect of a finished step, for a later step that depends on it."""
+    verdict = first_unmet(finished.done, facts)
+    return verdict if verdict.met else unmet(f"it depends on the finished step '{finished.title}', but {verdict.why}")
+
+
+def _depending_on(step: Step, finished: Sequence[Step]) -> Step:
+    gate = (*(partial(effect_remains, finished=earlier) for earlier in finished), *step.gate)
+    return replace(step, gate=gate, gate_reads=step.gate_reads.union({BASE}, *(earlier.reads for earlier in finished)))
+
+
 @dataclass
 class _Reviewer:
     """Collects the fields of :class:`Review`, lane by lane."""
@@ -138,7 +150,7 @@ class _Reviewer:
 
     def review_lane(self, number: int, lane: Lane) -> Iterator[Step]:
         """Yield the lane's steps, of which at most one is replaced by a step that stops the lane."""
-        stop, why = self._check_finished_steps(lane)
+        stop, why, doubtful = self._check_finished_steps(lane)
         pending = {step.id for step in pending_steps(lane, self.history)} - self.history.ended
         has_stopped = False
         for step in lane.steps:
@@ -150,15 +162,22 @@ class _Reviewer:
                 self.blocked.append((step, reason))
                 has_stopped = not self.reverts
                 yield self._blocked(step, reason)
+            elif doubtful and self._has_work(step):
+                yield _depending_on(step, doubtful)
+                doubtful = doubtful if step.id in self.history.begun else []
             else:
                 yield step
 
-    def _check_finished_steps(self, lane: Lane) -> tuple[Step | None, str]:
-        """Find the finished steps whose effect is gone. Return the first step that depends on one, and the reason."""
+    def _check_finished_steps(self, lane: Lane) -> tuple[Step | None, str, list[Step]]:
+        """Find the finished steps whose effect is gone. Return the first step that depends on one, and the reason.
+
+        Also return the finished steps that cannot be judged yet, because a later step, such as a reboot, is still at
+        work. They are checked before the next command runs.
+        """
         steps = pending_steps(lane, self.history, with_finished=True)
         unfinished = [(index, step) for index, step in enumerate(steps) if self._has_work(step)]
         positions = {step.id: index for index, step in enumerate(steps)}
-        stop, why, repeated = None, "", set[str]()
+        stop, why, repeated, doubtful = None, "", set[str](), list[Step]()
         for index, step in enumerate(steps):
             if not step.act or step.id not in self.history.ended:
                 continue
@@ -170,12 +189,20 @@ class _Reviewer:
             if step.repeatable or step.is_cleanup:
                 repeated |= {step.id} if dependent else set()
                 continue
+            if dependent and self._may_be_at_work(dependent):
+                doubtful += [] if step.independent else [step]
+                continue
             self.lapsed.append((step, verdict.why))
             if dependent and not step.independent and stop is None:
-                stop, why = dependent, f"it depends on the finished step '{step.title}', but {verdict.why}"
+                stop, why = dependent, effect_remains(self.evidence.facts, finished=step).why
         if stop is None:
             self.history = replace(self.history, ended=self.history.ended - repeated)
-        return stop, why
+        return stop, why, doubtful
+
+    def _may_be_at_work(self, step: Step) -> bool:
+        verdict = first_unmet(step.done + step.settled, self.evidence.facts)
+        is_recent = step.id in self.history.begun and self.evidence.stopped_for <= step.timeout
+        return is_recent and not (verdict.met or verdict.final)
 
     def _has_work(self, step: Step) -> bool:
         return bool(step.act) and not step.is_cleanup and step.id not in self.history.ended

@@ -392,6 +392,8 @@ class JoinCluster(Procedure[JoinPremise]):
             ),
             timeout=premise.timers.rejoin,
             expects=expected_findings.nodelist_change(node),
+            # The membership is incomplete again while the next node joins.
+            trust_journal=True,
         )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from tests.support.snapshot_stage import make_snapshot_stage
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
+POLLS_PER_STEP = 4
 ALL_SCENARIOS = SCENARIOS | {
     "snapshot.rollback, replicated": Scenario(
         make_rollback("two"),
@@ -34,12 +36,14 @@ def test_an_undisturbed_run_shows_no_manual_change_before_any_poll(tmp_path: Pat
     stage = scenario.make_stage(tmp_path)
     plan, process = scenario.plan(stage), stage.process("one")
     context = replace(process.run_context(), read_secret=lambda _name: scenario.secret.encode())
-    directory, reviewed, found = process.runs_directory / RUN, set(), {}
+    directory, found = process.runs_directory / RUN, {}
+    reviews = Counter[str]()
 
     def review_and_observe(reads):
         text = (directory / "journal").read_text() if (directory / "journal").exists() else ""
-        if text and text not in reviewed:
-            reviewed.add(text)
+        reviews[text] += 1
+        # A step passes through several states, but most polls of a long wait are alike.
+        if text and reviews[text] <= POLLS_PER_STEP:
             run = read_header((directory / "header").read_text()), read_entries(text), plan.lanes
             for goal in (RunState.DONE, RunState.UNDONE):
                 review = review_run(*run, context.observe(plan.procedure.reads | reads_for(*run, goal)), goal)
@@ -49,5 +53,5 @@ def test_an_undisturbed_run_shows_no_manual_change_before_any_poll(tmp_path: Pat
 
     runs.start(plan, replace(context, observe=review_and_observe), RUN)
 
-    assert reviewed
+    assert any(reviews)
     assert found == {}
