@@ -74,7 +74,9 @@ if [ "$held_run" != "$run" ] || [ "$held_epoch" != "$epoch" ]; then
 fi
 """
 
-_TAKE = shell_script(__package__, "take_lease.sh", _HEAD, HELD=GuardStatus.HELD, STALE=GuardStatus.STALE)
+_TAKE = shell_script(
+    __package__, "take_lease.sh", _HEAD, VOID_LEASE=VOID_LEASE, HELD=GuardStatus.HELD, STALE=GuardStatus.STALE
+)
 _RELEASE_LOCKS = shell_script(__package__, "release_locks.sh", CLUSTER_LOCK=CLUSTER_LOCK)
 _CLUSTER_LOCK = shell_script(
     __package__, "take_cluster_lock.sh", CLUSTER_LOCK=CLUSTER_LOCK, CLOSED_PATTERN=CLOSED_PATTERN, HELD=GuardStatus.HELD

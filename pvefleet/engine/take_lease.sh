@@ -3,7 +3,8 @@
 # $4           the owner
 # $5           the fingerprint of the cluster; optional
 # HELD, STALE  exit statuses; see GuardStatus
-# shellcheck disable=SC2154 # guard.sh sets $base, $dir, $run, $epoch, $VOID_LEASE and the fields of the lease.
+# VOID_LEASE   as in guard.sh
+# shellcheck disable=SC2154 # guard.sh sets $base, $dir, $run, $epoch and the fields of the lease.
 # shellcheck disable=SC2034 # take_lease_script() prints $idle_times.
 
 if [ -n "$held_run" ] && [ "$held_run" != "$run" ]; then
