@@ -19,6 +19,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import attempts, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Repair, Step
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
+from pvefleet.facts.base import BASE
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
@@ -302,7 +303,7 @@ def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     return Step(
         id="unlock",
         title=f"remove the stale lock from {format_guests(guests)}",
-        reads=frozenset({GUEST_MARKS, TASKS}),
+        reads=frozenset({BASE, GUEST_MARKS, TASKS}),
         gate=(),
         act=tuple(_unlock(guest, handover) for guest in guests),
         targets=guest_targets(guest.vmid for guest in guests),
