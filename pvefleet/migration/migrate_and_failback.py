@@ -358,6 +358,10 @@ def _migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) ->
     The replication scheduler can take the guest's lock between the gate and the start of the queued task.
     """
     verdict = detached.queued_task_succeeded(facts, node=guest.source, task=task)
+    if verdict.met and gates.still_owns(facts, node=guest.source, vmids=(guest.vmid,)).met:
+        # No task will move the guest: the task was never queued, or somebody has moved the guest back since.
+        why = f"guest {guest.vmid} is on {guest.source}, and its migration is not running"
+        return Verdict(False, why, final=True, transient=True, needs_second_poll=True)
     found = detached.task_on(facts, node=guest.source, task=task)
     if found is None or not guest_marks.is_lock_timeout(found.failure):
         return verdict

@@ -13,9 +13,11 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from pvefleet.guests.guest_lanes import TASK_SECONDS
 from pvefleet.migration.migrate_and_failback import Failback
+from tests.support import interrupted_runs
 from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
-from tests.support.stage import Stage
+from tests.support.stage import Killed, Stage
 from tests.support.world import NOW
 
 GUEST_LOCK = "can't lock file '/var/lock/pve-manager/pve-migrate-101' - got timeout"
@@ -97,3 +99,24 @@ def test_an_old_error_is_not_taken_for_the_result_of_the_new_replication_run(
 
     assert fail_back(replace(context, observe=observe)).exit_code is ExitCode.OK
     assert answers == []
+
+
+def test_a_resume_does_not_wait_for_a_finished_migration_whose_guest_was_moved_back(stage: FailoverStage) -> None:
+    process = stage.process("one")
+
+    def kill_during_migration(_stage: Stage, node: str, argv: list[str]) -> None:
+        apply_failover_command(stage, node, argv)
+        if argv[:2] == ["qm", "migrate"]:
+            process.kill_at = process.kill_points_passed
+
+    stage.effects = kill_during_migration
+    with pytest.raises(Killed):
+        fail_back(process.run_context())
+    stage.effects = apply_failover_command
+    stage.advance_time(5)
+    stage.migrated(101, "pve02", "pve03")
+
+    report = interrupted_runs.resume_open_run(stage.process("two"), Failback)
+
+    assert (report.exit_code, stage.running_on[101]) == (ExitCode.OK, "pve02")
+    assert report.seconds < TASK_SECONDS

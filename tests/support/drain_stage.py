@@ -21,7 +21,6 @@ from tests.support.world import WorldNode
 
 CRM_ROUND_SECONDS = 10.0
 """The time between two rounds of the CRM."""
-_MIGRATION_TASK = "task guest-{}\nunit active\nsaid\n"
 REBOOT_SECONDS = 60.0
 """The time for which a rebooting node is offline."""
 HA_SHUTDOWN_TIMEOUT = 60.0
@@ -109,7 +108,6 @@ class DrainStage(FailoverStage):
         held: the HA resources for which HA finds no other node.
         stays_down: the nodes that do not return from a reboot.
         running_at_shutdown: the guests that were still running when their node went down, as (node, VMID).
-        leaving: the source node of each guest that is being migrated.
         shutdown_seconds: how long guests need to shut down; see :meth:`shuts_down_in`.
         killed: the guests that were stopped by force.
         ha_migration_seconds: how long HA shows a guest as migrating before the guest arrives.
@@ -119,7 +117,6 @@ class DrainStage(FailoverStage):
     held: set[str] = field(default_factory=set)
     stays_down: set[str] = field(default_factory=set)
     running_at_shutdown: list[tuple[str, int]] = field(default_factory=list)
-    leaving: dict[int, str] = field(default_factory=dict)
     shutdown_seconds: dict[int, int] = field(default_factory=dict)
     killed: list[int] = field(default_factory=list)
     ha_migration_seconds: float = 0.0
@@ -204,24 +201,6 @@ class DrainStage(FailoverStage):
     def manager(self) -> dict[str, dict[str, object]]:
         """The content of the CRM's manager_status file."""
         return self.cluster.ha.manager
-
-    def migrate(self, vmid: int, source: str, target: str) -> None:
-        """Start a migration that takes one second. Its task is listed until the guest arrives."""
-
-        def arrive() -> None:
-            del self.leaving[vmid]
-            self.place(vmid, source, target)
-            answers = self.world[source].overrides
-            if "detached-tasks" in answers:
-                code, tasks, error = answers["detached-tasks"]
-                answers["detached-tasks"] = (code, tasks.replace(_MIGRATION_TASK.format(vmid), ""), error)
-
-        self.leaving[vmid] = source
-        self.call_later(1.0, arrive)
-
-    def _tasks(self, name: str) -> str:
-        moves = (_MIGRATION_TASK.format(vmid) for vmid, node in self.leaving.items() if node == name)
-        return FailoverStage._tasks(self, name) + "".join(moves)
 
     def place(self, vmid: int, source: str, target: str) -> None:
         """Move a guest and its volumes to *target*. The guest keeps its status."""
@@ -356,8 +335,6 @@ def apply_drain_command(stage: Stage, name: str, argv: list[str]) -> None:
         stage.cluster.run_ceph(name, argv[1:])  # type: ignore[attr-defined]
     elif argv[0] == "systemd-run":
         stage.call_later(3.0, partial(stage.shut_down_node, name, again=argv[-1] == "reboot"))
-    elif argv[0] in ("qm", "pct") and argv[1] == "migrate":
-        stage.migrate(int(argv[2]), name, argv[3])
     elif argv[0] in ("qm", "pct") and argv[1] == "shutdown":
         _shutdown(stage, argv)
     elif argv[0] in ("qm", "pct") and argv[1] == "start":

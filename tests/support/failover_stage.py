@@ -10,7 +10,6 @@ import re
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 from lab.pve.replication import config
@@ -27,6 +26,7 @@ from tests.support.stage import Stage
 from tests.support.task_queue_shim import python3_shim
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
+_MIGRATION_TASK = "task guest-{}\nunit active\nsaid\n"
 _CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 _TYPES = {directory: kind for kind, directory in _CONFIG_DIRECTORIES.items()}
 
@@ -83,7 +83,7 @@ def apply_failover_command(stage: Stage, name: str, argv: list[str]) -> None:
         volumes = world.pools.volumes[name]
         volumes[argv[3]] = volumes.pop(argv[2])
     elif program in ("qm", "pct") and verb == "migrate":
-        stage.call_later(1.0, partial(stage.migrated, int(argv[2]), name, argv[3]))
+        stage.migrate(int(argv[2]), name, argv[3])
     elif program == "ha-manager":
         world.apply_ha_manager(argv)
     apply_pvesr(stage, name, argv)
@@ -96,10 +96,12 @@ class FailoverStage(Stage):
     Attributes:
         double_starts: a description of each case in which a guest ran on two nodes at once.
         dead: the nodes without power. A node that is only isolated keeps running its guests.
+        leaving: the source node of each guest that is being migrated.
     """
 
     double_starts: list[str] = field(default_factory=list)
     dead: set[str] = field(default_factory=lambda: {"pve02"})
+    leaving: dict[int, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Write the shims, and provide the proof that pve02 is down."""
@@ -171,6 +173,24 @@ class FailoverStage(Stage):
         self.cluster.shared.confs[target, kind, vmid] = self.cluster.shared.confs.pop((source, kind, vmid))
         if (file := self._path((source, kind, vmid))).exists():
             file.rename(self._path((target, kind, vmid)))
+
+    def migrate(self, vmid: int, source: str, target: str) -> None:
+        """Start a migration that takes one second. Its task is listed until the guest arrives."""
+
+        def arrive() -> None:
+            del self.leaving[vmid]
+            self.place(vmid, source, target)
+            answers = self.world[source].overrides
+            if "detached-tasks" in answers:
+                code, tasks, error = answers["detached-tasks"]
+                answers["detached-tasks"] = (code, tasks.replace(_MIGRATION_TASK.format(vmid), ""), error)
+
+        self.leaving[vmid] = source
+        self.call_later(1.0, arrive)
+
+    def place(self, vmid: int, source: str, target: str) -> None:
+        """Complete a migration."""
+        self.migrated(vmid, source, target)
 
     def migrated(self, vmid: int, source: str, target: str) -> None:
         """Move a VM to *target* with its status unchanged, and reverse the replication job to that node."""
@@ -252,7 +272,8 @@ class FailoverStage(Stage):
         result = subprocess.run(
             ["/bin/sh", "-c", shell], capture_output=True, env={"PATH": path}, timeout=HANG_TIMEOUT_SECONDS, check=False
         )
-        return result.stdout.decode()
+        moves = (_MIGRATION_TASK.format(vmid) for vmid, node in self.leaving.items() if node == name)
+        return result.stdout.decode() + "".join(moves)
 
 
 def make_failback_stage(directory: Path) -> FailoverStage:
