@@ -27,6 +27,7 @@ from pvefleet.engine.review import Review
 from pvefleet.engine.targets import Access, Target
 from pvefleet.fleet.environment import Environment
 from pvefleet.views.present import present_plan
+from pvefleet.views.run import print_impact
 
 _VERBS = {RunState.DONE: "resume", RunState.UNDONE: "undo", RunState.CLEANED: "abort"}
 _COMMANDS = {RunState.DONE: "run.resume", RunState.UNDONE: "run.undo", RunState.CLEANED: "run.clean --run"}
@@ -83,6 +84,8 @@ def obtain_consent(
         raise Refused(f"refused, no changes were made: {plan.refusals[0]}", hint=AdviceLine(*plan.advice))
     if not (options.as_json or options.quiet or options.unattended):
         present_plan(plan, view_of)
+    elif environment.interactive and not (options.confirm if plan.confirmation else options.yes):
+        present_plan(plan.impact, lambda _lines: print_impact)
     header = run.header
     if not plan.confirmation:
         which = f"run {header.id} of {header.owner}{in_parentheses(header.cluster)}"
@@ -92,7 +95,10 @@ def obtain_consent(
         command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"
         raise Refused(
             f"a new confirmation is required, no changes were made: {next(iter(review.changed.values()))}",
-            hint=pvefleet_step("run.clean keeps that data. To discard it, review the plan and run", command).line,
+            hint=AdviceLine(
+                pvefleet_step("confirm the plan", command, condition="To discard that data"),
+                pvefleet_step("abort the run", f"{PROGRAM} run.clean --run {header.id}", condition="To keep it"),
+            ),
         )
     else:
         confirm_plan(plan, yes=options.yes, confirm=options.confirm, environment=environment)
