@@ -127,6 +127,8 @@ def state_of(facts: ClusterFacts, step: Step, target: Target, *, content: bool =
         found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == target.snapshot), None)
         return ObjectState({"snaptime": str(found.snaptime or 0)} if found else {})
     state = ObjectState(identity_of(guest.type, guest.conf))
+    if Target(target.vmid, Access.CREATES) in step.targets and _is_placeholder(guest.conf, state):
+        return ObjectState({})
     if not (content and guest.is_complete):
         return state
     return replace(state, content=dict(_guest_content(guest.conf)), running=is_running(facts, target.vmid))
@@ -158,6 +160,11 @@ class _Guest:
 
 
 _ABSENT = _Guest("", None)
+
+
+def _is_placeholder(conf: GuestConf, state: ObjectState) -> bool:
+    """Return whether this is the configuration that an interrupted restore leaves, which is not a guest yet."""
+    return conf.get("lock") == "create" or state.identity.keys().isdisjoint({"name", "uuid", "macs"})
 
 
 def _by_quorum(facts: ClusterFacts) -> list[NodeFacts]:

@@ -265,7 +265,9 @@ class _GuestSteps:
         # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
         hold_again = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
         act = (*hold_again, *step.act) if guest.needs_release and not guest.needs_hold else step.act
-        targets = (Target(guest.vmid, Access.CREATES),)
+        # Without a step of its own for that, the restore sets the original aside.
+        original = (Target(guest.vmid, Access.DISCARDS),) if guest.old and not guest.has_aside_step else ()
+        targets = (*original, Target(guest.vmid, Access.CREATES))
         return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act, targets=targets)
 
     def _put_back(self) -> Step:
