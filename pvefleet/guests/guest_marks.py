@@ -81,6 +81,18 @@ def is_free_to_change(facts: ClusterFacts, *, node: str, vmid: int, removable_lo
     return unmet(f"{name} is being replicated") if vmid in _index(facts).syncing else MET
 
 
+def is_not_locked_by_task(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
+    """Check that no running task holds the guest's lock on *node*. A stale lock passes, and so does a missing guest."""
+    owner = facts.responding_node(node)
+    marks = owner.get(GUEST_MARKS) if owner else None
+    if marks is None or marks.guests.value is None:
+        return unmet(f"the guests on {node} could not be read")
+    guest = marked_guest(facts, node=node, vmid=vmid)
+    if guest and guest.conf and (lock := guest.conf.get("lock")) and lock_holding_tasks(facts, guest):
+        return unmet(f"{TYPE_LABELS[guest.type]} {vmid} is locked ({lock}) by a running task")
+    return MET
+
+
 def lock_holding_tasks(facts: ClusterFacts, guest: MarkedGuest) -> tuple[Task, ...]:
     """Return the tasks that may hold a guest's lock, including multi-guest backups and clones of another guest."""
     lock = guest.conf.get("lock") if guest.conf else None

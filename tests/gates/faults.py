@@ -363,6 +363,11 @@ def guest_is_locked(state: State, vmid: int) -> None:
     _set_option(state, vmid, "lock", "backup")
 
 
+def task_locks_guest(state: State, vmid: int) -> None:
+    guest_is_locked(state, vmid)
+    state.world.task(_place(state, vmid)[0], "vzdump", vmid)
+
+
 def guest_gets_pci_device(state: State, vmid: int) -> None:
     _set_option(state, vmid, "hostpci0", "0000:01:00.0")
 

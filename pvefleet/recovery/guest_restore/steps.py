@@ -15,6 +15,7 @@ from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import OtherCluster, Reads
@@ -26,6 +27,7 @@ from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
+from pvefleet.guests.guest_marks import is_not_locked_by_task
 from pvefleet.guests.replica_fit import reenabling_loses_no_data
 from pvefleet.guests.startup import Position, start_waves
 from pvefleet.recovery.guest_restore import checks, takeover
@@ -156,6 +158,12 @@ class _GuestSteps:
         guest = self.guest
         return (partial(hold.are_held, node=guest.node, vmids=(guest.vmid,)),) if guest.needs_release else ()
 
+    def _original_is_idle(self) -> tuple[tuple[Check, ...], Reads]:
+        old = self.guest.old
+        if old is None or old.offline:
+            return (), Reads()
+        return (partial(is_not_locked_by_task, node=old.node, vmid=self.guest.vmid),), Reads({GUEST_MARKS})
+
     def _old_node_down(self) -> tuple[tuple[Check, ...], Reads]:
         old = self.guest.old
         if old is None or not old.offline:
@@ -231,6 +239,7 @@ class _GuestSteps:
     def _set_aside(self) -> Step:
         guest, old = self.guest, self.guest.old
         node_down, evidence = self._old_node_down()
+        no_task, marks = self._original_is_idle()
         zfs = Reads({ZFS} if guest.volumes else ())
         replicates = old is not None and not old.offline and bool(guest.volumes)
         idle = (partial(checks.is_not_replicating, vmid=guest.vmid, node=old.node),) if old and replicates else ()
@@ -239,13 +248,14 @@ class _GuestSteps:
             id=f"aside/{guest.vmid}",
             title=f"set aside the old {' and '.join(parts)} of {guest.label}",
             reads=zfs,
-            gate_reads=evidence | hold.READS | {GUESTS} | ({REPLICATION} if replicates else set()),
+            gate_reads=evidence | marks | hold.READS | {GUESTS} | ({REPLICATION} if replicates else set()),
             gate=(
                 self._writable(),
                 self._stopped(),
                 _final(self._owned_by("", old.node if old else "")),
                 *map(_final, (*self._still_held(), *node_down)),
                 *idle,
+                *no_task,
             ),
             gate_timeout=_SYNC_TIMEOUT if replicates else _GATE_TIMEOUT,
             act=tuple(self.commands.set_aside()),
@@ -268,7 +278,8 @@ class _GuestSteps:
         # Without a step of its own for that, the restore sets the original aside.
         original = (Target(guest.vmid, Access.DISCARDS),) if guest.old and not guest.has_aside_step else ()
         targets = (*original, Target(guest.vmid, Access.CREATES))
-        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act, targets=targets)
+        no_task, marks = self._original_is_idle() if original else ((), Reads())
+        return replace(step, gate=(*gate, *no_task), gate_reads=hold.READS | marks | {GUESTS}, act=act, targets=targets)
 
     def _put_back(self) -> Step:
         guest = self.guest
