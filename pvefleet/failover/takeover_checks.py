@@ -141,6 +141,8 @@ def all_failed_over(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: s
     for guest in guests:
         if known.get(guest.vmid) == lost:
             why, what = _move_failure(facts, guest, key), f"was not moved from {lost}"
+        elif guest.start and (owner := known.get(guest.vmid)) != guest.target:
+            why, what = f"it has been moved to {owner}" if owner else "it has been deleted", f"is not on {guest.target}"
         elif guest.start:
             if is_running_on_target(facts, guest):
                 continue

@@ -90,6 +90,16 @@ def test_the_failover_check_waits_until_every_guest_runs_or_has_a_known_failure(
     assert verdict(take_100=busy) == (True, "guest 100 was not moved from pve02: dataset is busy (exit status 1)")
 
 
+def test_the_failover_check_does_not_report_a_crash_for_a_guest_that_has_moved_on(world: FailoverWorld) -> None:
+    guests = move_guests(world)
+    world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
+    world["pve01"].vms[100] = world["pve03"].vms[101] = "running"
+
+    result = all_failed_over(facts_with_tasks(world, start_100="exit 0"), guests=guests, lost="pve02", key=KEY)
+
+    assert (result.final, result.why) == (True, "guest 100 is not on pve03: it has been moved to pve01")
+
+
 def test_a_guest_that_was_not_moved_may_keep_running_on_its_previous_owner(world: FailoverWorld) -> None:
     guests = move_guests(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
