@@ -11,54 +11,20 @@ import pytest
 from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch
-from pvefleet.engine.planning import Planned
-from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import RUN, Scenario
-from tests.gates.scenarios import SCENARIOS
+from tests.gates.scenarios import INCOMPLETE_SCENARIOS, SCENARIOS
+from tests.support.failed_runs import with_failing_commands
 from tests.support.stage import Stage
 from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]
 
 SECOND_RUN = "20261121-040000-0002"
-INCOMPLETE_SCENARIOS = frozenset(
-    {
-        "cluster.shutdown --emergency",
-        "guest.restore --test, no backup",
-        "guest.restore, no backup",
-        "guest.start, HA guest and locked guest",
-        "ha.recover, widen",
-        "node.restore, rejoin",
-        "node.restore, resumed without the backup",
-        "node.undrain, after a drain",
-        "snapshot.apply, full storage",
-        "snapshot.apply, held snapshots",
-        "snapshot.create, unsupported disk",
-    }
-)
-"""The scenarios that only build a gate. Their runs do not succeed in memory even without a failure."""
 
 
 def context(stage: Stage, scenario: Scenario, name: str) -> RunContext:
     return replace(stage.process(name).run_context(), read_secret=lambda _name: scenario.secret.encode())
-
-
-def with_failing_commands(plan: Planned, step_id: str) -> Planned:
-    """Return *plan* with commands in one step that fail without any effect."""
-
-    def failing(step: Step) -> Step:
-        nodes = dict.fromkeys(command.node for command in step.act)
-        commands = tuple(Command(node, ("/bin/sh", "-c", "echo injected failure; exit 255"), 5.0) for node in nodes)
-        return replace(step, act=commands, remedy=None, timeout=min(step.timeout, 30.0))
-
-    return replace(
-        plan,
-        lanes=tuple(
-            replace(lane, steps=tuple(failing(step) if step.id == step_id else step for step in lane.steps))
-            for lane in plan.lanes
-        ),
-    )
 
 
 def take_over(stage: Stage, scenario: Scenario, action: Callable[..., RunReport]) -> RunReport:

@@ -306,3 +306,19 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "snapshot.apply, full storage": variant("snapshot.apply", _with_full_storage),
     "snapshot.create, unsupported disk": variant("snapshot.create", _with_unsupported_disk),
 }
+INCOMPLETE_SCENARIOS = frozenset(
+    {
+        "cluster.shutdown --emergency",
+        "guest.restore --test, no backup",
+        "guest.restore, no backup",
+        "guest.start, HA guest and locked guest",
+        "ha.recover, widen",
+        "node.restore, rejoin",
+        "node.restore, resumed without the backup",
+        "node.undrain, after a drain",
+        "snapshot.apply, full storage",
+        "snapshot.apply, held snapshots",
+        "snapshot.create, unsupported disk",
+    }
+)
+"""The scenarios that only build a gate. Their runs do not succeed in memory even without a failure."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,8 @@ from lab.pve import guest_config
 from lab.pve.ha import section
 from lab.pve.replication import config as replication_config
 from pvefleet.engine import journal_copies
+from pvefleet.engine.planning import Planned
+from pvefleet.engine.procedure import Command, Step
 from tests.gates.capture import Scenario
 from tests.support.native_faults import NativeFault, verb_of
 from tests.support.native_leftovers import LEFTOVERS, Ending, Leftover
@@ -33,6 +36,23 @@ def leftovers_of(call: str) -> list[Leftover]:
 def find_leftover(call: str, ending: Ending, name: str) -> Leftover:
     """Return one of :func:`leftovers_of`."""
     return next(leftover for leftover in leftovers_of(call) if (leftover.ending, leftover.name) == (ending, name))
+
+
+def with_failing_commands(plan: Planned, step_id: str) -> Planned:
+    """Return *plan* with commands in one step that fail without any effect."""
+
+    def failing(step: Step) -> Step:
+        nodes = dict.fromkeys(command.node for command in step.act)
+        commands = tuple(Command(node, ("/bin/sh", "-c", "echo injected failure; exit 255"), 5.0) for node in nodes)
+        return replace(step, act=commands, remedy=None, timeout=min(step.timeout, 30.0))
+
+    return replace(
+        plan,
+        lanes=tuple(
+            replace(lane, steps=tuple(failing(step) if step.id == step_id else step for step in lane.steps))
+            for lane in plan.lanes
+        ),
+    )
 
 
 def cluster_state(stage: Any) -> State:

@@ -39,6 +39,10 @@ class Pools:
         self.unavailable: dict[tuple[str, str], str] = {}
         """The state of each pool that ``zfs list`` omits, by node and pool; empty if it is not imported."""
 
+    def __repr__(self) -> str:
+        """Equal pools look alike, so that copies of a cluster model share their cached facts."""
+        return f"Pools{self.fingerprint}"
+
     @property
     def fingerprint(self) -> str:
         """A cache key that changes whenever the pools change."""

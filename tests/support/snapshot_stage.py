@@ -172,7 +172,8 @@ class SnapshotStage(Stage):
             if "ignored" in argv:
                 self.call_later(5.0, lambda: self.guests.ha.manager["service_status"].pop(argv[2], None))
             elif "started" in argv:
-                running = self._start(node, int(argv[2][3:]))
+                node, _, vmid = self.guests.place(int(argv[2][3:]))
+                running = self._start(node, vmid)
                 state = {"state": "started", "running": 1} if running else {"state": "error"}
                 self.guests.ha.manager["service_status"][argv[2]] = {"node": node, "uid": argv[2], **state}
         if argv[0] == "pvesr":

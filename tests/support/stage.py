@@ -23,6 +23,7 @@ from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import LIVE_TASKS
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
@@ -174,6 +175,8 @@ class Stage:
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
         text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")
+        if upids := getattr(self.world, "tasks", {}).get(name):
+            text = text.replace(LIVE_TASKS, "".join(f"echo {upid}\n" for upid in upids))
         text = with_fake_proc(text, self.world[name], node_directory / "proc")
         # The commands of the steps are quoted inside the script on standard input.
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")

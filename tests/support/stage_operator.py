@@ -51,6 +51,7 @@ class StageOperator:
     """Agrees to every prompt, and accepts a risk if the output gives the command for that.
 
     Attributes:
+        confirms: type every confirmation text. Otherwise, a command that demands one needs ``--confirm``.
         transcript: each command with a summary of its output, for the message of a failed assertion.
         last: the report or the error of the last command.
         listed: the commands to return to if a command advises nothing: the further advice of closed runs, and each
@@ -59,6 +60,7 @@ class StageOperator:
 
     stage: Stage
     monkeypatch: pytest.MonkeyPatch
+    confirms: bool = True
     transcript: list[str] = field(default_factory=list)
     last: Any = None
     listed: list[str] = field(default_factory=list)
@@ -72,7 +74,7 @@ class StageOperator:
         self.process = self.stage.process("operator")
         for module in (change, runs, run_retry, drain_command):
             self.monkeypatch.setattr(module, "run_context_for", self.context)
-        for module in (consent, runs):
+        for module in (consent, runs) if self.confirms else ():
             self.monkeypatch.setattr(module, "require_confirmation_text", lambda text, *_args, **_options: text)
         self.monkeypatch.setattr(failover_command, "LivenessMonitor", Mock())
         self.monkeypatch.setattr(change, "new_run_id", lambda _fleet: f"20261121-040000-{len(self.transcript):04d}")
@@ -152,7 +154,8 @@ class StageOperator:
         if not task.changes:
             return task.body(context, **arguments)
         common = {name: arguments.pop(name, None) for name in ("plan", "yes", "confirm", "accept")}
-        options = ChangeOptions(plan=bool(common["plan"]), yes=True, accept=tuple(common["accept"] or ()))
+        confirm, accept = common["confirm"] or "", tuple(common["accept"] or ())
+        options = ChangeOptions(plan=bool(common["plan"]), yes=True, confirm=confirm, accept=accept)
         return dispatch_change(context.fleet, task.body(context, **arguments), options)
 
     def _run_native(self, node: str, argv: list[str]) -> None:

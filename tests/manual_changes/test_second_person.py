@@ -1,0 +1,48 @@
+"""Every procedure is stopped after each step. Somebody acts by hand, and the run is resumed, undone or aborted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.manual_changes.actions import ACTIONS, Action
+from tests.manual_changes.scenarios import SCENARIOS
+from tests.manual_changes.sweep import Ending, Outcome, Stop, Sweep
+from tests.support.sweep_sampling import SAMPLING
+
+pytestmark = [pytest.mark.sweep, pytest.mark.timeout(3600)]
+
+
+FIXED_SAMPLE = ("node.", "cluster.remove --drain", "cluster.shutdown", "cluster.start")
+"""These scenarios have too many cases to be played after every change, so their sample does not depend on the seed."""
+
+
+def selected_cases(sweep: Sweep, name: str) -> Iterator[tuple[Stop, Action, Ending, Outcome]]:
+    """Play one seeded case, or all cases with ``--every-moment``."""
+    random = Random(name) if name.startswith(FIXED_SAMPLE) else SAMPLING.random()
+    if SAMPLING.complete:
+        yield from ((stop, *case) for stop in sweep.stops for case in sweep.outcomes(stop, ACTIONS))
+        return
+    # Most runs have nothing to undo or to revert.
+    stop, (ending,) = random.choice(sweep.stops), random.choices(list(Ending), weights=(4, 1, 1))
+    stopped = sweep.stopped(stop)
+    for action in random.sample(ACTIONS, len(ACTIONS)):
+        if (cluster := sweep.changed(stopped, action)) is not None:
+            yield stop, action, ending, cluster.play(ending)
+            return
+
+
+@pytest.mark.parametrize("name", sorted(SCENARIOS))
+def test_a_stopped_run_does_no_harm_after_a_manual_change(tmp_path: Path, name: str) -> None:
+    cases = list(selected_cases(Sweep(SCENARIOS[name], tmp_path), name))
+
+    failures = [
+        f"{stop}, {action.__name__}: {'; '.join(outcome.faults)}\n{outcome.transcript}"
+        for stop, action, _, outcome in cases
+        if outcome.faults
+    ]
+    assert cases
+    assert not failures, "\n\n".join(failures)
