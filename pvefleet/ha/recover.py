@@ -11,7 +11,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -266,11 +266,18 @@ def _start_step(premise: Premise, current: HaSettings | None) -> Step:
         step,
         gate=(*step.gate, cleared),
         gate_timeout=_CLEAR_TIMEOUT,
+        data_checks=(partial(_is_not_added_again, sid=premise.sid),) if current is None else (),
         done=(*step.done, partial(_has_start_begun, sid=premise.sid)),
         settled=(partial(_start_attempt_over, sid=premise.sid),),
         timeout=_START_TIMEOUT,
         undo=None,
     )
+
+
+def _is_not_added_again(facts: ClusterFacts, *, sid: str) -> Verdict:
+    """Check that the removed resource is not back. Its settings would then be the operator's, and must be kept."""
+    resources = build_ha_model(facts, membership(facts)).resources or {}
+    return failed_permanently(f"{sid} is already an HA resource again") if sid in resources else MET
 
 
 def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:
