@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.run import RunState
-from pvefleet.cluster.verdict import Verdict, first_unmet, is_blocked, unmet
+from pvefleet.cluster.verdict import Check, Verdict, first_unmet, is_blocked, unmet
 from pvefleet.engine import manual_changes, reverts
 from pvefleet.engine.identity_gates import ExpectedObjects, checked_targets
 from pvefleet.engine.journal import Entry, Header, step_history
@@ -129,7 +129,7 @@ def effect_remains(facts: ClusterFacts, *, finished: Step) -> Verdict:
 
 
 def _depending_on(step: Step, finished: Sequence[Step]) -> Step:
-    gate = (*(partial(effect_remains, finished=earlier) for earlier in finished), *step.gate)
+    gate: tuple[Check, ...] = (*(partial(effect_remains, finished=earlier) for earlier in finished), *step.gate)
     return replace(step, gate=gate, gate_reads=step.gate_reads.union({BASE}, *(earlier.reads for earlier in finished)))
 
 

@@ -31,12 +31,13 @@ from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.pending_imports import imports_into
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.guests.replicas import identity_doubt, replica_of
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.target_node import TargetNode
 from pvefleet.guests.unreplicated_data import Pool, pool_of
-from pvefleet.replication.steps import REPLICA_READS, STEP_TIMEOUT
+from pvefleet.replication.steps import STEP_TIMEOUT
 
 _SECONDS = 30.0
 _READS = frozenset({GUESTS, *REPLICA_READS})

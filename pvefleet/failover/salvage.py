@@ -33,6 +33,7 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.last_copy import disks_missing_on_owner
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.guests.replicas import replication_time_of
 from pvefleet.guests.replication_jobs import effective_target, quorate_view, require_quorate_view
 from pvefleet.guests.replication_view import has_no_zfs
@@ -46,7 +47,6 @@ from pvefleet.guests.unreplicated_data import (
     unavailable_for_guest,
 )
 from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.replication.steps import REPLICA_READS
 
 _SECONDS = 30.0
 _TIMEOUT = 20.0

@@ -32,11 +32,11 @@ from pvefleet.failover.decision import Relocated
 from pvefleet.guests import gates, replication_jobs
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.replica_fit import reenabling_loses_no_data
+from pvefleet.guests.replica_fit import REPLICA_READS, reenabling_loses_no_data
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.replication.steps import COMMAND_TIMEOUT, REPLICA_READS, STEP_TIMEOUT
+from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 
 EVIDENCE_READS = frozenset({HA, EVIDENCE})
 """The sections needed to confirm that a node is down."""

@@ -21,6 +21,7 @@ from pvefleet.guest_power.premise import Action, PowerGuest, Premise
 from pvefleet.guests import gates, hold, other_site
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.other_site import SiteLink
+from pvefleet.guests.replica_fit import REPLICA_READS
 
 START_READS: Reads = hold.READS | {TAKEOVERS, OtherCluster()}
 _INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})
@@ -50,9 +51,10 @@ def with_release(start: Step, guest: PowerGuest) -> tuple[Step, ...]:
         return (start,)
     check, reads = partial(other_site.other_site_cannot_run, link=guest.link), {OtherCluster(guest.link.site)}
     release = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=(check,))
+    keeps_data = partial(hold.release_loses_no_data, node=guest.node, vmid=guest.vmid)
     return (
         replace(start, gate=(*start.gate, check), gate_reads=start.gate_reads | reads),
-        replace(release, gate_reads=frozenset(reads), gate_timeout=start.gate_timeout),
+        replace(release, data_checks=(keeps_data,), gate_reads=REPLICA_READS | reads, gate_timeout=start.gate_timeout),
     )
 
 

@@ -14,7 +14,10 @@ from pvefleet.core.advice import Fix, manual_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.versions import version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replica_files import REPLICA_FILES
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
 from pvefleet.findings.jobs import (
     ENCRYPTED_DISK_NOT_REPLICABLE,
@@ -43,6 +46,8 @@ from pvefleet.guests.unreplicated_data import (
     unavailable_for_guest,
 )
 
+REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})
+"""The sections needed to determine whether a run or a removal would destroy data on the target."""
 _PACKAGE = "libpve-storage-perl"
 
 

@@ -22,6 +22,7 @@ from pvefleet.guests import gates, guest_state
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.pending_imports import no_stale_import
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.maintenance import checks, rule_steps
 from pvefleet.maintenance.drain_plan import DrainPlan
@@ -30,7 +31,6 @@ from pvefleet.maintenance.stop_steps import stop_steps
 from pvefleet.migration import migrate_and_failback
 from pvefleet.migration.destination import Migration
 from pvefleet.migration.migrate_and_failback import Migrate
-from pvefleet.replication.steps import REPLICA_READS
 
 HA_READS = frozenset({HA})
 _FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})

@@ -38,6 +38,7 @@ from pvefleet.facts.mentions import MENTIONS
 from pvefleet.facts.section import Section
 from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
 from pvefleet.guests import guest_state, last_copy
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.maintenance.checks import ha_guests_have_left
 from pvefleet.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
@@ -54,7 +55,6 @@ from pvefleet.membership.remove_drain import (
 from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.migration.migrate_and_failback import migration_row
 from pvefleet.node_runtime.scripts import shell_script
-from pvefleet.replication.steps import REPLICA_READS
 
 _SHUTDOWN_TIMEOUT = 300.0
 """Seconds allowed for a node without guests to shut down and be confirmed off."""

@@ -35,7 +35,7 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.migration_volumes import fully_copied_disks, sent_by_zfs
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.node_fit import can_migrate, can_start, migrating_guest, needs_of
-from pvefleet.guests.replica_fit import PlannedReplica, overwrite_findings, why_unsendable
+from pvefleet.guests.replica_fit import REPLICA_READS, PlannedReplica, overwrite_findings, why_unsendable
 from pvefleet.guests.replicas import replica_of
 from pvefleet.guests.replication_coverage import dataset_of
 from pvefleet.guests.replication_jobs import effective_target, quorate_view
@@ -45,7 +45,6 @@ from pvefleet.guests.unavailable_pools import UnavailablePool
 from pvefleet.guests.unreplicated_data import Pool, pool_of, unavailable_for_guest
 from pvefleet.ha.rule_request import sid_of
 from pvefleet.replication import run_checks
-from pvefleet.replication.steps import REPLICA_READS
 
 READS = frozenset({GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS})
 """The sections needed to decide whether a guest can migrate to a node."""

@@ -45,7 +45,7 @@ from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.leftovers import guest_repairs
 from pvefleet.guests.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
-from pvefleet.guests.replica_fit import deletion_notes, run_loses_no_data
+from pvefleet.guests.replica_fit import REPLICA_READS, deletion_notes, run_loses_no_data
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha import move_request
@@ -54,7 +54,7 @@ from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.guest_remedies import migration_hint
 from pvefleet.migration.plan import MigrationPlan, migration_plan
 from pvefleet.replication.run import run_job_step, wait_for_runs_step
-from pvefleet.replication.steps import COMMAND_TIMEOUT, REPLICA_READS, STEP_TIMEOUT, enable_step
+from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT, enable_step
 
 _LIMITS = Limits(node=2)
 """How many guests leave a node at the same time. More would only share its network bandwidth."""
@@ -359,7 +359,7 @@ def _migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) ->
     """
     verdict = detached.queued_task_succeeded(facts, node=guest.source, task=task)
     if verdict.met and gates.still_owns(facts, node=guest.source, vmids=(guest.vmid,)).met:
-        # No task will move the guest: the task was never queued, or somebody has moved the guest back since.
+        # No task will move the guest: the task was never queued, or an operator has moved the guest back since.
         why = f"guest {guest.vmid} is on {guest.source}, and its migration is not running"
         return Verdict(False, why, final=True, transient=True, needs_second_poll=True)
     found = detached.task_on(facts, node=guest.source, task=task)

@@ -20,6 +20,7 @@ from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOBS_NOT_DECLARED
 from pvefleet.guests import last_copy, replication_jobs
 from pvefleet.guests.replica_fit import (
+    REPLICA_READS,
     jobs_with_existing_replica,
     overwrite_findings,
     replica_fit_findings,
@@ -29,7 +30,7 @@ from pvefleet.guests.replica_space import usage_lines
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings
-from pvefleet.replication.steps import REPLICA_READS, NewJob, OldJob, RemovalMode, create_step, delete_step, update_step
+from pvefleet.replication.steps import NewJob, OldJob, RemovalMode, create_step, delete_step, update_step
 
 
 @dataclass(frozen=True, slots=True)

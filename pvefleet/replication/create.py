@@ -16,12 +16,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import jobs_with_existing_replica, replica_fit_findings
+from pvefleet.guests.replica_fit import REPLICA_READS, jobs_with_existing_replica, replica_fit_findings
 from pvefleet.guests.replica_space import usage_lines
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.replication.job_schedule import schedule_findings
-from pvefleet.replication.steps import REPLICA_READS, NewJob, create_step
+from pvefleet.replication.steps import NewJob, create_step
 
 
 @dataclass(frozen=True, slots=True)

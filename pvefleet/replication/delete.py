@@ -15,10 +15,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
 from pvefleet.guests import last_copy, replication_jobs
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data
-from pvefleet.replication.steps import REPLICA_READS, OldJob, RemovalMode, delete_step
+from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
 
 
 def job_removal_findings(view: ReplicationView, job: ReplicationJob, *, deletes: bool) -> Iterator[Finding]:

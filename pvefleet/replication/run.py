@@ -20,10 +20,10 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings, unusable_replica_findings
+from pvefleet.guests.replica_fit import REPLICA_READS, deletion_notes, overwrite_findings, unusable_replica_findings
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.replication import run_checks
-from pvefleet.replication.steps import COMMAND_TIMEOUT, READS, REPLICA_READS
+from pvefleet.replication.steps import COMMAND_TIMEOUT, READS
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,18 +17,13 @@ from pvefleet.core.formatting import listed
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import Access, Target, job_targets
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, replication_jobs
-from pvefleet.guests.replica_fit import enabling_loses_no_data
+from pvefleet.guests.replica_fit import REPLICA_READS, enabling_loses_no_data
 from pvefleet.guests.replication_jobs import JobSettings
 
 READS = frozenset({REPLICATION})
-REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS, REPLICA_FILES})
-"""The sections needed to determine whether a run or a removal would destroy data on the target."""
 COMMAND_TIMEOUT = 30.0
 """Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""
 STEP_TIMEOUT = 20.0

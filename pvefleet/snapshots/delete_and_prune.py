@@ -268,7 +268,7 @@ class PruneSnapshots(_Deletion):
         return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Add the gate that each snapshot may still be pruned, because somebody may change the others meanwhile."""
+        """Add the gate that each snapshot may still be pruned, because the others may be deleted meanwhile."""
         for deletion, lane in zip(premise.going, _Deletion.lanes(self, premise), strict=True):
             check = partial(may_still_be_pruned, planned=deletion, series=self.series)
             names = () if deletion.unchecked else deletion.names

@@ -8,7 +8,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.guests import GUESTS
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.guests import pending_imports
-from pvefleet.replication.steps import REPLICA_READS
+from pvefleet.guests.replica_fit import REPLICA_READS
 from pvefleet.status.command import cluster_status
 from tests.support.alerting import Watcher
 from tests.support.fixes import fix_problem

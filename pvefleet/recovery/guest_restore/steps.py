@@ -28,14 +28,13 @@ from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
 from pvefleet.guests.guest_marks import is_not_locked_by_task
-from pvefleet.guests.replica_fit import reenabling_loses_no_data
+from pvefleet.guests.replica_fit import REPLICA_READS, reenabling_loses_no_data
 from pvefleet.guests.startup import Position, start_waves
 from pvefleet.recovery.guest_restore import checks, takeover
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.recovery.guest_restore.scripts import TASK_SECONDS, GuestCommands
-from pvefleet.replication.steps import REPLICA_READS
 
 _QUEUE_AHEAD = 100
 _SMALL_BACKUP = 256 * 2**20
