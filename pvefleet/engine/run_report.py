@@ -97,8 +97,8 @@ def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tu
 def _skipped_advice(entries: Sequence[Entry], lanes: Sequence[Lane]) -> Iterator[str]:
     for step, why in _skipped_reverts(entries, lanes):
         yield f"did not {step.title}: {why}"
-        if step.repair:
-            yield pvefleet_step(step.repair.note, step.repair.command).line
+        repair = step.repair or Repair("Show what remains in place, and how to fix it", f"{PROGRAM} cluster.status")
+        yield pvefleet_step(repair.note, repair.command).line
 
 
 def reported_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
@@ -160,7 +160,7 @@ def build_run_report(
         ways = _open_run_advice(header.id, left=bool(left), can_undo=can_revert(lanes, entries))
         advice = (*recovery_notes, *alternatives, *ways)
         next_command = next_command if stuck and not procedure.resume_repairs else f"{PROGRAM} run.resume {header.id}"
-    advice = (*_skipped_advice(entries, lanes), *advice)
+    advice = (*dict.fromkeys(_skipped_advice(entries, lanes)), *advice)
     if next_command and not any(next_command in (line, command_of(line)) for line in advice):
         advice = (*advice, next_command)
     return RunReport(
