@@ -7,6 +7,7 @@ respond and no responding node has it in its membership. A node with a new boot 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.detached_tasks import task_on
@@ -16,7 +17,9 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, fi
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import count, listed
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests import gates
 from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.start_stop import GuestStart
 from pvefleet.maintenance import checks
 
 BootIds = Mapping[str, str]
@@ -97,12 +100,13 @@ def all_guests_running(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], k
 
 
 def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
-    waiting, failed = [], []
+    waiting, failed, owners = [], [], gates.guest_owners(facts) or {}
     for guest in guests:
         runs = _runs(facts, guest)
         if runs is None:
             return unmet(f"the running guests on {guest.node} could not be read")
-        if runs:
+        # An operator may have moved the guest, and started it there.
+        if runs or _runs(facts, replace(guest, node=owners.get(guest.vmid, guest.node))):
             continue
         task = task_on(facts, node=guest.node, task=start_task_name(guest, key))
         if task is not None and task.failure:
@@ -112,6 +116,13 @@ def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, s
     if waiting:
         return unmet(f"{count(len(waiting), 'guest')} not running yet: {listed(waiting)}")
     return failed_permanently("; ".join(failed)) if failed and strict else MET
+
+
+def unmoved_guests_run_nowhere_else(facts: ClusterFacts, *, starts: Sequence[GuestStart]) -> Verdict:
+    """Check the guests that their planned node may still own. That node cannot start a guest that has moved away."""
+    owners = gates.guest_owners(facts) or {}
+    unmoved = [start for start in starts if owners.get(start.vmid, start.target) == start.target]
+    return gates.runs_nowhere_else(facts, guests=unmoved)
 
 
 def start_task_name(guest: ClusterGuest, key: str) -> str:

@@ -81,14 +81,18 @@ def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
         last: no group follows, so the ``up=`` delay is skipped.
     """
     guests = group.guests
+    starts = tuple(
+        start_stop.start_after_boot(_place(guest), task=cluster_checks.start_task_name(guest, key)) for guest in guests
+    )
     step = start_stop.start_step(
-        [
-            start_stop.start_after_boot(_place(guest), task=cluster_checks.start_task_name(guest, key))
-            for guest in guests
-        ],
+        starts,
         id=f"up/{group_name(group)}",
         title=f"start {_shown(group)}",
-        gate=(partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),),
+        gate=(
+            partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),
+            partial(cluster_checks.unmoved_guests_run_nowhere_else, starts=starts),
+        ),
+        check_other_nodes=False,
         check_earlier_tasks=False,
         done=(partial(cluster_checks.started_or_failed, guests=guests, key=key),),
     )

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from tests.manual_changes.actions import ACTIONS, Action
+from tests.manual_changes.actions import ACTIONS, Action, migrate_guests
 from tests.manual_changes.scenarios import SCENARIOS
 from tests.manual_changes.sweep import Ending, Outcome, Stop, Sweep
 from tests.support.sweep_sampling import SAMPLING
@@ -46,3 +46,13 @@ def test_a_stopped_run_does_no_harm_after_a_manual_change(tmp_path: Path, name: 
     ]
     assert cases
     assert not failures, "\n\n".join(failures)
+
+
+@pytest.mark.parametrize("step", ["down/without", "down/2"])
+def test_a_failed_cluster_shutdown_can_be_aborted_after_its_guests_were_migrated(tmp_path: Path, step: str) -> None:
+    sweep = Sweep(SCENARIOS["cluster.shutdown"], tmp_path)
+    cluster = sweep.changed(sweep.stopped(Stop(step, killed=False)), migrate_guests)
+
+    outcome = cluster.play(Ending.CLEAN)
+
+    assert outcome.faults == [], outcome.transcript
