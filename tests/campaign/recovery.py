@@ -34,6 +34,10 @@ class Recovery:
         self.operator = Operator(cluster.lab.hosts_toml)
         self.has_interrupted_run = False
         self.failovers: list[Failover] = []
+        self.planned_targets: dict[int, str] = {}
+        """The node that the latest failover plan has chosen for each guest."""
+        self.has_unplanned_moves = any(guest.ha for guest in guests)
+        """Whether HA or a colleague moves guests. Neither disables the jobs to a failed node."""
         self._stated_losses: dict[int, float] = {}
 
     def attempt(self, *argv: str) -> tuple[int, dict[str, Any]]:
@@ -83,17 +87,29 @@ class Recovery:
         for run in self.open_runs():
             self.require("run.clean", "--run", run, "--yes")
 
-    def finish_runs(self) -> None:
-        """Resume each open run, and abort it if it cannot finish."""
+    def finish_runs(self, closing: str = "run.resume") -> None:
+        """Resume, undo or abort each open run, and abort it if that fails. No confirmation text is typed again."""
         for run in self.open_runs():
-            if self.attempt("run.resume", run, "--yes")[0] and run in self.open_runs():
+            if self.attempt(closing, "--run", run, "--yes")[0] and run in self.open_runs():
                 self.require("run.clean", "--run", run, "--yes")
 
     def plan_failover(self, failed: str) -> tuple[str, ...]:
         """Note the losses that the plan states, and return the command that runs the plan."""
         plan = self.require("guest.failover", failed, "--plan")
         self._stated_losses |= {row["guest"]: row["lost_at_most"] for row in plan["guests"] if row["target"]}
+        self.planned_targets |= {row["guest"]: row["target"] for row in plan["guests"]}
         return "guest.failover", failed, "--confirm", plan["confirmation"]
+
+    def note_manual_change(self, guest: Guest) -> None:
+        """Note that a colleague may have moved the guest. A plan's loss applies only to the replica that it chose."""
+        self.has_unplanned_moves = True
+        if self.cluster.owner(guest) != self.planned_targets.get(guest.vmid):
+            self._stated_losses.pop(guest.vmid, None)
+
+    def require_refusal(self, code: str, *argv: str) -> None:
+        """Run a command that must be refused with the finding *code*."""
+        exit_code, report = self.attempt(*argv)
+        assert (exit_code, code in json.dumps(report)) == (REFUSED, True), f"{' '.join(argv)}: {_problems(report)}"
 
     def fail_over(self, failed: str) -> None:
         """Fail over the node's guests. A guest without a complete replica waits for the repair."""
@@ -109,8 +125,7 @@ class Recovery:
         """Unlock and start the guests that an interrupted task has left locked or stopped."""
         available = [guest for guest in self.guests if self.cluster.has_replica(guest)]
         for guest in available:
-            node = self.cluster.owner(guest)
-            wait_for_script(self.lab, node, f"! pgrep -f '^task UPID.*:{guest.vmid}:|[m]igrate {guest.vmid}'", 180)
+            self.cluster.wait_for_tasks(guest)
             node = self.cluster.owner(guest)
             if "\nlock:" in shell(self.lab, node, f"echo; {guest.program} config {guest.vmid}"):
                 self.require("guest.unlock", str(guest.vmid), "--yes")
@@ -126,7 +141,7 @@ class Recovery:
                 self.require("replication.disable", job, "--yes")
         for node in self.cluster.running:
             wait_for_script(self.lab, node, f"! pvesr status | grep 'local/{failed} .*SYNCING'", 180)
-        if any(guest.ha for guest in self.guests):
+        if self.has_unplanned_moves:
             # An interrupted failback can leave a job enabled that has not run yet.
             self._run_advised("replication.disable", self.attempt("node.power", failed, "on", "--plan")[1]["findings"])
             self.require("node.power", failed, "on", "--confirm", failed)
@@ -175,7 +190,7 @@ class Recovery:
         """Yield the broken promises. The *excused* records may have been destroyed."""
         acknowledged = self.cluster.writes()
         kept = self.cluster.salvaged_records().union(excused, *map(self.cluster.live_records, self.guests))
-        log(f"{len(acknowledged)} records acknowledged; {len(excused)} destroyed before pvefleet was run")
+        log(f"{len(acknowledged)} records acknowledged, {len(excused)} of them excused")
         yield from ledger.double_runs(self.cluster.writes(acknowledged_only=False))
         for failover in self.failovers:
             yield from ledger.understated_losses(acknowledged, failover)

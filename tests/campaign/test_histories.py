@@ -12,7 +12,7 @@ from tests.campaign.play import Play
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
-SEEDS = {"emulated": range(1, 41), "real": range(1, 16)}
+SEEDS = {"emulated": range(1, 61), "real": range(1, 16)}
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -34,4 +34,4 @@ def test_recovery_from_a_seeded_random_node_crash_preserves_the_guests_acknowled
 
         play.run()
 
-        assert list(play.recovery.violations(play.destroyed_by_ha)) == []
+        assert list(play.violations()) == []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.campaign.history import CRASHES, history_of
+from tests.campaign.history import CRASHES, ManualAction, Partition, history_of
 from tests.campaign.ledger import Failover, Record, destroyed_records, double_runs, understated_losses
 
 
@@ -38,3 +38,12 @@ def test_first_15_crash_test_seeds_cover_every_crash_scenario_and_guest_option()
     assert {(history.activity, history.victim) for history in histories} == set(CRASHES)
     for choice in ("container", "disks", "thick", "ha", "replicas"):
         assert len({getattr(history.subject, choice) for history in histories}) == 2, choice
+
+
+def test_crash_test_seeds_41_to_60_cover_every_manual_action_partition_and_way_to_close_a_run() -> None:
+    histories = [history_of(seed) for seed in range(41, 61)]
+
+    assert {history.manual_action for history in histories} == {None, *ManualAction}
+    assert {history.partition for history in histories} == {None, *Partition}
+    assert {history.closing for history in histories} == {"run.resume", "run.undo", "run.clean"}
+    assert not any(history.subject.ha for history in histories if history.manual_action)
