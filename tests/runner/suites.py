@@ -79,7 +79,7 @@ EVERY_COMMIT = (
 """The suites that CI always runs after ``make test``."""
 
 ROTATING = (
-    Suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=48, lab=True),
+    Suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51, lab=True),
     Suite("chained", "lab and chained", LABS, by_file=True, lab=True),
     Suite("two-labs", "two_labs", workers="0", shard_count=2, lab=True),
     Suite("sweeps", "sweep and not lab", shard_count=16, options=("--every-moment", "--timeout=3600")),
