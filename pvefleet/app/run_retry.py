@@ -50,6 +50,8 @@ def retry_run(
         )
         if not isinstance(report, PlanReport) or (options.plan and (report.steps or report.refusals)):
             return report
+        # The review knows which steps were completed manually.
+        lanes = review.lanes
     unfinished = [step for lane in lanes for step in lane.steps if step.id not in progress.ended]
     to_check = [step for step in unfinished if step.id in progress.acted or not step.act]
     facts = run_context_for(fleet, procedure=procedure).observe(

@@ -156,8 +156,8 @@ class _Reviewer:
         for step in lane.steps:
             if has_stopped or step.id not in pending:
                 yield step
-            elif step is not stop and self._was_completed_manually(step):
-                yield replace(step, done=step.settled)
+            elif step is not stop and (checks := self._proof_of_manual_completion(step)):
+                yield replace(step, done=checks, settled=())
             elif reason := why if step is stop else self._check_pending_step(number, step):
                 self.blocked.append((step, reason))
                 has_stopped = not self.reverts
@@ -207,12 +207,18 @@ class _Reviewer:
     def _has_work(self, step: Step) -> bool:
         return bool(step.act) and not step.is_cleanup and step.id not in self.history.ended
 
-    def _was_completed_manually(self, step: Step) -> bool:
-        return (
-            any(map(self.evidence.was_completed, step.targets))
-            and first_unmet(step.settled, self.evidence.facts).met
-            and not self._why_replaced(step)
-        )
+    def _proof_of_manual_completion(self, step: Step) -> tuple[Check, ...]:
+        """Return the checks that still apply if another task has done the step's work, and otherwise nothing.
+
+        Either ``done`` or ``settled`` reads the result of the run's own task, which stays a failure.
+        """
+        by_task = [target for target in step.targets if target.task]
+        if not (by_task and all(map(self.evidence.was_completed, by_task))) or self._why_replaced(step):
+            return ()
+        done, settled = (first_unmet(checks, self.evidence.facts) for checks in (step.done, step.settled))
+        if done.met:
+            return step.done if settled.final else ()
+        return step.settled if settled.met and Access.DISCARDS in {target.access for target in by_task} else ()
 
     def _why_replaced(self, step: Step) -> str:
         facts, targets = self.evidence.facts, self._existing_targets(step)

@@ -26,7 +26,7 @@ class Target:
 
     Attributes:
         task: the Proxmox VE task that does the step's work, without ``qm`` or ``vz``. If such a task has succeeded
-            while the run was stopped and the step's ``settled`` checks pass, the step was completed manually.
+            while the run was stopped and the effect is there, the step was completed manually.
     """
 
     vmid: int

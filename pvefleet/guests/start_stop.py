@@ -16,7 +16,7 @@ from functools import partial
 from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.verdict import Check
 from pvefleet.engine.procedure import Command, Queued, Step
-from pvefleet.engine.targets import Access, guest_targets
+from pvefleet.engine.targets import Access, Target, guest_targets
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
@@ -117,7 +117,7 @@ def start_step(
             no_import,
         ),
         act=tuple(start.command for start in starts),
-        targets=guest_targets(start.vmid for start in starts),
+        targets=tuple(Target(start.vmid, task="" if done else "start") for start in starts),
         independent=True,
         done=tuple(done) or tuple(partial(gates.runs_on, node=start.target, vmid=start.vmid) for start in starts),
         settled=() if done else _succeeded(tasks),

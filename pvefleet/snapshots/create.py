@@ -198,7 +198,7 @@ class CreateSnapshots(Procedure[Premise]):
             ),
             gate_timeout=self.wait,
             act=(queue_snapshot(place, name, options, max_parallel=self._limits(premise).node),),
-            targets=(Target(vmid),),
+            targets=(Target(vmid, task="snapshot"),),
             done=(partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=name),),
             settled=(
                 partial(

@@ -385,7 +385,7 @@ def deletion_step(
         gate=gate,
         gate_timeout=wait,
         act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),
-        targets=(Target(vmid), Target(vmid, Access.DISCARDS, snapshot=name)),
+        targets=(Target(vmid, task="delsnapshot"), Target(vmid, Access.DISCARDS, snapshot=name)),
         independent=True,
         done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
         settled=(
