@@ -61,7 +61,9 @@ def resume_or_undo(hosts: Path, directory: Path, run: str) -> str:
         code, report, err = resume(hosts, directory / "two", run)
         if code == 0:
             return "done"
-        if any("the automatic rollback restored the previous" in step["why"] for step in report["steps"]):
+        # A rollback after the write has finished refuses the resume, which then prints no report.
+        reasons = [step["why"] for step in report.get("steps", ())]
+        if f"run.undo {run}" in err or any("the automatic rollback restored the previous" in why for why in reasons):
             code, lines, err = FabProcess(hosts, directory / "three", "run.undo", run, "--yes").end()
             assert code == 0, (lines[-1:], err)
             return "undone"
