@@ -78,13 +78,18 @@ def targets_of(steps: Iterable[Step]) -> Iterator[tuple[Step, Target]]:
 
 
 def observe_objects(facts: ClusterFacts, targets: Iterable[tuple[Step, Target]]) -> Observation:
-    """Return the state of each target that *facts* show. The content is kept only where a step discards it."""
+    """Return the state of each target that *facts* show. The content is kept only where a step discards it.
+
+    A missing object is kept only if a step creates it. Otherwise, it comes with the restore of a node's /etc/pve.
+    """
     pairs = list(targets)
     with_content = {target.key for _, target in pairs if target.access in (Access.DISCARDS, Access.CREATES)}
+    created = {target.key for _, target in pairs if target.access is Access.CREATES}
     objects: dict[str, ObjectState] = {}
     for step, target in pairs:
         if target.key not in objects and (state := state_of(facts, step, target, content=target.key in with_content)):
             objects[target.key] = state
+    objects = {key: state for key, state in objects.items() if state.identity or key in created}
     clocks = {node.name: int(node.machine.value.clock) for node in facts.responding_nodes if node.machine.value}
     return Observation(objects, clocks)
 

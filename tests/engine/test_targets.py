@@ -9,9 +9,13 @@ import pytest
 
 from parsers import guest_conf
 from pvefleet.cluster.guest_identity import identity_of, is_same_guest
-from pvefleet.engine.targets import Access
+from pvefleet.engine.object_states import observe_objects, targets_of
+from pvefleet.engine.procedure import Step
+from pvefleet.engine.targets import Access, Target
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from tests.gates.capture import check_name
 from tests.gates.scenarios import SCENARIOS
+from tests.support.guest_world import GuestWorld
 
 ON_OBJECT = re.compile(
     r"\b(?:qm|pct) (?!status|config)[a-z]+ ([0-9]+)|\bpvesr [a-z-]+ ([0-9]+)-|\b(?:vm|ct):([0-9]+)"
@@ -69,3 +73,15 @@ def test_guests_are_compared_by_their_most_reliable_property(kind: str, before: 
     identities = (identity_of(kind, guest_conf.read(text)) for text in (before, now))
 
     assert is_same_guest(*identities) is expected
+
+
+@pytest.mark.parametrize(("access", "recorded"), [(Access.USES, set()), (Access.CREATES, {"100"})])
+def test_a_missing_guest_is_expected_to_stay_missing_only_until_a_step_creates_it(
+    access: Access, recorded: set[str]
+) -> None:
+    """``node.restore`` releases guests that do not exist before it has restored /etc/pve."""
+    step = Step(id="one", title="one", gate=(), act=(), done=(), timeout=1.0, targets=(Target(100, access),))
+
+    seen = observe_objects(GuestWorld().facts(GUEST_CONFIGS), targets_of([step]))
+
+    assert seen.objects.keys() == recorded
