@@ -82,7 +82,7 @@ ROTATING = (
     Suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51, lab=True),
     Suite("chained", "lab and chained", LABS, by_file=True, lab=True),
     Suite("two-labs", "two_labs", workers="0", shard_count=2, lab=True),
-    Suite("sweeps", "sweep and not lab", shard_count=16, options=("--every-moment", "--timeout=3600")),
+    Suite("sweeps", "sweep and not lab", shard_count=24, options=("--every-moment", "--timeout=3600")),
     Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
 )
 """The suites of which CI runs one shard."""
