@@ -190,7 +190,7 @@ def merge(copies: Iterable[tuple[Entry, ...]]) -> tuple[Entry, ...]:
 
 
 def step_history(entries: Iterable[Entry]) -> History:
-    """Return which steps have begun, acted and ended, according to the entries.
+    """Return which steps are in progress, have acted and have ended, according to the entries.
 
     A refusal or pause cancels a preceding intent of the same epoch, because the node has run nothing. An intent may
     be stored only on the nodes that acted, which may be down now, so DONE and STUCK count as an intent too.

@@ -19,7 +19,7 @@ def find_leftovers(
 ) -> dict[str, tuple[Repair, ...]]:
     """Return the repairs by step ID. Poll only if an unfinished step can leave something behind."""
     steps = (part for lane in lanes for step in lane.steps for part in (step, step.undo) if part)
-    unfinished = [step for step in steps if step.leftovers and step.id in past.begun]
+    unfinished = [step for step in steps if step.leftovers and step.id in past.in_progress]
     if not unfinished:
         return {}
     facts = observe(Reads().union(*(step.reads for step in unfinished)))

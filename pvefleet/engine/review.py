@@ -79,8 +79,10 @@ def _attempt(
 
 def _interrupted_creations(lanes: Sequence[Lane], entries: Sequence[Entry]) -> list[Step]:
     """Return the steps that may have created an object which the run could not journal any more."""
-    begun = step_history(entries).begun
-    steps = (part for lane in lanes for step in lane.steps for part in (step, step.undo) if part and part.id in begun)
+    in_progress = step_history(entries).in_progress
+    steps = (
+        part for lane in lanes for step in lane.steps for part in (step, step.undo) if part and part.id in in_progress
+    )
     return [step for step in steps if any(target.access is Access.CREATES for target in step.targets)]
 
 
@@ -164,7 +166,7 @@ class _Reviewer:
                 yield self._blocked(step, reason)
             elif doubtful and self._has_work(step):
                 yield _depending_on(step, doubtful)
-                doubtful = doubtful if step.id in self.history.begun else []
+                doubtful = doubtful if step.id in self.history.in_progress else []
             else:
                 yield step
 
@@ -201,7 +203,7 @@ class _Reviewer:
 
     def _may_be_at_work(self, step: Step) -> bool:
         verdict = first_unmet(step.done + step.settled, self.evidence.facts)
-        is_recent = step.id in self.history.begun and self.evidence.stopped_for <= step.timeout
+        is_recent = step.id in self.history.in_progress and self.evidence.stopped_for <= step.timeout
         return is_recent and not (verdict.met or verdict.final)
 
     def _has_work(self, step: Step) -> bool:
@@ -256,7 +258,7 @@ class _Reviewer:
     def _blocked(self, step: Step, reason: str) -> Step:
         """Return a step that runs nothing, and at which the lane stops or which a revert leaves out."""
         never = (partial(is_blocked, reason=reason),)
-        self.history = replace(self.history, begun=self.history.begun - {step.id})
+        self.history = replace(self.history, in_progress=self.history.in_progress - {step.id})
         if self.reverts:
             return replace(step, data_checks=never)
         return replace(step, gate=never, done=never, gate_timeout=0.0, data_checks=(), skip_if=None)

@@ -108,13 +108,13 @@ class History:
     """The step ids of earlier attempts, according to the journal.
 
     Attributes:
-        begun: steps whose commands may still be running.
+        in_progress: steps whose commands may still be running.
         acted: steps that have acted, or may have.
         ended: steps that are complete.
         skipped: the steps of *ended* that were not needed.
     """
 
-    begun: frozenset[str] = frozenset()
+    in_progress: frozenset[str] = frozenset()
     acted: frozenset[str] = frozenset()
     ended: frozenset[str] = frozenset()
     skipped: frozenset[str] = frozenset()
@@ -189,7 +189,7 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
                 continue
         following = (next_step for next_step in steps[index + 1 : index + 2] if next_step.allow_cached_facts)
         ahead = Reads().union(*(next_step.reads | next_step.gate_reads for next_step in following))
-        stopped = yield from _drive_step(step, ahead, begun=step.id in history.begun)
+        stopped = yield from _drive_step(step, ahead, in_progress=step.id in history.in_progress)
         if stopped is not None:
             return stopped
         facts = None
@@ -233,9 +233,9 @@ def _data_loss(step: Step, facts: ClusterFacts) -> str:
     return verdict.why if not verdict.met and (verdict.final or first_unmet(step.gate, facts).met) else ""
 
 
-def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effect, Any, Stopped | None]:
+def _drive_step(step: Step, next_reads: Reads, *, in_progress: bool) -> Generator[Effect, Any, Stopped | None]:
     settle = Settle(step, step.done + step.settled, next_reads)
-    if begun:
+    if in_progress:
         verdict = yield from _settle(settle)
         if verdict.met:
             yield Record(step, Phase.DONE)
@@ -245,7 +245,7 @@ def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effe
     if _is_inconclusive(step, facts):
         facts = yield Observe(step, reads)
     if first_unmet(step.done, facts).met:
-        if begun:
+        if in_progress:
             return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))
         yield Record(step, Phase.ALREADY)
         return None

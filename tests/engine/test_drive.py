@@ -155,13 +155,13 @@ def test_a_step_that_does_not_settle_stops_the_lane_as_stuck() -> None:
 
 
 def test_resume_waits_for_a_started_step_before_checking_its_gate() -> None:
-    trace, _ = run_lane(Lane((step("a"),)), History(begun=frozenset("a"), acted=frozenset("a")), {})
+    trace, _ = run_lane(Lane((step("a"),)), History(in_progress=frozenset("a"), acted=frozenset("a")), {})
 
     assert trace == ["a Settle", "a done"]
 
 
 def test_resume_checks_the_gate_again_if_a_started_step_had_no_effect() -> None:
-    history = History(begun=frozenset("a"), acted=frozenset("a"))
+    history = History(in_progress=frozenset("a"), acted=frozenset("a"))
 
     trace, stopped = run_lane(Lane((step("a"),)), history, {Settle: [unmet("not yet")]})
     assert trace == ["a Settle", "a Observe", "a Act", "a Settle", "a done"]
@@ -172,7 +172,7 @@ def test_resume_checks_the_gate_again_if_a_started_step_had_no_effect() -> None:
 
 
 def test_a_step_that_has_acted_and_did_not_settle_is_stuck_and_not_run_twice() -> None:
-    history = History(begun=frozenset("a"), acted=frozenset("a"))
+    history = History(in_progress=frozenset("a"), acted=frozenset("a"))
 
     trace, stopped = run_lane(Lane((step("a", done=True),)), history, {Settle: [unmet("pve02 is away")]})
 
@@ -195,7 +195,7 @@ def test_resume_does_not_reapply_a_temporary_setting_once_its_restore_has_starte
     lane = Lane((step("disarm", restored_by="arm"), step("work", done=True), step("arm")))
 
     before, _ = run_lane(lane, History(), {})
-    after, _ = run_lane(lane, History(begun=frozenset({"arm"}), acted=frozenset({"disarm", "arm"})), {})
+    after, _ = run_lane(lane, History(in_progress=frozenset({"arm"}), acted=frozenset({"disarm", "arm"})), {})
 
     assert before[0] == "disarm Observe"
     assert after == ["work Observe", "work already", "arm Settle", "arm done"]

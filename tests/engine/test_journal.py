@@ -123,7 +123,7 @@ def test_step_history_derives_begun_acted_and_ended_steps_from_journal_entries(
 ) -> None:
     history = step_history(entries)
 
-    assert (history.begun, history.acted, history.ended) == (begun, acted, ended)
+    assert (history.in_progress, history.acted, history.ended) == (begun, acted, ended)
 
 
 def test_the_run_state_comes_from_the_last_journal_entry_about_the_run() -> None:
@@ -147,4 +147,4 @@ def test_three_copies_of_a_long_journal_merge_into_one_step_history() -> None:
 
     history = step_history(merge([read_entries(text)] * 3))
 
-    assert len(history.begun) == 5_000
+    assert len(history.in_progress) == 5_000

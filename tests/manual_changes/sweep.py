@@ -270,7 +270,9 @@ class _Session:
 
     def _expect_unattended_success(self, ending: Ending, *, demanded: bool) -> None:
         if demanded:
-            self.faults.append("a confirmation was demanded, although nobody has acted and no new data is at stake")
+            self.faults.append(
+                "a confirmation was demanded, although no operator has acted and no new data is at stake"
+            )
         last = self.operator.last
         has_failed = isinstance(last, PvefleetError) or (
             isinstance(last, RunReport) and last.state is not RunState.DONE
@@ -278,7 +280,7 @@ class _Session:
         # The new plan of a closed run is empty if only a guest's start has failed.
         has_nothing_to_retry = isinstance(last, Refused) and "has no command left to run" in last.message
         if ending is Ending.RESUME and has_failed and not has_nothing_to_retry:
-            self.faults.append("the resume has failed, although nobody has acted")
+            self.faults.append("the resume has failed, although no operator has acted")
 
     def _known_runs(self) -> dict[str, KnownRun]:
         """Return the runs in the workstation's own journal. Without nodes, they count as foreign."""
@@ -333,7 +335,7 @@ class _Session:
         first_attempt = [entry for entry in entries if entry.epoch == 1]
         history = step_history(first_attempt)
         # The journal does not show that a killed step has had its effect, so that step may set the value again.
-        if acted.isdisjoint(history.begun - {entry.step for entry in first_attempt if entry.phase == "stuck"}):
+        if acted.isdisjoint(history.in_progress - {entry.step for entry in first_attempt if entry.phase == "stuck"}):
             for step in sorted(acted & history.ended):
                 yield f"the finished step {step} has acted again, against a manual change: {min(restored)}"
 
