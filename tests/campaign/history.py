@@ -1,5 +1,5 @@
 """Derive a failure history from a seed: the guests, the operation in progress, what fails when, and what
-somebody then changes by hand.
+an operator then changes manually.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Partition(StrEnum):
     """How the isolation of the victim ends."""
 
     HEALS = "the network returns"
-    FORCED_QUORUM = "somebody forces quorum on the node, and then the network returns"
+    FORCED_QUORUM = "an operator forces quorum on the node, and then the network returns"
     POWER_OFF = "the operator powers the node off"
 
 

@@ -83,7 +83,7 @@ class Play:
         finally:
             change.kill()
         self.cluster.slow_down(0)
-        # A record has its time before it is written, so the snapshot may lack one that is slightly older.
+        # A record has its time before it is written, so the snapshot may lack a slightly older record.
         self.rolled_back = {
             record for record in self.cluster.writes() if record.vmid == guest.vmid and record.time > started - 1
         }

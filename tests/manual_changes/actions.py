@@ -54,7 +54,7 @@ class Ledger:
 
 @dataclass
 class Person:
-    """Somebody with a root shell on the nodes, who ignores the run's lease.
+    """A second operator with a root shell on the nodes, who ignores the run's lease.
 
     Attributes:
         stage: the cluster in which the run has stopped.

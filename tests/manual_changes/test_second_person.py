@@ -1,4 +1,4 @@
-"""Every procedure is stopped after each step. Somebody acts by hand, and the run is resumed, undone or aborted."""
+"""Every procedure is stopped after each step. An operator acts manually, and the run is resumed, undone or aborted."""
 
 from __future__ import annotations
 
