@@ -41,6 +41,7 @@ from pvefleet.ha.resource_steps import (
     change_resources_step,
     ha_manager_node,
     has_reached_state,
+    has_settings,
 )
 from pvefleet.ha.rule_settings import require_group_support, require_rule_support
 from pvefleet.ha.rule_steps import RuleChange
@@ -252,7 +253,8 @@ def _remove_step(premise: Premise) -> Step:
 
 def _start_step(premise: Premise, current: HaSettings | None) -> Step:
     """Return the step that sets the resource to ``started``. It has no undo, because that would restore the error."""
-    restored = ResourceChange(premise.sid, premise.shown, current, replace(premise.before, state=STARTED))
+    started = replace(premise.before, state=STARTED)
+    restored = ResourceChange(premise.sid, premise.shown, current, started)
     step = change_resources_step(
         (restored,), through=premise.through, id=_START_STEP_ID, title=f"set HA resource {premise.shown} to started"
     )
@@ -266,7 +268,7 @@ def _start_step(premise: Premise, current: HaSettings | None) -> Step:
         step,
         gate=(*step.gate, cleared),
         gate_timeout=_CLEAR_TIMEOUT,
-        data_checks=(partial(_is_not_added_again, sid=premise.sid),) if current is None else (),
+        data_checks=(partial(_has_no_other_settings, sid=premise.sid, wanted=started),) if current is None else (),
         done=(*step.done, partial(_has_start_begun, sid=premise.sid)),
         settled=(partial(_start_attempt_over, sid=premise.sid),),
         timeout=_START_TIMEOUT,
@@ -274,10 +276,12 @@ def _start_step(premise: Premise, current: HaSettings | None) -> Step:
     )
 
 
-def _is_not_added_again(facts: ClusterFacts, *, sid: str) -> Verdict:
-    """Check that the removed resource is not back. Its settings would then be the operator's, and must be kept."""
+def _has_no_other_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings) -> Verdict:
+    """Check that the operator has not added the removed resource again with other settings, which must be kept."""
     resources = build_ha_model(facts, membership(facts)).resources or {}
-    return failed_permanently(f"{sid} is already an HA resource again") if sid in resources else MET
+    if sid not in resources or has_settings(facts, sid=sid, wanted=wanted).met:
+        return MET
+    return failed_permanently(f"{sid} is an HA resource again, with other settings")
 
 
 def _start_attempt_over(facts: ClusterFacts, *, sid: str) -> Verdict:

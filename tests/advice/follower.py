@@ -265,7 +265,8 @@ class _Follower:
             if chosen := next((way for way in plan.document.get("ways", ()) if self._holds(way["does"])), None):
                 arguments = shlex.split(chosen["command"])[1:]
                 plan = self._preview(arguments)
-            if plan.exit_code or not plan.document.get("steps", True):
+            # A resume, undo or abort without a remaining step still closes its run.
+            if plan.exit_code or not (plan.document.get("steps", True) or "run" in options):
                 self._record(shlex.join(arguments), plan)
                 return plan
             if plan.document.get("confirmation") and "--confirm" not in arguments:
