@@ -40,7 +40,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
     # Independent lanes go on without the blocked ones, and so does a revert.
     refusals = tuple(f"cannot {step.title}: {why}" for step, why in review.blocked if is_resume and procedure.stops_all)
     original = procedure.confirmation_text(run_report.premise_of(header, procedure)) if is_resume else ""
-    confirmation = (original or discard_text(review.changed)) if review.changed else ""
+    confirmation = (original or discard_text(review.changed)) if review.new_losses else ""
     abort = pvefleet_step(
         f"{'restore the effect of that step and resume again, or ' if review.lapsed else ''}abort the run and repeat "
         f"{header.procedure} if it is still needed",
@@ -57,7 +57,7 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
         refusals=refusals,
         confirmation=confirmation,
         summary=f"{_VERBS[review.goal]} run {header.id} ({stored_summary(run, procedure)})",
-        idle=f"no step is left to run, so this only closes run {header.id}",
+        idle=f"no command is left to run, so this only checks and closes run {header.id}",
         next_command=abort.command if refusals else "",
         impact=() if refusals else tuple(_impact(run, procedure, review)),
         advice=(abort,) if refusals else (),
@@ -68,7 +68,7 @@ def discard_text(targets: Iterable[Target]) -> str:
     """Return the confirmation text for discarding changed objects, if the procedure has no text of its own."""
     vmids = sorted({target.vmid for target in targets})
     guests = ",".join(map(str, vmids)) if len(vmids) <= _LINES_SHOWN else count(len(vmids), "guest")
-    return f"discard changes to {guests}"
+    return f"discard changes to {guests or 'all guests'}"
 
 
 def with_command_to_apply(plan: PlanReport, run: str, goal: RunState) -> PlanReport:
@@ -94,7 +94,7 @@ def obtain_consent(
     elif not (options.confirm or environment.interactive):
         command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"
         raise Refused(
-            f"a new confirmation is required, no changes were made: {next(iter(review.changed.values()))}",
+            f"a new confirmation is required, no changes were made: {review.new_losses[0]}",
             hint=AdviceLine(
                 pvefleet_step("confirm the plan", command, condition="To discard that data"),
                 pvefleet_step("abort the run", f"{PROGRAM} run.clean --run {header.id}", condition="To keep it"),
@@ -121,7 +121,7 @@ def _impact(run: KnownRun, procedure: Procedure[Any], review: Review) -> Iterato
         if review.goal is RunState.DONE and procedure.stops_all:
             with contextlib.suppress(Refused, UsageError):
                 yield from procedure.impact(run_report.premise_of(run.header, procedure), review.facts)
-    yield from _first(review.changed.values())
+    yield from _first(review.new_losses)
 
 
 def _first(lines: Iterable[str]) -> list[str]:

@@ -138,6 +138,8 @@ class Step:
         done: checks for the step's own lasting effect, independent of events elsewhere. They alone decide a skip.
         timeout: seconds to wait for ``done`` and ``settled`` after acting.
         targets: the guests, snapshots and jobs that the commands act on. The engine checks their identity in the gate.
+        unlisted_loss: what the commands discard besides their ``targets``. A resume cannot check whether that data has
+            changed, so it needs the typed confirmation again.
         data_checks: for a step that reverts a setting, the checks that protect data. If one fails, the step is
             skipped and reported with its ``repair``, and the lane continues.
         reads: the sections of facts that the checks need, besides the base facts.
@@ -182,6 +184,7 @@ class Step:
     done: tuple[Check, ...]
     timeout: float
     targets: tuple[Target, ...] = ()
+    unlisted_loss: str = ""
     data_checks: tuple[Check, ...] = ()
     reads: Reads = frozenset()
     allow_cached_facts: bool = False

@@ -52,6 +52,11 @@ class Review:
     consented: Observation
 
     @property
+    def new_losses(self) -> tuple[str, ...]:
+        """The reasons why the run's consent does not cover what the remaining steps discard."""
+        return (*self.changed.values(), *(step.unlisted_loss for _, step in self.remaining if step.unlisted_loss))
+
+    @property
     def notes(self) -> tuple[str, ...]:
         """A line for each finished step whose effect is gone."""
         return tuple(f"the finished step '{step.title}' is not repeated, although {why}" for step, why in self.lapsed)

@@ -313,7 +313,6 @@ INCOMPLETE_SCENARIOS = frozenset(
         "guest.restore, no backup",
         "guest.start, HA guest and locked guest",
         "ha.recover, widen",
-        "node.restore, rejoin",
         "node.restore, resumed without the backup",
         "node.undrain, after a drain",
         "snapshot.apply, full storage",

@@ -14,6 +14,8 @@ from lab.pve.replication.config import Job
 from tests.support.pools import DATA, Volume
 from tests.support.world import NOW, WorldNode
 
+EMERGENCY_JOB = "emergency-job"
+"""This native command stands for the job of an emergency shutdown, which forces the node's guests off."""
 _TASK_VERBS = ("start", "stop", "shutdown", "reboot", "migrate", "restore", "rollback")
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.manual_changes.actions import Ledger
-from tests.manual_changes.model import Guest, effective_target, guests_of, is_up, jobs_of
+from tests.manual_changes.model import EMERGENCY_JOB, Guest, effective_target, guests_of, is_up, jobs_of
 
 _GUEST_VERBS = ("start", "stop", "shutdown", "reboot", "resume", "unlock", "rollback", "destroy")
 
@@ -61,7 +61,8 @@ def _discarded(effects: Effects, before: Guest, after: Guest | None) -> str:
     if before.is_running and effects.ran(before.vmid, "stop"):
         return "its power was cut"
     for node, argv in effects.commands:
-        if before.is_running and argv == ["ha-manager", "crm-command", "stop", before.sid, "0"]:
+        is_stopped_by_ha = argv == ["ha-manager", "crm-command", "stop", before.sid, "0"]
+        if before.is_running and (is_stopped_by_ha or (node, argv) == (before.node, [EMERGENCY_JOB])):
             return "its power was cut"
         if argv[0] == "qmrestore" and argv[2] == str(before.vmid):
             return "it was restored from a backup"

@@ -102,6 +102,7 @@ class Sweep:
     Attributes:
         start: the cluster model before the run.
         goal: the cluster after an undisturbed run.
+        can_succeed: the undisturbed run has no failure. Some scenarios have a guest that the run must leave out.
         stops: every way to stop the run. Steps that end in the same poll share one kill.
     """
 
@@ -115,7 +116,9 @@ class Sweep:
             if event.step and event.phase == "done" and not event.check_only:
                 ended_at[event.step] = process.kill_points_passed
 
-        assert self._run(process, scenario.plan(self.goal), note_end).state is RunState.DONE
+        state = self._run(process, scenario.plan(self.goal), note_end).state
+        assert state in (RunState.DONE, RunState.PARTLY)
+        self.can_succeed = state is RunState.DONE
         self.goal.advance_time(SETTLING_SECONDS)
         last_of_poll = {kill_point: step for step, kill_point in ended_at.items()}
         self.stops = [Stop(step, killed=True) for step in last_of_poll.values()]
@@ -279,7 +282,7 @@ class _Session:
         )
         # The new plan of a closed run is empty if only a guest's start has failed.
         has_nothing_to_retry = isinstance(last, Refused) and "has no command left to run" in last.message
-        if ending is Ending.RESUME and has_failed and not has_nothing_to_retry:
+        if ending is Ending.RESUME and self.cluster.sweep.can_succeed and has_failed and not has_nothing_to_retry:
             self.faults.append("the resume has failed, although no operator has acted")
 
     def _known_runs(self) -> dict[str, KnownRun]:
@@ -344,7 +347,8 @@ def _demanded_text(result: Any) -> str:
     """Return the confirmation text that a refusal asks for; empty for any other result."""
     if not isinstance(result, Refused):
         return ""
-    if found := re.search(r"--confirm ('[^']*'|\S+)", result.hint):
+    commands = "\n".join(step.command for step in steps_of(result.hint))
+    if found := re.search(r"--confirm ('[^']*'|\S+)", f"{commands}\n{result.hint}"):
         return shlex.split(found[1])[0]
     found = re.search(r"does not match the confirmation text '([^']*)'", result.message)
     return found[1] if found else ""

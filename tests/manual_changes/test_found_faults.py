@@ -14,17 +14,18 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    ("name", "step", "action", "ending"),
+    ("name", "stop", "action", "ending"),
     [
-        ("guest.restore", "hold/101", actions.start_tasks, Ending.RESUME),
-        ("ha.recover", "recover/back", actions.use_guests_for_an_hour, Ending.CLEAN),
+        ("guest.restore", Stop("hold/101", killed=True), actions.start_tasks, Ending.RESUME),
+        ("ha.recover", Stop("recover/back", killed=True), actions.use_guests_for_an_hour, Ending.CLEAN),
+        ("cluster.shutdown --emergency", Stop("hand-over", killed=False), actions.do_nothing, Ending.RESUME),
     ],
 )
-def test_a_killed_run_does_no_harm(
-    tmp_path: Path, name: str, step: str, action: actions.Action, ending: Ending
+def test_a_stopped_run_does_no_harm(
+    tmp_path: Path, name: str, stop: Stop, action: actions.Action, ending: Ending
 ) -> None:
     sweep = Sweep(SCENARIOS[name], tmp_path)
-    cluster = sweep.changed(sweep.stopped(Stop(step, killed=True)), action)
+    cluster = sweep.changed(sweep.stopped(stop), action)
     assert cluster is not None
 
     outcome = cluster.play(ending)

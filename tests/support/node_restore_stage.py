@@ -165,10 +165,21 @@ def _effects(stage: Stage, name: str, argv: list[str]) -> None:
         getattr(Restore(stage.host, stage.run_program), argv[1])(*([stdin.read_bytes()] if argv[1] == "stage" else []))
         stdin.unlink(missing_ok=True)
         stage.ended.append(argv[1])
+        if argv[1] == "guests":
+            _publish_restored_guests(stage)
     elif argv[0] in ("hold", "release"):
         files, vmids = hold_program.Mounted(stage.pve), list(map(int, argv[1:]))
         hold_program.hold(files, vmids, "node.restore", 1) if argv[0] == "hold" else hold_program.release(files, vmids)
         stage.world.record = files.read(hold_program.RECORD)
+
+
+def _publish_restored_guests(stage: RebuildStage) -> None:
+    """Show the configurations that the restore program has written to the whole cluster, as pmxcfs does."""
+    in_use = {vmid for _, _, vmid in stage.world.shared.confs}
+    for file in (stage.host / "etc/pve/nodes" / NODE).glob("qemu-server/*.conf"):
+        if int(file.stem) not in in_use:
+            stage.world.vm(int(file.stem), NODE, file.read_text())
+            (stage.pve / "nodes" / NODE / "qemu-server" / file.name).write_text(file.read_text())
 
 
 def stage_with_reinstalled_node(directory: Path, *names: str) -> RebuildStage:

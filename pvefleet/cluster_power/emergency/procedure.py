@@ -214,6 +214,7 @@ class EmergencyShutdown(Procedure[Premise]):
             gate=(),
             parallel=True,
             act=commands,
+            unlisted_loss="the shutdown forces off every guest that is still running near its deadline",
             done=(were_off,),
             timeout=float(self.deadline),
         )
