@@ -222,6 +222,11 @@ class DeleteSnapshots(_Deletion):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return the guests that have the snapshot. Raise Refused if there are none."""
         premise = _Deletion.premise(self, facts)
+        if not premise.going and (spared := [guest.vmid for guest in self._selection(facts).spared]):
+            raise Refused(
+                f"snapshot {self.snapshot} is kept, because disks of guest {listed(spared)} are missing",
+                hint=self.status_command,
+            )
         if not premise.going:
             hint = pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list").line
             raise Refused(f"none of the selected guests has a snapshot named {self.snapshot}", hint=hint)

@@ -75,6 +75,17 @@ def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box
     )
 
 
+@pytest.mark.parametrize(("age", "expected"), [(1700, []), (1900, [("AGT-W-0003", "pve02")])])
+def test_status_reports_a_black_box_that_is_older_than_half_an_hour(
+    world: ReplicationWorld, age: int, expected: list[tuple[str, str]]
+) -> None:
+    world["pve02"].overrides["agent"] = (0, f"{VERSION} {NOW - age:.0f}\n", "")
+
+    findings = cluster_status(fleet_of(world)).findings
+
+    assert [(finding.code, finding.subject) for finding in findings if finding.code.startswith("AGT")] == expected
+
+
 def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(world: ReplicationWorld) -> None:
     kill_pve02(world, replace(summary_of_pve02(world), fingerprint="a:b").line, "")
 

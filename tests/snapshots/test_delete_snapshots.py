@@ -17,9 +17,11 @@ from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion
 from pvefleet.snapshots.retention import Keep
+from tests.findings.change_cases.guests import add_job_with_replica, lose_disk, with_snapshots
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
+from tests.support.pasting import refusals_for_command
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed, Process
@@ -59,6 +61,16 @@ def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it
     assert planned(stage.process("two"), delete("by-hand")).report.refusals == (
         "none of the selected guests has a snapshot named by-hand",
     )
+
+
+def test_snapshot_delete_names_the_missing_disks_as_its_reason_to_keep_a_snapshot() -> None:
+    world = with_snapshots()
+    add_job_with_replica(world)
+    lose_disk(world)
+
+    refusals = refusals_for_command(world, "fab snapshot.delete 120 old")
+
+    assert refusals == ("snapshot old is kept, because disks of guest 120 are missing",)
 
 
 def test_snapshot_prune_deletes_the_oldest_first_and_keeps_manual_snapshots(tmp_path: Path) -> None:

@@ -84,5 +84,10 @@ CASES = (
         "RST-E-0003", "cluster.restart-corosync --disarm-ha", with_ha_resources, set_on("pve03", version="8.4.1")
     ),
     command_case("CHG-E-0003", "cluster.refresh-node pve03", three_nodes, boot_removed_node),
+    command_case("CHG-E-0004", "cluster.refresh-node pve03", three_nodes, kill("pve02"), set_on("pve03", partition=1)),
+    command_case("CHG-W-0008", "cluster.test-link --link 1 --node pve02", with_ha_resources),
+    command_case(
+        "EXP-E-0001", "cluster.expected 1", three_nodes, kill("pve02", "pve03"), set_on("pve01", corosync="stopped")
+    ),
     command_case("CHG-E-0005", "cluster.refresh-node pve03", three_nodes, set_on("pve03", partition=1), OTHER_AUTHKEY),
 )

@@ -7,6 +7,7 @@ from tests.findings.cases.common import disarm_ha
 from tests.findings.change_cases.case import answers, command_case, kill, policy
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
 from tests.support.machine_states import machine_states_answer
+from tests.support.pools import DATA
 from tests.support.replication_world import DAY
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
@@ -81,6 +82,15 @@ def add_disabled_job(world: DrainWorld) -> None:
     world.job("120-0", "pve03", disable=1)
 
 
+def add_job_with_replica(world: DrainWorld) -> None:
+    world.job("120-0", "pve03")
+    world.replicated(120, 0, 60, "pve01", "pve03")
+
+
+def lose_disk(world: DrainWorld) -> None:
+    del world.pools.volumes["pve01"][f"{DATA}/vm-120-disk-0"]
+
+
 CASES = (
     command_case(
         "GST-E-0041",
@@ -103,6 +113,8 @@ CASES = (
     command_case("GRS-W-0014", "guest.restore 100", with_backup, add_replica, kill("pve02")),
     command_case("GRS-W-0017", "guest.restore @all --held", with_backup, hold_guest),
     command_case("GRS-I-0020", "guest.restore @all", with_backup, lambda world: world.backup(300)),
+    command_case("GRS-I-0021", "guest.restore 100", with_backup, kill("pve03")),
+    command_case("JOB-I-0009", "replication.delete 120-0", with_snapshots, add_job_with_replica),
     command_case("GRT-W-0001", "runbook.drill", with_backup, add_listed_backup, failed_restore_test),
     command_case("DRL-W-0005", "runbook.drill", with_backup, add_listed_backup, policy(rto_seconds=5)),
     command_case("SNT-W-0003", "snapshot.create 120 next", lambda: with_snapshots("lock: backup\n")),
@@ -114,4 +126,8 @@ CASES = (
         "SNT-W-0021", "snapshot.create 120 next", with_snapshots, answers("pve01", "room-storages", FULL_POOL)
     ),
     command_case("SNT-W-0026", "snapshot.create 120 new", with_snapshots),
+    command_case(
+        "SNT-W-0030", "snapshot.prune 120 --match '*' --keep-last 1", with_snapshots, add_job_with_replica, lose_disk
+    ),
+    command_case("SNT-E-0031", "snapshot.rollback 120 old", with_snapshots, add_job_with_replica, lose_disk),
 )

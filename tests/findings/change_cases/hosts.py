@@ -24,6 +24,10 @@ def damaged_database(*, stops_pmxcfs: bool) -> Fault:
     return damage
 
 
+def unreadable_database(world: World) -> None:
+    world["pve02"].overrides["database-check"] = (1, "", "[Errno 5] Input/output error")
+
+
 def acme_accounts(**directories: str) -> Fault:
     text = "".join(f"account {account} {directory}\n" for account, directory in directories.items())
     return lambda world: [answers(name, "acme", text)(world) for name in world.nodes]
@@ -37,6 +41,7 @@ CASES = (
     command_case(
         "CDB-E-0004", "node.repair-db pve02", with_ha_resources, damaged_database(stops_pmxcfs=True), STOPPED_PMXCFS
     ),
+    command_case("CDB-E-0003", "node.repair-db pve02", three_nodes, unreadable_database, STOPPED_PMXCFS),
     command_case("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION, staging=STAGING)),
     command_case("ACM-W-0001", ORDER, three_nodes, acme_accounts(default=PRODUCTION)),
 )

@@ -243,6 +243,26 @@ def test_node_restore_never_restores_another_nodes_guest_and_a_deleted_guest_onl
         planned(world, make_node_restore(backup, guests=(999,)))
 
 
+def test_node_restore_plan_names_the_guests_of_the_backup_that_it_does_not_restore(world: RebuildWorld) -> None:
+    backup = make_backup(world)
+    world.shared.confs.clear()
+    world.vm(100, "pve01")
+
+    findings = planned(world, make_node_restore(backup)).report.findings
+
+    moved, deleted = (finding for finding in findings if finding.code == "NRS-I-0010")
+    assert (moved.evidence, deleted.commands) == (("guest 100 is on pve01",), ("fab guest.backups 101",))
+
+
+def test_node_restore_plan_reports_a_backup_without_the_host_files_of_the_node(world: RebuildWorld) -> None:
+    def codes(**changes: object) -> list[str]:
+        procedure = make_node_restore(make_backup(world, **changes))
+        return [finding.code for finding in planned(world, procedure).report.findings]
+
+    assert "NRS-I-0012" not in codes()
+    assert "NRS-I-0012" in codes(hosts={})
+
+
 @pytest.mark.parametrize(
     ("spoil", "options", "expected"),
     [
