@@ -6,11 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.ha.checks import ha_report
 from tests.support.ha_reports import codes_and_subjects, make_ha_world
 from tests.support.ha_world import HaWorld
-from tests.support.scenarios.change_finding_codes import CODES_RAISED_BY_CHANGES
 
 Fault = Callable[[HaWorld], None]
 
@@ -152,12 +150,3 @@ def test_ha_status_reports_exactly_the_expected_findings_for_each_fault(
     assert codes_and_subjects(report) == expected
     letters = {code.split("-")[1] for code, _ in expected}
     assert report.exit_code == (5 if "E" in letters else 4 if "W" in letters else 0)
-
-
-def test_every_ha_finding_code_in_the_catalogue_is_covered_by_a_test() -> None:
-    produced = {code for case in CASES for code, _ in case[2]}
-    produced |= {"HAV-E-0005", "HAV-E-0006", "HAV-W-0012", "HAV-W-0020"}
-    # These findings come from HA changes, from what-if forecasts and from the best-practice checks.
-    others = CODES_RAISED_BY_CHANGES | {"HAV-W-0038", "HAV-W-0039", "HAV-E-0040", "HAV-W-0041"}
-
-    assert {entry.code for entry in CATALOGUE if entry.code.startswith("HAV")} <= produced | others

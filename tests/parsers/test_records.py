@@ -43,8 +43,11 @@ def test_corosync_cmap_integer_lookup_of_a_string_raises_a_parse_error() -> None
         corosync_cmapctl.read(CMAP).int("totem.cluster_name")
 
 
-def test_parsing_the_same_corosync_cmap_twice_gives_equal_records() -> None:
-    assert corosync_cmapctl.read(CMAP) == corosync_cmapctl.read(CMAP)
+def test_corosync_cmap_records_are_compared_and_hashed_by_their_entries() -> None:
+    dump = corosync_cmapctl.read(CMAP)
+    renamed = corosync_cmapctl.read(CMAP.replace("gxtest", "other"))
+
+    assert len({dump, corosync_cmapctl.CmapDump(dump.entries), renamed}) == 2
 
 
 def test_parsed_vmlist_record_is_immutable() -> None:

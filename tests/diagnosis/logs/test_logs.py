@@ -171,10 +171,20 @@ def test_logs_follow_shows_each_message_once_even_with_equal_timestamps() -> Non
 
 
 @pytest.mark.parametrize(
-    "since", ["2h", "90s", "15min", "1d", "@1795000000", "today", "2026-11-24", "2026-11-24 22:00"]
+    ("since", "expected"),
+    [
+        ("2h", "-2h"),
+        ("90 s", "-90s"),
+        ("15min", "-15min"),
+        ("@1795000000", "@1795000000"),
+        ("today", "today"),
+        ("2026-11-24", "2026-11-24"),
+        ("2026-11-24T22:00", "2026-11-24 22:00"),
+        ("2026-11-24 22:00+01:00", "2026-11-24 21:00:00"),
+    ],
 )
-def test_logs_since_accepts_durations_dates_and_timestamps(since: str) -> None:
-    assert parse_query(unit="", since=since, grep="", lines="5").since
+def test_logs_since_is_converted_to_a_time_that_journalctl_reads_in_utc(since: str, expected: str) -> None:
+    assert parse_query(unit="", since=since, grep="", lines="5").since == expected
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,7 @@ from tests.support.database_stage import (
     NODE,
     STANDALONE_FILES,
     Host,
+    files_in,
     load_database,
     make_database_stage,
     plain_files,
@@ -128,14 +129,21 @@ def test_database_check_salvages_the_sqlite_leaf_pages_below_a_lost_root_page(tm
     assert (copy.stops_pmxcfs, copy.is_complete, set(copy.files)) == (True, False, set(plain_files(FILES)))
 
 
-def test_random_damage_never_crashes_the_database_check(tmp_path: Path) -> None:
-    original, chance = Host.install(tmp_path).database.read_bytes(), random.Random(1)
+def test_pmxcfs_loads_every_randomly_damaged_database_that_the_check_calls_intact(tmp_path: Path) -> None:
+    database = Host.install(tmp_path).database
+    original, chance, intact = database.read_bytes(), random.Random(1), 0
     for _ in range(150):
         content = bytearray(original)
         for _ in range(chance.choice((1, 5, 60))):
             page = chance.randrange(len(content) // 4096) * 4096
             content[page + chance.randrange(chance.choice((120, 4096)))] = chance.randrange(256)
-        check_database(bytes(content))
+        if not (copy := check_database(bytes(content))).defects:
+            database.write_bytes(content)
+            assert set(files_in(database)) == set(copy.files)
+            intact += 1
+
+    # Damage to free space or to a file's content cannot be detected.
+    assert 0 < intact < 150
 
 
 def test_database_check_changes_no_file_and_reports_no_file_content(tmp_path: Path) -> None:

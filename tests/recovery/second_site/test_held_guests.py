@@ -54,7 +54,10 @@ def test_guest_start_is_refused_if_it_is_unknown_which_guests_are_held() -> None
     standby = restored_without_start()
     standby.answer_all("held-guests", "", 124)
 
-    assert command_report(standby, "guest.start 100").refusals
+    report = command_report(standby, "guest.start 100")
+
+    assert report.refusals == ("blocked by GST-E-0040",)
+    assert report.findings[0].message == "cannot start VM 100: the record of held guests could not be read"
 
 
 def test_standby_clusters_own_guest_starts_while_the_source_is_unresponsive() -> None:
