@@ -278,7 +278,8 @@ class _Session:
             )
         last = self.operator.last
         has_failed = isinstance(last, PvefleetError) or (
-            isinstance(last, RunReport) and last.state is not RunState.DONE
+            # node.restore advises the abort if its backup has not reached the node, because a journal has no secrets.
+            isinstance(last, RunReport) and last.state is not RunState.DONE and last.next_command != Ending.CLEAN
         )
         # The new plan of a closed run is empty if only a guest's start has failed.
         has_nothing_to_retry = isinstance(last, Refused) and "has no command left to run" in last.message

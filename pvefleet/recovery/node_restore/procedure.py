@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
+from pvefleet.cluster.run import CLOSED, RunReport
 from pvefleet.core.advice import AdviceLine, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.evidence import OperatorStatement
@@ -15,6 +16,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
+from pvefleet.engine.state_machine import Phase
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -33,7 +35,7 @@ from pvefleet.recovery.node_restore.checks import restore_findings
 from pvefleet.recovery.node_restore.planning import build_premise, guests_to_add, unverified_guests
 from pvefleet.recovery.node_restore.premise import RestorePremise, payload
 from pvefleet.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
-from pvefleet.recovery.node_restore.steps import RestoreSteps, guest_lane
+from pvefleet.recovery.node_restore.steps import STAGE_STEP, RestoreSteps, guest_lane
 
 _MOVE_TO_NEWER_COPY = (
     remark("A release would let replication overwrite the copy on {node}"),
@@ -213,6 +215,19 @@ class RestoreNode(Procedure[RestorePremise]):
                 )
             )
         return tuple(notes)
+
+    def amend_report(
+        self,
+        report: RunReport,
+        premise: RestorePremise,  # noqa: ARG002
+        observe: Callable[[Reads], ClusterFacts],  # noqa: ARG002
+    ) -> RunReport:
+        """Advise the abort if the backup is not on the node. A resume does not have the backup, and cannot succeed."""
+        lacks_backup = any((step.id, step.phase) == (STAGE_STEP, Phase.REFUSED) for step in report.steps)
+        if report.state in CLOSED or not lacks_backup:
+            return report
+        abort = pvefleet_step("abort the run, and then repeat node.restore", f"{PROGRAM} run.clean --run {report.id}")
+        return replace(report, next=(abort.line,), next_command=abort.command)
 
     def measure_result(self, premise: RestorePremise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
         facts = observe(frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG}))

@@ -40,6 +40,8 @@ echo $answered responds to ping
 exit {REFUSED}
 """
 """Refuses if one of the addresses in its arguments responds."""
+STAGE_STEP = "stage"
+"""The ID of the step that copies the backup's files to the node."""
 _READS = frozenset({RESTORE_STATE, TASKS})
 _SHORT_TIMEOUT, _LONG_TIMEOUT = 30.0, 300.0
 
@@ -226,7 +228,7 @@ class RestoreSteps:
         argv = ("python3", "-I", "-S", "-c", program_text(), "stage")
         copy = Command(self._node, argv, 60.0, stdin=self._payload, note=f"save the files in {DIRECTORY}")
         return Step(
-            id="stage",
+            id=STAGE_STEP,
             title=f"copy the needed files of the backup to {self._node}",
             reads=_READS,
             gate=() if self._payload else (_has_backup,),
