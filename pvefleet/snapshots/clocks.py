@@ -10,6 +10,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.machine import Machine
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.guests.inventory import Guest
 from pvefleet.snapshots.listing import MAX_CLOCK_SKEW, future_findings, taken_at
 
@@ -50,6 +51,14 @@ def _on_node(started: int, machine: Machine) -> float:
     converted = started + round(machine.clock_offset / MAX_CLOCK_SKEW) * MAX_CLOCK_SKEW
     # The offset does not apply if the workstation's clock was set back in the meantime.
     return machine.clock if converted > machine.clock + MAX_CLOCK_SKEW else converted
+
+
+def unread_clock_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding if no node's clock was read. Nothing is pruned then, which must not look like success."""
+    if not any(node.machine.value for node in facts.responding_nodes):
+        yield REQUIRED_SOURCE_UNREAD.finding(
+            "machine", "the plan depends on the nodes' clocks, which could not be read"
+        )
 
 
 def future_date_findings(facts: ClusterFacts, guests: Iterable[Guest], started: int) -> Iterator[Finding]:

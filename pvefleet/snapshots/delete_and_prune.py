@@ -265,6 +265,7 @@ class PruneSnapshots(_Deletion):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from _Deletion.findings(self, facts)
+        yield from clocks.unread_clock_findings(facts)
         yield from clocks.future_date_findings(facts, self._selection(facts).selection.guests, self.now)
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
