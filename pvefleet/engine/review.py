@@ -106,7 +106,8 @@ def review_run(
     )
     adopted = expected.adopt((step for step in interrupted if _is_done(step, facts)), facts)
     evidence = evidence.with_own_changes(adopted)
-    reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE)
+    is_ending = any(step.act and step.id in history.acted for lane in to_run if lane.final for step in lane.steps)
+    reviewer = _Reviewer(evidence, expected, history, reverts=goal is not RunState.DONE, is_ending=is_ending)
     reviewed = tuple(replace(lane, steps=tuple(reviewer.review_lane(n, lane))) for n, lane in enumerate(to_run))
     confirmed = observe_objects(facts, (pair for pair in targets_of(steps) if pair[1] in reviewer.changed))
     return Review(
@@ -142,12 +143,17 @@ def _depending_on(step: Step, finished: Sequence[Step]) -> Step:
 
 @dataclass
 class _Reviewer:
-    """Collects the fields of :class:`Review`, lane by lane."""
+    """Collects the fields of :class:`Review`, lane by lane.
+
+    Attributes:
+        is_ending: a final lane has acted, and may have reversed what the earlier lanes did.
+    """
 
     evidence: ManualChanges
     expected: ExpectedObjects
     history: History
     reverts: bool
+    is_ending: bool
     remaining: list[tuple[int, Step]] = field(default_factory=list)
     lapsed: list[tuple[Step, str]] = field(default_factory=list)
     blocked: list[tuple[Step, str]] = field(default_factory=list)
@@ -199,7 +205,8 @@ class _Reviewer:
             if dependent and self._may_be_at_work(dependent):
                 doubtful += [] if step.independent else [step]
                 continue
-            self.lapsed.append((step, verdict.why))
+            if dependent or lane.final or not self.is_ending:
+                self.lapsed.append((step, verdict.why))
             if dependent and not step.independent and stop is None:
                 stop, why = dependent, effect_remains(self.evidence.facts, finished=step).why
         if stop is None:
