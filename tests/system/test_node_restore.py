@@ -32,7 +32,8 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RestoreLab]
 @pytest.mark.parametrize("site", [{"ha": False}], indirect=True)
 def test_node_restore_rejoins_a_reinstalled_node_and_holds_a_guest_with_missing_disks(site: RestoreLab) -> None:
     site.sh("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces", INTERFACES)
-    site.sh("pve02", "qm set 101 --onboot 1; pvesr run --id 101-0")
+    # pvesr refuses a second run that starts in the same second as the scheduler's.
+    site.sh("pve02", "qm set 101 --onboot 1; pvesr run --id 101-0 || { sleep 1; pvesr run --id 101-0; }")
     host_key, settings = site.sh("pve02", "cat /etc/ssh/ssh_host_ed25519_key.pub"), site.sh("pve01", SETTINGS)
     backup = site.back_up("pve01")
     assert "NRS-E-0001" in site.restore("pve02", backup, exit_=3).err
