@@ -99,7 +99,7 @@ def test_a_complete_journal_line_that_is_not_a_valid_entry_is_an_error() -> None
 
 
 @pytest.mark.parametrize(
-    ("entries", "begun", "acted", "ended"),
+    ("entries", "in_progress", "acted", "ended"),
     [
         ([], set(), set(), set()),
         ([entry(1, "a", Phase.INTENT)], {"a"}, {"a"}, set()),
@@ -118,12 +118,12 @@ def test_a_complete_journal_line_that_is_not_a_valid_entry_is_an_error() -> None
         ([entry(1, "", TAKEN), entry(2, "", RunState.DONE)], set(), set(), set()),
     ],
 )
-def test_step_history_derives_begun_acted_and_ended_steps_from_journal_entries(
-    entries: list[Entry], begun: set[str], acted: set[str], ended: set[str]
+def test_step_history_derives_in_progress_acted_and_ended_steps_from_journal_entries(
+    entries: list[Entry], in_progress: set[str], acted: set[str], ended: set[str]
 ) -> None:
     history = step_history(entries)
 
-    assert (history.in_progress, history.acted, history.ended) == (begun, acted, ended)
+    assert (history.in_progress, history.acted, history.ended) == (in_progress, acted, ended)
 
 
 def test_the_run_state_comes_from_the_last_journal_entry_about_the_run() -> None:
