@@ -13,6 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
+from tests.runner.suites import SUITES
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
@@ -55,6 +56,17 @@ def test_every_product_directory_with_modules_is_a_package() -> None:
 
 def test_tests_directory_contains_no_init_files() -> None:
     assert [relative(path) for path in FILES if path.name == "__init__.py" and "tests" in path.parts] == []
+
+
+@pytest.mark.parametrize("marker", ["lab", "smoke"])
+def test_lab_tests_are_in_the_paths_that_their_suite_collects(marker: str) -> None:
+    paths = [ROOT / path for suite in SUITES if suite.name == marker for path in suite.paths]
+    files = (file for file in FILES if file.name.startswith("test_") and not any(map(file.is_relative_to, paths)))
+
+    marked = [relative(file) for file in files if f"pytest.mark.{marker}" in file.read_text()]
+
+    # This file writes such tests into a temporary directory.
+    assert marked == ["tests/architecture/test_pytest_setup.py"]
 
 
 def test_fabfile_holds_the_task_modules_and_nothing_else() -> None:

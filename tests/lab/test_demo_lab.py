@@ -10,7 +10,7 @@ import pytest
 
 from lab.client import Lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.smoke, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.lab, pytest.mark.story, pytest.mark.timeout(300)]
 TREE = Path(__file__).resolve().parents[2]
 
 

@@ -30,9 +30,6 @@ def main(argv: Sequence[str]) -> int:
         case "ci":
             selected = ci_shards(head_commit())
             run_shards(selected)
-            while _was_empty(last := selected[-1]):
-                selected[-1] = Shard(last.suite, last.number // 2)
-                run_shards(selected[-1:])
         case "all":
             commit = None if options.any_commit else tested_commit()
             run_shards([shard for shard in SHARDS if not _has_passed(shard, commit)])
@@ -54,12 +51,6 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _was_empty(shard: Shard) -> bool:
-    """Return whether the earlier shards of the suite have left no test for *shard*."""
-    result = stored_result(shard.name)
-    return result is not None and result.passed and not result.outcomes and shard.number > 1
-
-
 def _has_passed(shard: Shard, commit: str | None) -> bool:
     """Return whether *shard* has passed on *commit*, or on any commit if that is None."""
     result = stored_result(shard.name)
@@ -68,10 +59,10 @@ def _has_passed(shard: Shard, commit: str | None) -> bool:
 
 def _print_summary(shards: Sequence[Shard]) -> int:
     """Print the stored results, and return the exit code."""
-    results = {shard.name: stored_result(shard.name) for shard in shards}
+    results = {shard: stored_result(shard.name) for shard in shards}
     print("\n=== summary")
-    for name, result in results.items():
-        print(result.describe() if result else f"{name:<13} no result")
+    for shard, result in results.items():
+        print(result.describe(shard.suite.budget_seconds) if result else f"{shard.name:<13} no result")
     passed = sum(result.passed for result in results.values() if result)
     print(f"{passed} of {len(shards)} shards finished without a failure")
     return 0 if passed == len(shards) else 1

@@ -22,9 +22,6 @@ from tests.runner.suites import LOWEST_VENV, Shard
 _AT_IDLE_PRIORITY = ("/bin/sh", "-c", 'echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@"', "idle")
 _TESTS_FAILED = 1
 
-_NO_TESTS = 5
-"""The exit code of pytest if it has selected no test."""
-
 
 def run_shards(shards: Sequence[Shard]) -> None:
     """Run all *shards*, even after a failure. The exclusive shards run last."""
@@ -56,8 +53,6 @@ def _run_shard(shard: Shard) -> None:
         print(f"\n=== {shard.name}: retrying the failed tests one at a time", flush=True)
         code, repeated = _run_pytest(python, ["-m", shard.suite.markers, *dict.fromkeys(failed.values())])
         tests |= repeated
-    # Each chunk of lab tests exceeds its share of the time a little, which can leave nothing for the last shards.
-    code = 0 if code == _NO_TESTS and shard.number > 1 else code
     retried = [name for name in failed if tests[name]["outcome"] == "passed"]
     Result(
         shard.name,
@@ -65,7 +60,7 @@ def _run_shard(shard: Shard) -> None:
         passed=code == 0 and len(retried) == len(failed),
         seconds=time.monotonic() - start,
         outcomes={name: test["outcome"] for name, test in tests.items()},
-        durations={name: round(test["seconds"], 1) for name, test in tests.items()},
+        durations={name: round(test["seconds"], 2) for name, test in tests.items()},
         retried=retried,
     ).store()
 

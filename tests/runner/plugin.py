@@ -1,4 +1,4 @@
-"""The pytest plugin that selects the default tier, seeds the sweeps, and records each test's outcome."""
+"""The pytest plugin that selects the tier and the shard, seeds the sweeps, and records each test's outcome."""
 
 from __future__ import annotations
 
@@ -12,16 +12,20 @@ from typing import Any
 
 import pytest
 
+from tests.runner.chunks import consecutive_chunks
 from tests.runner.results import head_commit
+from tests.runner.suites import SLOW_DIRECTORIES
 from tests.support import sweep_sampling
 
 _NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
+_SLOW_PREFIXES = tuple(f"{directory}/" for directory in SLOW_DIRECTORIES)
 _MAX_REPEAT_COMMANDS = 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--every-moment", action="store_true", help="run complete sweeps instead of samples")
     parser.addoption("--sample-seed", help="the seed for the samples of sweeps (default: the current commit)")
+    parser.addoption("--chunk", metavar="NUMBER/COUNT", help="run one chunk of consecutive tests; see --durations-path")
     parser.addoption("--outcomes", metavar="FILE", help="write each test's outcome and duration to this JSON file")
 
 
@@ -32,6 +36,8 @@ def pytest_configure(config: pytest.Config) -> None:
     selects = option.markexpr or option.keyword or config.getoption("lf", False)
     if not selects and paths <= {config.rootpath, config.rootpath / "tests"}:
         option.markexpr = "quick"
+    if option.markexpr == "quick":
+        option.ignore = [*(option.ignore or ()), *(str(config.rootpath / path) for path in SLOW_DIRECTORIES)]
     option.sample_seed = option.sample_seed or head_commit()
     sweep_sampling.SAMPLING.complete = option.every_moment
     if not hasattr(config, "workerinput"):
@@ -44,7 +50,20 @@ def pytest_report_header(config: pytest.Config) -> str:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     if _NOT_QUICK.isdisjoint(marker.name for marker in item.iter_markers()):
-        item.add_marker("quick")
+        item.add_marker("slow" if item.nodeid.startswith(_SLOW_PREFIXES) else "quick")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.option.chunk:
+        return
+    number, count = map(int, config.option.chunk.split("/"))
+    path = Path(config.option.durations_path)
+    durations = json.loads(path.read_text()) if path.exists() else {}
+    chunks = list(consecutive_chunks([item.nodeid for item in items], durations, count))
+    selected = set(chunks[number - 1])
+    config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in selected])
+    items[:] = [item for item in items if item.nodeid in selected]
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 DIRECTORY = Path(".test-results")
 NO_COMMIT = "unknown"
+_MAX_SLOW_TESTS_SHOWN = 10
 
 
 @dataclass(frozen=True)
@@ -36,15 +37,23 @@ class Result:
         incomplete.write_text(json.dumps(asdict(self), indent=1))
         incomplete.replace(incomplete.with_suffix(".json"))
 
-    def describe(self) -> str:
+    def describe(self, budget_seconds: float) -> str:
         counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(self.outcomes.values()).most_common())
         verdict = "passed" if self.passed else "FAILED"
         if self.passed and "passed" not in self.outcomes.values():
             verdict = "skipped"
         lines = [f"{self.shard:<13} {verdict:<7} {self.commit}  {self.seconds / 60:4.1f} min  {counts}"]
+        lines += self._describe_slow_tests(budget_seconds)
         lines += [f"  passed only on a retry: {test}" for test in self.retried]
         lines += [f"  failed: {test}" for test, outcome in self.outcomes.items() if outcome == "failed"]
         return "\n".join(lines)
+
+    def _describe_slow_tests(self, budget_seconds: float) -> list[str]:
+        slowest_first = Counter(self.durations).most_common()
+        lines = [f"  {seconds:6.1f} s  {test}" for test, seconds in slowest_first if seconds > budget_seconds]
+        path = DIRECTORY / f"{self.shard}.json"
+        heading = f"  tests over the budget of {budget_seconds:g} s: {len(lines)} (all durations: {path})"
+        return [heading, *lines[:_MAX_SLOW_TESTS_SHOWN]] if lines else []
 
 
 def stored_result(shard: str) -> Result | None:

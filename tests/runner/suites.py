@@ -1,9 +1,10 @@
-"""The suites, which markers select, and the shards of each tier."""
+"""The suites, which directories and markers select, and the shards of each tier."""
 
 from __future__ import annotations
 
 import os
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -15,12 +16,22 @@ _NOT_WITH_OLD_LIBRARIES = tuple(
 )
 """These tests check the source tree, or compare files that were generated with the locked versions."""
 
+LAB_DIRECTORIES = ("tests/campaign", "tests/lab", "tests/system")
+"""The lab suites collect only these directories."""
+SLOW_DIRECTORIES = (
+    *LAB_DIRECTORIES,
+    *(f"tests/{name}" for name in ("advice", "benchmarks", "installations", "manual_changes", "runner", "unknown")),
+)
+"""No test in these directories is quick, so ``make test`` does not import them."""
+
 
 @dataclass(frozen=True)
 class Suite:
     """The tests that a marker expression selects, and how pytest runs them.
 
     Attributes:
+        paths: the directories or files to collect; by default, all.
+        budget_seconds: a test that takes longer is listed in the summary, but does not fail.
         by_file: one worker runs all tests of a file, in order.
         lab: the tests need labs. Parallel labs can starve each other, so a failed test is retried once on its own.
         background: the tests have no real deadline, so they can use the processor time that other suites leave.
@@ -33,6 +44,8 @@ class Suite:
     workers: str = "logical"
     shard_count: int = 1
     options: tuple[str, ...] = ()
+    paths: tuple[str, ...] = ()
+    budget_seconds: float = 300.0
     by_file: bool = False
     lab: bool = False
     background: bool = False
@@ -57,31 +70,38 @@ class Shard:
     def arguments(self) -> list[str]:
         """The pytest arguments that run this shard."""
         suite = self.suite
-        arguments = ["-m", suite.markers, "-n", suite.workers, *suite.options]
+        arguments = ["-m", suite.markers, "-n", suite.workers, *suite.options, *suite.paths]
         arguments += ["--dist", "loadfile" if suite.by_file else "worksteal"]
         if suite.shard_count > 1:
-            # Consecutive lab tests share a lab, so their shards keep the order of collection.
-            algorithm = "duration_based_chunks" if suite.lab else "least_duration"
-            arguments += [f"--splits={suite.shard_count}", f"--group={self.number}"]
-            arguments += [f"--splitting-algorithm={algorithm}", f"--durations-path={suite.durations}"]
+            arguments += [f"--durations-path={suite.durations}"]
+            if suite.lab:
+                arguments += [f"--chunk={self.number}/{suite.shard_count}"]
+            else:
+                arguments += [f"--splits={suite.shard_count}", f"--group={self.number}"]
+                arguments += ["--splitting-algorithm=least_duration"]
         return arguments
 
 
-QUICK = (Suite("quick", "quick"), Suite("smoke", "smoke", workers="0", lab=True))
+_lab_suite = partial(Suite, lab=True, paths=LAB_DIRECTORIES)
+
+QUICK = (
+    Suite("quick", "quick", budget_seconds=0.5),
+    _lab_suite("smoke", "smoke", workers="0", paths=("tests/system/test_smoke.py",), budget_seconds=30),
+)
 """The suites of ``make test``."""
 
 EVERY_COMMIT = (
-    Suite("slow", "not (quick or lab or clocked or alone)", background=True),
-    Suite("stories", "story", LABS, by_file=True, lab=True),
-    Suite("clocked", "clocked and not (lab or alone)", workers="4"),
-    Suite("alone", "alone and not lab", workers="0", exclusive=True),
+    Suite("slow", "not (quick or lab or clocked or alone)", background=True, budget_seconds=60),
+    _lab_suite("stories", "story", LABS, by_file=True, budget_seconds=90),
+    Suite("clocked", "clocked and not (lab or alone)", workers="4", budget_seconds=30),
+    Suite("alone", "alone and not lab", workers="0", exclusive=True, budget_seconds=30),
 )
 """The suites that CI always runs after ``make test``."""
 
 ROTATING = (
-    Suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51, lab=True),
-    Suite("chained", "lab and chained", LABS, by_file=True, lab=True),
-    Suite("two-labs", "two_labs", workers="0", shard_count=2, lab=True),
+    _lab_suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51),
+    _lab_suite("chained", "lab and chained", LABS, by_file=True),
+    _lab_suite("two-labs", "two_labs", workers="0", shard_count=2),
     Suite("sweeps", "sweep and not lab", shard_count=24, options=("--every-moment", "--timeout=3600")),
     Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
 )
@@ -89,7 +109,7 @@ ROTATING = (
 
 COMPLETE_ONLY = (
     Suite("lowest-alone", "alone and not lab", "0", options=_NOT_WITH_OLD_LIBRARIES, exclusive=True, lowest=True),
-    Suite("zfs", "zfs", workers="0", shard_count=6, lab=True, exclusive=True),
+    _lab_suite("zfs", "zfs", workers="0", shard_count=6, exclusive=True),
 )
 """The suites that only ``make test-all`` runs. Compiling OpenZFS takes longer than a rotating shard may."""
 

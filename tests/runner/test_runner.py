@@ -15,11 +15,9 @@ import pytest
 
 from tests.runner import __main__ as runner
 from tests.runner import execution
-from tests.runner.results import head_commit, stored_result
-from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Shard, Suite, ci_shards, shards_of
+from tests.runner.results import Result, head_commit, stored_result
+from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Suite, ci_shards, shards_of
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-
-pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 HEADER = """
@@ -110,13 +108,37 @@ def test_ci_adds_one_rotating_test_shard_per_commit_and_covers_all_rotating_shar
     assert {shards[-1] for shards in runs} == set(shards_of(*ROTATING))
 
 
-def test_ci_replaces_a_rotating_shard_that_has_no_tests(monkeypatch: pytest.MonkeyPatch) -> None:
-    write_tests(a=("lab", "attempt('a')"))
-    last = Shard(replace(ON_LAB, shard_count=2), 2)
-    monkeypatch.setattr(runner, "ci_shards", lambda _commit: [last])
+def test_a_shard_without_tests_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_tests(a=("lab", "True"))
+    use_suites(monkeypatch, replace(ON_LAB, shard_count=2))
 
-    assert runner.main(["ci"]) == 0
+    assert [runner.main(["run", name]) for name in ("lab-1", "lab-2")] == [0, 1]
+
+
+def test_a_slow_directory_is_imported_by_the_slow_suite_but_not_by_the_quick_suite() -> None:
+    write_tests(a=("", "attempt('a')"))
+    Path("tests/advice").mkdir()
+    Path("tests/advice/test_other.py").write_text(f"{HEADER}\nattempt('import')\ndef test_b(): assert attempt('b')")
+
+    run_pytest()
     assert attempts() == ["a"]
+
+    run_pytest("-m", next(suite.markers for suite in SUITES if suite.name == "slow"))
+    assert attempts() == ["a", "import", "b"]
+
+
+def test_the_summary_lists_the_tests_over_their_budget_without_failing(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    use_suites(monkeypatch, replace(IN_MEMORY, budget_seconds=1))
+    durations = {"test_short": 1.0, "test_long": 2.5}
+    Result("memory", head_commit(), True, 4, dict.fromkeys(durations, "passed"), durations, []).store()
+
+    assert runner.main(["status"]) == 0
+
+    output = capsys.readouterr().out
+    assert "2.5 s  test_long" in output
+    assert "test_short" not in output
 
 
 @pytest.mark.parametrize(
