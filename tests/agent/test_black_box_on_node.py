@@ -52,6 +52,7 @@ def test_black_box_keeps_the_last_recording_of_a_node_that_newer_recordings_lack
     }
 
 
+@pytest.mark.slow
 def test_black_box_deletes_the_oldest_recordings_to_stay_within_its_size_limit(box: Path) -> None:
     for index, name in enumerate("abcde"):
         keep(box, make_payload(name.encode() * 6_000_000, name))

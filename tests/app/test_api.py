@@ -62,6 +62,7 @@ def test_api_plan_returns_the_steps_without_starting_a_run(cluster: api.Cluster)
     assert cluster.report("run.list").runs == ()
 
 
+@pytest.mark.slow
 def test_api_apply_runs_the_change_and_prints_nothing(cluster: api.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     report = cluster.apply("cluster.restart-corosync", nodes="pve02")
 

@@ -80,6 +80,7 @@ def test_malformed_or_huge_number_in_an_option_is_a_usage_error(
     assert message in stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -120,6 +121,7 @@ def test_invalid_or_conflicting_node_arguments_are_usage_errors_in_both_programs
         assert message in process.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_sigint_before_the_task_starts_exits_silently_with_130(tmp_path: Path, program: tuple[str, ...]) -> None:
     """hosts.toml is a FIFO that receives no data, so the process blocks before the task starts."""
@@ -175,6 +177,7 @@ print(current_environment().user(), LocalNode("pve01").run(("sh", "-c", "echo $H
     assert (process.stdout, process.stderr) == ("54321 /\n", "")
 
 
+@pytest.mark.slow
 def test_backup_password_on_stdin_does_not_have_to_be_valid_utf8(hosts: Path) -> None:
     """The command gets past the password and fails only at the node, whose host key is not pinned."""
     process = subprocess.run(

@@ -80,6 +80,7 @@ def test_table_of_expected_exit_codes_covers_every_task() -> None:
     assert sorted(EXIT_CODES) == sorted(ns.task_names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", sorted(ns.task_names))
 def test_task_handles_help_a_misspelled_option_no_arguments_and_a_closed_pipe(command: Command, task: str) -> None:
     for columns in (80, 200):

@@ -75,6 +75,7 @@ def test_resume_of_a_failed_run_asks_for_the_confirmation_text_again(
     assert ha_manager_commands(stage) == ["ha-manager set vm:102 --state started --max_restart=3"]
 
 
+@pytest.mark.slow
 def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
     assert isinstance(stage.world, HaCluster)

@@ -34,6 +34,7 @@ def first_line(task: str) -> str:
     return (ns[task].__doc__ or "").partition("\n")[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", [*TASKS_WITH_ARGUMENTS, "cluster.status"])
 def test_task_help_is_shown_without_the_required_positional_arguments(task: str) -> None:
     result = pvefleet(task, "--help")
@@ -52,6 +53,7 @@ def test_stock_fab_and_inv_show_task_help_although_arguments_are_missing(program
         assert first_line("snapshot.create") in help_output(command, "snapshot.create", "100", "--help")
 
 
+@pytest.mark.slow
 def test_command_group_name_without_a_task_lists_the_tasks_of_the_group() -> None:
     assert f"  snapshot.rollback  {first_line('snapshot.rollback')}\n" in help_output("-m", "pvefleet", "snapshot")
 
@@ -135,6 +137,7 @@ def test_version_option_prints_the_version_and_runs_no_task(typed: str) -> None:
     assert (result.exit, result.out.splitlines()[0], result.err) == (0, f"pvefleet {VERSION}", "")
 
 
+@pytest.mark.slow
 def test_remote_command_without_cluster_exec_is_refused_with_the_correct_command_line() -> None:
     fab = Path(sys.executable).with_name("fab")
     result = subprocess.run([fab, "-H", "pve01", "--", "uptime", "-p"], capture_output=True, text=True, check=False)

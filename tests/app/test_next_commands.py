@@ -36,6 +36,7 @@ def options_of(command: str) -> ChangeOptions:
     return ChangeOptions(yes=parsed["yes"], confirm=parsed["confirm"], accept=tuple(parsed.get("accept") or ()))
 
 
+@pytest.mark.slow
 def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
     fleet, command = fleet_for_stage(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"

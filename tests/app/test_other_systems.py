@@ -38,6 +38,7 @@ def test_the_python_api_recommends_wsl_on_windows(tmp_path: Path) -> None:
     assert "wsl --install" in run_python(WINDOWS, tmp_path, "-c", "import pvefleet.api").stderr.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["lab.up", "demo"])
 def test_lab_tasks_refuse_in_one_line_on_macos(tmp_path: Path, task: str) -> None:
     result = run_python(MACOS, tmp_path, "-m", "pvefleet", task)

@@ -62,6 +62,7 @@ def test_json_flag_and_output_format_json_print_the_same_document(replay: str) -
     assert json.loads(by_flag)["guests_total"] == 2
 
 
+@pytest.mark.slow
 def test_output_format_that_a_report_does_not_support_is_a_usage_error(replay: str) -> None:
     refused = run_pvefleet("cluster.status", "--replay", replay, "-o", "name")
 

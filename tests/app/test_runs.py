@@ -149,6 +149,7 @@ def assert_cleanup_is_attempted(clean: Callable[[], str]) -> None:
         clean()
 
 
+@pytest.mark.slow
 def test_run_of_another_cluster_is_not_listed_and_every_run_task_refuses_it(cluster: Fleet, tmp_path: Path) -> None:
     write_journal_header(tmp_path / "state" / "runs", HEADER)
 
@@ -173,6 +174,7 @@ def test_run_of_another_cluster_is_not_listed_and_every_run_task_refuses_it(clus
     assert clean_run(cluster, "", ChangeOptions(yes=True)).run == "", "this cluster has no open run"  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_journal", [True, False])
 def test_lease_left_by_another_cluster_is_reported_and_released_by_run_clean(
     cluster: Fleet, tmp_path: Path, has_journal: bool

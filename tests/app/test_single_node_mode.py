@@ -80,6 +80,7 @@ def test_single_node_fleet_lists_all_members_but_contacts_only_the_local_node(
             node.run(("true",), timeout=1.0)
 
 
+@pytest.mark.slow
 def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(
     stage: SnapshotStage, tmp_path: Path
 ) -> None:
@@ -97,6 +98,7 @@ def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(
     assert stage.guests.snapshots(101) == []
 
 
+@pytest.mark.slow
 def test_killed_run_can_be_resumed_locally_on_the_node(stage: SnapshotStage, tmp_path: Path) -> None:
     def begin(stage: SnapshotStage, kill_at: int | None) -> int:
         for name in ("pve02", "pve03"):

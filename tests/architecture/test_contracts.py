@@ -8,6 +8,8 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
@@ -67,6 +69,7 @@ def create_tree(tree: Path, imports: list[tuple[str, str]]) -> Path:
     return tree
 
 
+@pytest.mark.slow
 def test_every_import_contract_can_be_broken(tmp_path: Path) -> None:
     """A contract whose modules were renamed would pass on any tree."""
     output = lint(create_tree(tmp_path, [VIOLATIONS[contract["id"]] for contract in CONTRACTS["contracts"]])).stdout

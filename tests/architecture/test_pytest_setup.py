@@ -13,6 +13,8 @@ import pytest
 from tests.runner.lab_readiness import why_no_lab
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 SKIPPING_TESTS = """
@@ -63,7 +65,6 @@ def test_skipped_lab_test_is_not_a_failure_outside_ci(tmp_path: Path) -> None:
     assert "2 skipped" in result.stdout
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["here", "ci", "thorough"])
 def test_pvefleet_variables_except_the_lab_cache_are_hidden_from_the_tests(tmp_path: Path, profile: str) -> None:
     result = run_pytest(

@@ -115,6 +115,7 @@ def test_an_acme_plugin_journal_and_plan_refer_to_the_data_file_but_not_its_cont
     )
 
 
+@pytest.mark.slow
 def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_path: Path) -> None:
     stage, plugin = make_certificate_stage(tmp_path / "stage"), AddAcmePlugin(plugin="new", api="cf", data="cf.env")
     site = replace(stage.process("one", kill_at=None).run_context(), read_secret=lambda _name: b"CF_Token=hunter2")

@@ -55,6 +55,7 @@ def files_containing(stage: CertificateStage, text: str) -> list[str]:
     return sorted(str(path.relative_to(stage.root)) for path in files if text.encode() in path.read_bytes())
 
 
+@pytest.mark.slow
 def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp_path: Path, pem: str) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
 
@@ -65,6 +66,7 @@ def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp
     assert files_containing(stage, pem.splitlines()[1]) == ["pve/nodes/pve02/pveproxy-ssl.key"]
 
 
+@pytest.mark.slow
 def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Path, pem: str) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     other = write_self_signed(tmp_path / "other.pem").read_text()
@@ -77,6 +79,7 @@ def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Pa
     assert files_containing(stage, other.splitlines()[1]) == []
 
 
+@pytest.mark.slow
 def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path, pem: str) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     key = serialization.load_pem_private_key(pem.encode(), password=None)
@@ -91,6 +94,7 @@ def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path
     assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
+@pytest.mark.slow
 def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem: str) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     stage.ignores_reload = ("pve02",)
@@ -104,6 +108,7 @@ def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem:
     assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
+@pytest.mark.slow
 def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_the_node(
     tmp_path: Path, pem: str
 ) -> None:

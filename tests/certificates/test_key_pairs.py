@@ -52,6 +52,7 @@ def states_after(script: str, root: Path) -> list[str]:
     return [pair.state for pair in reading.value or ()]
 
 
+@pytest.mark.slow
 def test_the_key_pair_script_detects_matching_missing_mismatched_and_unreadable_keys(tmp_path: Path) -> None:
     assert states_after(FILES, tmp_path) == ["matches"] * 6
     assert states_after(DAMAGE, tmp_path) == ["missing", "differs", "missing", "unreadable", "unreadable", "differs"]

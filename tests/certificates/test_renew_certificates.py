@@ -35,6 +35,7 @@ def fingerprints(stage: CertificateStage) -> dict[str, str]:
     return {name: stage.fingerprint_of(name, NODE_CERTIFICATE) for name in NODES}
 
 
+@pytest.mark.slow
 def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     before, authority = fingerprints(stage), stage.fingerprint_of("pve01", CA_CERTIFICATE)
@@ -47,6 +48,7 @@ def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(
     assert stage.fingerprint_of("pve01", CA_CERTIFICATE) == authority
 
 
+@pytest.mark.slow
 def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certificate(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage", ignores_reload=("pve02",))
     before = fingerprints(stage)
@@ -71,6 +73,7 @@ def test_renew_certs_keeps_a_custom_certificate_in_place_and_served(tmp_path: Pa
     assert (stage.fingerprint_of("pve02", CUSTOM_CERTIFICATE), stage.served["pve02"]) == ("FE", "FE")
 
 
+@pytest.mark.slow
 def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that_ca(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     old = stage.fingerprint_of("pve01", CA_CERTIFICATE)

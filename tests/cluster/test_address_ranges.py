@@ -18,6 +18,7 @@ def addresses(numbers: Iterable[int]) -> Addresses:
     return Addresses.of(*(str(IPv4Address(number)) for number in numbers))
 
 
+@pytest.mark.slow
 @given(NUMBERS, NUMBERS)
 def test_address_set_operations_agree_with_python_sets(left: frozenset[int], right: frozenset[int]) -> None:
     assert addresses(left) & addresses(right) == addresses(left & right)

@@ -51,6 +51,7 @@ def backdate_run_by_three_hours(stage: Stage) -> None:
         os.utime(path, (time.time() - 3 * 3600 - 5,) * 2)
 
 
+@pytest.mark.slow
 def test_status_notes_a_recently_active_run_as_in_progress(stage: Stage) -> None:
     (finding,) = run_findings(stage)
 
@@ -61,6 +62,7 @@ def test_status_notes_a_recently_active_run_as_in_progress(stage: Stage) -> None
     assert fix_problem(finding) == ""
 
 
+@pytest.mark.slow
 def test_status_advises_a_resume_for_a_run_without_a_journal_entry_for_hours(stage: Stage) -> None:
     backdate_run_by_three_hours(stage)
     (finding,) = run_findings(stage)

@@ -244,6 +244,7 @@ def test_two_quorate_partitions_are_not_advised_to_reconnect() -> None:
     assert {finding.commands for finding in critical} == {("fab runbook.show split-brain --set node=pve02",)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "fault", "offered"),
     [

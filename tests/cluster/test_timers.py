@@ -191,6 +191,7 @@ def test_slowest_timers_give_timeouts_at_least_as_long_as_those_of_each_node(nod
         assert max_timers(derive_timeouts(longest), derive_timeouts(timers)) == derive_timeouts(longest)
 
 
+@pytest.mark.slow
 @given(st.integers(30, 60000), st.integers(0, 5000), st.integers(1, 40), st.integers(1, 8))
 def test_timers_read_from_the_cmap_equal_those_computed_from_corosync_conf(
     token: int, coefficient: int, nodes: int, links: int

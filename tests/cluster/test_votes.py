@@ -118,6 +118,7 @@ def test_auto_tie_breaker_keeps_quorum_only_in_lowest_id_mode_while_that_node_re
     assert votes_left(view, stops, tie_breaker=kind).quorate is quorate
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.integers(1, 40), st.integers(0, 5), min_size=2, max_size=16), st.integers(0, 3), st.data())
 def test_cluster_stays_quorate_after_a_stop_only_with_a_majority_of_the_expected_votes(
     votes: dict[int, int], qdevice: int, data: st.DataObject
@@ -218,6 +219,7 @@ def test_expected_votes_outside_the_range_that_gives_quorum_are_refused(
         assert list(expected_range_findings(view, wanted, "lab")) == []
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.integers(1, 40), st.integers(1, 5), min_size=1, max_size=8), st.integers(0, 60))
 def test_every_value_in_the_expected_votes_range_makes_the_present_votes_a_majority(
     votes: dict[int, int], missing: int

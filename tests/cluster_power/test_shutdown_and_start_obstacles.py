@@ -34,6 +34,7 @@ def test_an_open_node_shell_blocks_neither_a_shutdown_nor_a_reboot(tmp_path: Pat
     assert checks.nothing_runs(facts, node="pve03").met is not blocks
 
 
+@pytest.mark.slow
 def test_cluster_shutdown_disarms_ha_when_a_dead_node_is_accepted(stage: SiteStage) -> None:
     stage.cluster.die("pve03")
     context = stage.process("one").run_context()

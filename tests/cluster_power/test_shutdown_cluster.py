@@ -34,6 +34,7 @@ def commands_run(stage: SiteStage, *programs: str) -> list[str]:
     return [f"{node} {' '.join(argv[:3])}" for node, argv in lines if argv[0] in programs]
 
 
+@pytest.mark.slow
 def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_nodes(stage: SiteStage) -> None:
     report = run(stage, SHUTDOWN)
 
@@ -123,6 +124,7 @@ def test_cluster_shutdown_plan_lists_the_impact_and_the_shutdown_order_of_guests
     assert planned.steps[0].id == "ha/disarm"
 
 
+@pytest.mark.slow
 def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(stage: SiteStage) -> None:
     stage.refuses("qm shutdown 100 ")
 
@@ -135,6 +137,7 @@ def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(sta
     assert not any(node.unreachable for node in stage.world.nodes.values())
 
 
+@pytest.mark.slow
 def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(stage: SiteStage) -> None:
     run(stage, ShutdownCluster(nodes=NODES, stop_rest=True))
 
@@ -235,6 +238,7 @@ def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(sta
     assert running_guests(stage) == SITE_PLACEMENT
 
 
+@pytest.mark.slow
 def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: SiteStage) -> None:
     stage.world["pve03"].vms[104] = "stopped"
     stage.commands_run.clear()

@@ -106,6 +106,7 @@ def test_adding_link_0_reports_and_checks_the_new_token_if_the_old_one_cannot_be
     assert finding_codes(old, new, ha=ha) == codes
 
 
+@pytest.mark.slow
 @given(count=st.integers(2, 32), token=st.integers(1000, 20000), coefficient=st.integers(0, 2000))
 def test_removing_link_0_never_changes_the_effective_token(count: int, token: int, coefficient: int) -> None:
     old = conf(count, f"token: {token}\ntoken_coefficient: {coefficient}")

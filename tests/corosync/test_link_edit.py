@@ -191,6 +191,7 @@ def any_conf() -> st.SearchStrategy[CorosyncConf]:
     )
 
 
+@pytest.mark.slow
 @given(any_conf(), st.integers(0, 7))
 def test_adding_and_removing_a_link_changes_only_the_config_version(start: CorosyncConf, number: int) -> None:
     assume(number not in link_numbers(start))

@@ -14,6 +14,8 @@ from tests.support.conf_stage import ConfStage
 from tests.support.scenarios.corosync_set_totem import config_versions, ignore_command, run_set_totem
 from tests.support.world import World
 
+pytestmark = pytest.mark.slow
+
 SET_WINDOW = SetTotem(("window_size=60",))
 
 
@@ -45,7 +47,6 @@ def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_
     assert (config_versions(stage), count_reloads(stage), stage.leftover_files()) == ({4}, 1, [])
 
 
-@pytest.mark.slow
 def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=2)
 
@@ -54,7 +55,6 @@ def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path)
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 1)
 
 
-@pytest.mark.slow
 def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the_write(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=1)
     original = stage.record.read_text()
@@ -68,7 +68,6 @@ def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 0)
 
 
-@pytest.mark.slow
 def test_reload_for_the_link_timers_is_repeated_when_it_is_lost(tmp_path: Path) -> None:
     class LosesSecondReload(ConfStage):
         reloads = 0

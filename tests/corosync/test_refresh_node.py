@@ -34,6 +34,7 @@ def restarted_nodes(stage: ConfStage) -> list[str]:
     return [name for name, line in stage.commands_run if line.split() == RESTART]
 
 
+@pytest.mark.slow
 def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(tmp_path: Path) -> None:
     stage = stage_with_outdated_node(tmp_path / "stage")
 
@@ -45,6 +46,7 @@ def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(t
     assert corosync_files(stage) == ["corosync.conf"] * 3
 
 
+@pytest.mark.slow
 def test_refresh_node_stops_and_quotes_the_error_if_corosync_rejects_the_file(tmp_path: Path) -> None:
     stage = stage_with_outdated_node(tmp_path / "stage", broken=(OUTDATED_NODE,))
 

@@ -52,6 +52,7 @@ def restarted_nodes(stage: Stage) -> list[str]:
     return [name for name, line in stage.commands_run if line == RESTART]
 
 
+@pytest.mark.slow
 def test_restart_corosync_restarts_every_node_once_and_releases_the_lease(stage: Stage) -> None:
     report = start(stage.process("one"))
 
@@ -158,6 +159,7 @@ def test_restart_corosync_needs_manual_intervention_if_a_node_does_not_rejoin(st
     assert any("run.resume" in line for line in report.next)
 
 
+@pytest.mark.slow
 def test_stuck_restart_corosync_resumes_with_the_next_node_once_the_node_has_rejoined(stage: Stage) -> None:
     stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
     start(stage.process("one"))
@@ -184,6 +186,7 @@ def test_restart_corosync_is_refused_if_the_cluster_changed_between_plan_and_loc
     assert not journal_copies.read_runs(process.run_context()).leases
 
 
+@pytest.mark.slow
 def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_meanwhile(stage: Stage) -> None:
     """The cluster changes right after the poll, so only a run that polls again notices the change."""
     process, procedure = stage.process("one"), RestartCorosync()
@@ -203,6 +206,7 @@ def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_mean
             assert runs.start(plan, process.run_context(), "20261121-032104-0001", poller=poller).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(stage: Stage) -> None:
     run = "20261121-032104-0001"
 
@@ -370,6 +374,7 @@ def test_restart_corosync_refuses_a_node_whose_dev_shm_is_full(stage: Stage) -> 
     )
 
 
+@pytest.mark.slow
 def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted_node(tmp_path: Path) -> None:
     """The corosync-qdevice daemon stops together with corosync and does not always start again."""
     world = World(4)

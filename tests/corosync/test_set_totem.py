@@ -206,6 +206,7 @@ def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(t
     assert stage.leftover_files() == []
 
 
+@pytest.mark.slow
 def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(tmp_path: Path) -> None:
     stage = make_totem_stage(tmp_path / "stage", broken=("pve02",))
 

@@ -34,6 +34,7 @@ def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
     assert not journal_copies.read_runs(stage.process("witness").run_context()).leases, kill_point
 
 
+@pytest.mark.slow
 def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -> None:
     stage = make_link_test_stage(tmp_path / "stage")
 
@@ -74,6 +75,7 @@ def test_link_failover_test_killed_at_any_point_restores_the_link_on_resume_undo
     kill_sweep.sweep(tmp_path, make_link_test_stage, run_link_test, check)
 
 
+@pytest.mark.slow
 def test_timer_restores_the_cut_link_if_a_killed_link_failover_test_is_not_resumed_in_time(tmp_path: Path) -> None:
     stage = make_link_test_stage(tmp_path / "stage")
 

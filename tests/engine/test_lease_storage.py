@@ -140,6 +140,7 @@ def test_a_change_that_needs_the_full_node_is_refused_in_the_plan(name: str, nod
     assert not report.steps or report.next_command.endswith(runbook_for(node))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["lease.new", f"runs/{RUN}/header.new"])
 def test_a_disk_that_fills_up_after_the_plan_blocks_only_a_node_that_acts(file: str, tmp_path: Path) -> None:
     bystander, target = failover_stage(tmp_path / "bystander"), failover_stage(tmp_path / "target")
@@ -180,6 +181,7 @@ def test_the_next_node_takes_the_cluster_lock_and_excludes_other_runs(tmp_path: 
     assert (tmp_path / "locks/pvefleet/owner").read_text() == f"{RUN}\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "state"),
     [("run.resume", RunState.DONE), ("run.undo", RunState.UNDONE), ("run.clean --run", RunState.CLEANED)],
@@ -211,6 +213,7 @@ def test_an_interrupted_failover_is_closed_without_the_full_node(
     assert (operator.last.state, leases(stage)) == (state, set()), operator.transcript
 
 
+@pytest.mark.slow
 def test_a_resume_that_needs_the_full_node_keeps_the_lease_and_clean_releases_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,6 +35,7 @@ def lock(run: FailedRun, node: str, vmid: int, name: str) -> None:
     Call(run.stage.world, node, ("qm", "set", str(vmid)), run.stage.now).lock(name)
 
 
+@pytest.mark.slow
 def test_a_failed_rollback_advises_the_resume(fail: Fail) -> None:
     assert fail(*ROLLBACK, Ending.ERROR, "half rolled back").advice == RESUME
 
@@ -43,6 +44,7 @@ def test_a_failed_join_advises_the_resume(fail: Fail) -> None:
     assert fail("cluster.join", "pvecm add", Ending.KILLED, "listed without configuration").advice == RESUME
 
 
+@pytest.mark.slow
 def test_a_failover_with_a_failed_start_advises_guest_start_and_keeps_its_salvage_note(fail: Fail) -> None:
     run = fail("guest.failover", "qm start 101", Ending.ERROR, "unchanged")
 
@@ -51,10 +53,12 @@ def test_a_failover_with_a_failed_start_advises_guest_start_and_keeps_its_salvag
     assert any("guest.salvage --node pve02" in line for line in run.operator.last.next)
 
 
+@pytest.mark.slow
 def test_a_failed_restore_advises_the_resume(fail: Fail) -> None:
     assert fail("guest.restore, dead node", "qmrestore 101", Ending.KILLED, "partial volume").advice == RESUME
 
 
+@pytest.mark.slow
 def test_a_reboot_that_leaves_its_guest_stopped_advises_the_start(fail: Fail) -> None:
     assert fail("guest.reboot", "pct reboot 102", Ending.ERROR, "stopped").advice == "fab guest.start 102"
 
@@ -83,6 +87,7 @@ def test_an_open_run_is_aborted_before_its_guest_is_repaired(fail: Fail) -> None
     ]
 
 
+@pytest.mark.slow
 def test_an_undo_that_leaves_a_migrate_lock_is_not_reported_as_complete(fail: Fail) -> None:
     run = fail("node.undrain", "qm migrate 110", Ending.KILLED, "locked on source")
 
@@ -96,6 +101,7 @@ def test_an_undo_that_leaves_a_migrate_lock_is_not_reported_as_complete(fail: Fa
     assert [row.not_undone for row in run.operator.last.runs] == [1]
 
 
+@pytest.mark.slow
 def test_a_snapshot_deletion_that_needs_force_is_aborted_instead_of_resumed_again(fail: Fail) -> None:
     run = fail("snapshot.rollback", "qm delsnapshot 100", Ending.POWER_CUT, "without disks")
 
@@ -112,6 +118,7 @@ def test_an_interrupted_replication_fails_without_waiting_for_the_timeout(fail: 
     assert run.operator.last.seconds < 120
 
 
+@pytest.mark.slow
 def test_run_show_advises_a_resume_instead_of_pointing_back_to_cluster_status(fail: Fail) -> None:
     run = fail("cluster.shutdown", "qm shutdown 110", Ending.ERROR, "unchanged")
 
@@ -119,6 +126,7 @@ def test_run_show_advises_a_resume_instead_of_pointing_back_to_cluster_status(fa
     assert run.operator.type(f"fab run.show {RUN}") == f"fab run.resume {RUN}"
 
 
+@pytest.mark.slow
 def test_status_gives_one_fix_for_a_failed_run_and_its_lock_but_keeps_other_locks(fail: Fail) -> None:
     run = fail(*ROLLBACK, Ending.ERROR, "half rolled back")
     lock(run, "pve02", 101, "backup")
@@ -131,6 +139,7 @@ def test_status_gives_one_fix_for_a_failed_run_and_its_lock_but_keeps_other_lock
     assert "guest 100 is locked (rollback)" in findings["RUN-W-0001", RUN].evidence[-1]
 
 
+@pytest.mark.slow
 def test_resume_waits_for_its_running_task_and_then_removes_its_lock(fail: Fail) -> None:
     run = fail(*ROLLBACK, Ending.STILL_RUNS, "half rolled back")
 

@@ -98,6 +98,7 @@ def test_a_stop_that_also_holds_the_guests_is_refused(tmp_path: Path) -> None:
     assert f"{SPLIT_BRAIN}:lab" in plan_of(stage, StopGuests("100", hold_for="standby")).report.refusals
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolated", ["pve01", "pve02", "pve03"])
 @pytest.mark.parametrize("name", sorted(STOP_GUESTS))
 def test_guests_are_stopped_on_both_sides(name: str, isolated: str, tmp_path: Path) -> None:
@@ -184,6 +185,7 @@ def killed_in_split_brain(name: str, directory: Path, monkeypatch: pytest.Monkey
     return StageOperator(stage, monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["run.resume", "run.undo"])
 def test_resume_and_undo_are_refused_and_lead_to_a_free_lease(
     task: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -198,6 +200,7 @@ def test_resume_and_undo_are_refused_and_lead_to_a_free_lease(
     assert (operator.stage.commands_run, leases(operator.stage)) == ([], set())
 
 
+@pytest.mark.slow
 def test_a_stop_is_resumed_but_not_undone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     operator = killed_in_split_brain("guest.stop", tmp_path, monkeypatch)
 
@@ -208,6 +211,7 @@ def test_a_stop_is_resumed_but_not_undone(tmp_path: Path, monkeypatch: pytest.Mo
     assert operator.last.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_clean_releases_the_lease_and_reverts_only_after_the_split_brain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -59,6 +59,7 @@ def lease_holders(stage: SnapshotStage) -> list[str]:
     return [held.node for held in leases if held.run == RUN]
 
 
+@pytest.mark.slow
 def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resumes(stage: SnapshotStage) -> None:
     reports = [change(stage, RemoveLock(str(vmid)), number=vmid - 199) for vmid in (201, 202)]
 
@@ -71,6 +72,7 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
     assert (resumed.state, stage.leftover_files()) == (RunState.DONE, [])
 
 
+@pytest.mark.slow
 def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stopped_run(stage: SnapshotStage) -> None:
     stage.guests.kill("pve03")
 
@@ -78,6 +80,7 @@ def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stoppe
     assert lease_holders(stage) == NODES[:2]
 
 
+@pytest.mark.slow
 def test_a_stopped_run_blocks_unlocking_its_own_guest(stage: SnapshotStage) -> None:
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("100"), Accept("SNT-W-0013", "100", "known"))
@@ -90,6 +93,7 @@ def test_a_stopped_run_blocks_a_routine_snapshot_of_an_unrelated_guest(stage: Sn
         change(stage, CreateSnapshots("203", "later"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("timer", "blocks"), [("pvefleet-fallback", True), ("pvefleet-blackbox", False)])
 def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_does_not(
     stage: SnapshotStage, timer: str, blocks: bool
@@ -104,6 +108,7 @@ def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_doe
     assert lease_holders(stage) == NODES
 
 
+@pytest.mark.slow
 def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
     stage.guests.jobs["pve03"]["other"] = SnapshotTask("other", ["qm", "rollback", "100", "three"], 0, runs=True)
 
@@ -111,6 +116,7 @@ def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: Snapsh
         change(stage, RemoveLock("201"))
 
 
+@pytest.mark.slow
 def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
     stage.guests["pve03"].overrides["detached-tasks"] = (124, "", "")
 
@@ -118,6 +124,7 @@ def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stag
         change(stage, RemoveLock("201"))
 
 
+@pytest.mark.slow
 def test_a_resume_that_has_just_taken_the_lease_blocks_unlocking_another_guest(stage: SnapshotStage) -> None:
     site = stage.process("resume").run_context()
     lease.take(Lease(RUN, 2, site.owner), [site.nodes["pve03"]], site.on_nodes, quorate=())
@@ -150,6 +157,7 @@ def kill_rollback(directory: Path, workstation: str) -> SnapshotStage:
     return stage
 
 
+@pytest.mark.slow
 def test_a_run_killed_on_this_workstation_does_not_block_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
 
@@ -164,6 +172,7 @@ def test_a_live_run_on_this_workstation_blocks_unlocking_another_guest(tmp_path:
         change(stage, RemoveLock("201"))
 
 
+@pytest.mark.slow
 def test_a_killed_run_resumed_on_another_workstation_blocks_unlocking_another_guest(tmp_path: Path) -> None:
     stage = kill_rollback(tmp_path, "change-2")
     with pytest.raises(Killed):

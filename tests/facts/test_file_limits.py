@@ -97,6 +97,7 @@ def test_black_box_is_refused_if_its_zip_directory_declares_an_oversized_file(re
         offline.load(box)
 
 
+@pytest.mark.slow
 def test_a_black_box_that_understates_a_size_is_not_unpacked(recording_dir: Path) -> None:
     os.truncate(recording_dir / "pve01/members.out", 40 * MB)
     forge_size_of_first_file(box := zipped(recording_dir, "pve01/members.out"), 100)

@@ -163,6 +163,7 @@ def test_next_member_reads_all_guest_configs_if_the_member_with_the_lowest_id_is
     assert guest_rows(host.files()) == ALL_GUESTS
 
 
+@pytest.mark.slow
 def test_readers_of_all_guest_configs_are_chosen_by_numeric_node_id_not_by_file_order(host: FakeNode) -> None:
     (host.pve / ".members").write_text(
         '{\n"nodelist": {\n'
@@ -279,6 +280,7 @@ def test_guest_facts_include_pools_and_ha_resources(host: FakeNode) -> None:
     assert [resource.sid for resource in facts.ha.value or ()] == ["vm:100", "ct:101"]
 
 
+@pytest.mark.slow
 def test_guest_facts_have_no_pools_or_ha_resources_if_none_are_configured(host: FakeNode) -> None:
     host.set_local_node("pve01")
     assert (host.facts().pools.value, host.facts().ha.value) == ((), ())
@@ -323,6 +325,7 @@ def test_guest_facts_list_only_unfinished_tasks_whose_process_is_still_running(h
     assert [(task.upid.type, task.upid.id, task.upid.pid) for task in tasks.value] == [("qmsnapshot", "100", pid)]
 
 
+@pytest.mark.slow
 def test_missing_task_directory_means_no_tasks_unless_var_log_is_missing_too(host: FakeNode) -> None:
     host.set_local_node("pve01")
     assert host.facts().tasks.value == ()

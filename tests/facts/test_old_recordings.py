@@ -45,6 +45,7 @@ def replay(directory: Path) -> Fleet:
     return replay_fleet(Environment({}, interactive=False), directory)
 
 
+@pytest.mark.slow
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
     sections = [section for section in all_sections().values() if section not in (CEPH, CEPH_STOP)]
     recording.save(ReplicationHaWorld(3).poll(*sections), tmp_path / "old")

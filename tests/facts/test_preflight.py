@@ -105,6 +105,7 @@ def test_preflight_reads_an_empty_etc_pve_as_empty_and_a_missing_one_as_unknown(
     assert node.facts().files.value is None
 
 
+@pytest.mark.slow
 def test_preflight_fingerprint_is_that_of_the_certificate_that_pveproxy_serves(node: FakeNode) -> None:
     def certificate(name: str) -> str:
         path = node.root / "etc/pve/local" / name

@@ -90,6 +90,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
     assert b"vm-100-disk-0" in unpacked("guest-configs.out", files["pve01/guest-configs.out"])
 
 
+@pytest.mark.slow
 def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
     raw_facts = cluster_with_secrets().poll(*all_sections().values())
     recording.save(raw_facts, tmp_path / "rec")

@@ -43,6 +43,7 @@ def scan(node: Path, slowdown: int = 100) -> FileScan | None:
     return parse_replica_files(Answers({source.name: Answer(0, result.stdout, b"")}, 0.0, 0.0)).get(DATASET)
 
 
+@pytest.mark.slow
 def test_replica_scan_ignores_a_read_but_detects_a_write_with_a_backdated_mtime(node: Path) -> None:
     time.sleep(1.1)
     orders = node / "replica/etc/orders"

@@ -67,6 +67,7 @@ def node(tmp_path: Path) -> FakeNode:
     return FakeNode(tmp_path)
 
 
+@pytest.mark.slow
 def test_zfs_facts_have_the_sizes_of_all_datasets_but_only_the_snapshots_of_guest_volumes(node: FakeNode) -> None:
     disk = f"{DATA}/vm-100-disk-0"
     node.store.create(disk, VOLUME, {"volsize": str(4 * GIB), "refreservation": str(4 * GIB)})
@@ -89,6 +90,7 @@ def test_zfs_facts_have_the_sizes_of_all_datasets_but_only_the_snapshots_of_gues
     assert node.held().value == (HeldSnapshot(disk, "__replicate_100-0_1795000000__"),)
 
 
+@pytest.mark.slow
 def test_zfs_encryption_is_detected_and_defaults_to_false_in_an_older_recording(node: FakeNode) -> None:
     node.store.create(f"{DATA}/vm-100-disk-0", VOLUME, {"volsize": str(GIB), "encryption": "aes-256-gcm"})
     answers = node.answers(zfs.SOURCES)
@@ -117,6 +119,7 @@ def test_zfs_size_source_reports_guest_snapshots_and_vmstate_volumes(node: FakeN
     assert sizes[memory] >= GIB
 
 
+@pytest.mark.slow
 def test_zfs_snapshot_lists_are_empty_for_a_pool_without_snapshots(node: FakeNode) -> None:
     assert node.facts().snapshots.value == ()
     assert node.held().value == ()

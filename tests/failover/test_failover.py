@@ -40,6 +40,7 @@ def stage(tmp_path: Path) -> FailoverStage:
     return make_failover_stage(tmp_path / "stage")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("accepted", [False, True])
 def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(tmp_path: Path, accepted: bool) -> None:
     """pve04 is a member but unreachable over SSH. It may run guest 100 or have a newer replica of it."""
@@ -57,6 +58,7 @@ def test_an_unreachable_cluster_member_blocks_a_failover_until_that_is_accepted(
         assert runs.start(plan, process.run_context(), RUN).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_failover_starts_guests_from_replicas_and_disables_replication_to_the_dead_node(stage: FailoverStage) -> None:
     process = stage.process("one")
     plan = plan_failover(process)
@@ -97,12 +99,14 @@ def test_the_failover_confirmation_says_so_when_the_data_loss_is_unknown(stage: 
     assert report.confirmation == "pve02 is off, accept unknown data loss"
 
 
+@pytest.mark.slow
 def test_a_failover_with_forced_quorum_advises_cluster_compare_afterwards(stage: FailoverStage) -> None:
     stage.world.expected = 2
 
     assert any("fab cluster.compare" in line for line in run_failover(stage.process("one")).next)
 
 
+@pytest.mark.slow
 def test_a_failover_report_rebuilt_from_the_journal_matches_the_original(stage: FailoverStage) -> None:
     report = run_failover(stage.process("one"))
 
@@ -132,6 +136,7 @@ def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stag
     assert resumed.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: FailoverStage) -> None:
     stage.world["pve03"].overrides["machine-states"] = machine_states_answer({100: "running", 101: "io-error"})
 
@@ -142,6 +147,7 @@ def test_failover_does_not_count_a_vm_with_an_io_error_as_running(stage: Failove
     assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
+@pytest.mark.slow
 def test_failover_sets_an_ha_guest_to_ignored_when_no_crm_is_active(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     accept = Accept(HA_NOT_RECOVERING, "100", "the manager is gone")
@@ -236,6 +242,7 @@ def test_failover_reports_a_guest_whose_command_fails_and_recovers_the_others(
         assert stage.running_on == {100: "pve03", 101: "pve03"}
 
 
+@pytest.mark.slow
 def test_failover_removes_a_stale_backup_lock_before_starting_the_guest(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 101)] += "lock: backup\n"
 
@@ -254,6 +261,7 @@ def test_the_failover_plan_shows_that_a_missing_iso_is_ejected_before_the_start(
     assert command == ("pve03: if local:iso/debian.iso is missing: qm set 101 --ide2 none,media=cdrom; qm start 101")
 
 
+@pytest.mark.slow
 def test_failover_with_start_policy_none_moves_guests_without_starting_them(stage: FailoverStage) -> None:
     report = run_failover(
         stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off)
@@ -263,6 +271,7 @@ def test_failover_with_start_policy_none_moves_guests_without_starting_them(stag
     assert stage.owners == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
+@pytest.mark.slow
 def test_failover_honors_the_startup_delay_of_the_previously_started_guest(
     stage: FailoverStage, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -40,6 +40,7 @@ def test_an_interrupted_rollback_does_not_hide_the_data_loss_of_other_guests(tmp
     assert report.impact[-1] == f"worst-case data loss: about 11m of writes (VM 101); {INCONSISTENT}"
 
 
+@pytest.mark.slow
 def test_a_guest_with_an_interrupted_rollback_is_moved_locked_and_the_advice_leads_to_the_rollback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,8 @@ from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
 from tests.support.scenarios.failover import resume_failover, run_failover
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def stage(tmp_path: Path) -> FailoverStage:

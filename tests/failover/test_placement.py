@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -192,6 +193,7 @@ SIZES = st.floats(0.5, 8)
 REPLICAS = st.dictionaries(st.integers(100, 112), st.integers(0, 900))
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.integers(100, 112), SIZES), st.lists(st.tuples(REPLICAS, st.floats(2, 20)), max_size=4))
 def test_placement_accounts_for_every_guest_and_never_overcommits_memory(
     sizes: dict[int, float], nodes: list[tuple[dict[int, int], float]]

@@ -93,6 +93,7 @@ def test_a_reinstalled_node_with_an_empty_pool_has_nothing_to_lose(stage: Failov
         assert plan(stage, procedure).refusals == ()
 
 
+@pytest.mark.slow
 def test_an_unavailable_pool_does_not_block_guests_in_another_pool(stage: FailoverStage) -> None:
     world = stage.cluster
     for node in world.nodes:
@@ -181,6 +182,7 @@ def test_an_unreplicated_snapshot_needs_salvage_and_blocks_enabling_its_replicat
     assert plan(stage, EnableJob("101-0")).refusals == ("JOB-E-0005:101-0",)
 
 
+@pytest.mark.slow
 def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage: FailoverStage) -> None:
     stage.cluster.pools.volume("pve02", "vm-101-disk-1")
     stage.cluster.pools.volume("pve02", "vm-101-disk-2")
@@ -229,6 +231,7 @@ def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(wo
     assert decide(world).going
 
 
+@pytest.mark.slow
 def test_salvage_releases_a_reservation_and_its_undo_restores_it(stage: FailoverStage) -> None:
     volume, salvage = stage.cluster.pools.volume("pve02", DISK, reservation=4 * GIB), Salvage("pve02")
     (lane,) = salvage.lanes(salvage.premise(stage.cluster.failover_facts()))
@@ -263,6 +266,7 @@ def test_failback_needs_the_zfs_encryption_key_loaded_on_its_target(stage: Failo
     assert "zfs load-key" in plan(stage, Failback("pve02", "101")).guests[0].why
 
 
+@pytest.mark.slow
 def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(stage: FailoverStage) -> None:
     add_disk(stage, 100)
     add_replicas(stage.cluster, 100, "pve02", "pve03", disk=1)

@@ -109,6 +109,7 @@ def test_a_replica_that_may_belong_to_an_earlier_guest_needs_an_acceptance(
     assert [guest.target for guest in decide(world, ACCEPTED).going] == ["pve03"]
 
 
+@pytest.mark.slow
 def test_a_container_without_a_job_needs_an_acceptance_and_blocks_no_other_guest(tmp_path: Path) -> None:
     world = FailoverWorld()
     world.ct(100, "pve02", "rootfs: local-zfs:subvol-100-disk-0,size=4G\n")

@@ -58,6 +58,7 @@ def start(stage: FailoverStage, procedure: Any, *, kill_at: int | None = None) -
     return runs.start(plan, process.run_context(), RUN), process.kill_points_passed
 
 
+@pytest.mark.slow
 def test_switchover_starts_a_guest_with_lost_disks_from_its_newest_replica(stage: FailoverStage) -> None:
     report, _ = start(stage, SWITCHOVER)
 
@@ -68,6 +69,7 @@ def test_switchover_starts_a_guest_with_lost_disks_from_its_newest_replica(stage
     assert any("fab replication.enable 100-0" in line for line in report.next)
 
 
+@pytest.mark.slow
 def test_recovery_from_a_replica_ends_the_imports_on_all_replica_nodes(stage: FailoverStage) -> None:
     for node in ("pve01", "pve03"):
         add_import(stage.world[node], 100)
@@ -115,6 +117,7 @@ def test_recovery_from_a_replica_requires_removing_the_guest_from_ha_first(stage
     )
 
 
+@pytest.mark.slow
 def test_recovery_from_a_replica_rolls_disks_back_to_their_last_common_snapshot(stage: FailoverStage) -> None:
     stage.cluster.shared.confs[("pve02", "qemu", 100)] += "scsi1: local-zfs:vm-100-disk-1,size=4G\n"
     add_replicas(stage.cluster, 100, "pve01", "pve03", age=HOUR, disk=1)
@@ -168,6 +171,7 @@ def test_a_killed_and_resumed_recovery_from_a_replica_leaves_the_guest_on_one_no
         assert set(stage.cluster.pools.volumes["pve03"]) == {f"{DATA}/vm-100-disk-0"}, kill_point
 
 
+@pytest.mark.slow
 def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_disks(stage: FailoverStage) -> None:
     volumes = [volume for name, volume in stage.cluster.pools.volumes["pve03"].items() if "-100-" in name]
     for volume in volumes:

@@ -53,6 +53,7 @@ def complete_snapshot(stage: FailoverStage) -> None:
     stage.cluster.replicated(100, 0, 5, "pve03")
 
 
+@pytest.mark.slow
 def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverStage) -> None:
     pvesm, zfs = add_import(stage.world["pve03"], 100)
 
@@ -64,6 +65,7 @@ def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverSta
     ]
 
 
+@pytest.mark.slow
 def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: FailoverStage) -> None:
     def effects(stage: FailoverStage, node: str, argv: list[str]) -> None:
         apply_failover_command(stage, node, argv)
@@ -87,6 +89,7 @@ def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage)
     assert [step for step in steps if step.startswith(("imports", "replicas"))] == ["imports/pve01"]
 
 
+@pytest.mark.slow
 def test_a_recovery_by_ha_during_the_prompt_keeps_the_plan_and_its_import_is_ended(stage: FailoverStage) -> None:
     add_import(stage.world["pve03"], 102)
     process, configs = stage.process("one"), stage.cluster.shared.confs
@@ -99,6 +102,7 @@ def test_a_recovery_by_ha_during_the_prompt_keeps_the_plan_and_its_import_is_end
     assert stage.world["pve03"].processes == {}
 
 
+@pytest.mark.slow
 def test_all_imports_of_the_failed_node_end_and_other_transfers_continue(stage: FailoverStage) -> None:
     node = stage.world["pve01"]
     add_import(node, 1000)
@@ -111,6 +115,7 @@ def test_all_imports_of_the_failed_node_end_and_other_transfers_continue(stage: 
     assert node.processes == unrelated
 
 
+@pytest.mark.slow
 def test_snapshot_that_completes_after_the_plan_is_rolled_back(stage: FailoverStage) -> None:
     as_planned = newest_snapshots(stage)
     on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: complete_snapshot(stage))
@@ -119,6 +124,7 @@ def test_snapshot_that_completes_after_the_plan_is_rolled_back(stage: FailoverSt
     assert newest_snapshots(stage) == as_planned
 
 
+@pytest.mark.slow
 def test_guest_whose_planned_snapshot_is_gone_stays_and_blocks_no_other(stage: FailoverStage) -> None:
     on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: remove_newest_snapshot(stage))
 
@@ -136,6 +142,7 @@ def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: Failov
     assert stage.commands_run == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("node", "running"), [("pve03", {}), ("pve01", RECOVERED)])
 def test_unread_imports_block_only_on_a_target(stage: FailoverStage, node: str, running: dict[int, str]) -> None:
     stage.world[node].overrides["pending-imports"] = (124, "", "")
@@ -197,6 +204,7 @@ def test_resumed_older_run_refuses_a_changed_replica(
     assert "has changed since the plan was made" in step_reasons(report)
 
 
+@pytest.mark.slow
 def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: FailoverStage) -> None:
     interrupt_older_run(stage, after="jobs/resume")
     stage.cluster.replicated(100, 0, -599, "pve03", job=1)
@@ -208,6 +216,7 @@ def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: Failov
     assert stage.world["pve01"].processes.keys() == set(pids)
 
 
+@pytest.mark.slow
 def test_pending_import_does_not_roll_back_unverified_writes_without_consent(stage: FailoverStage) -> None:
     volume = stage.cluster.pools.volumes["pve03"][DISKS[0]]
     volume.size, volume.written = None, 57344

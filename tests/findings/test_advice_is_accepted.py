@@ -63,6 +63,7 @@ def prerequisite_key(code: str, step: NextStep) -> tuple[str, str] | None:
     return next((key for key in PREREQUISITES if key[0] == code and key[1] in step.command), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "case", [*(pytest.param(case, marks=pytest.mark.slow) for case in CASES), *CHANGE_CASES], ids=lambda case: case.code
 )

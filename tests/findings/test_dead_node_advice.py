@@ -112,6 +112,7 @@ def awaiting_recovery() -> FailoverWorld:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", REPORTS)
 def test_no_report_advises_failing_over_ha_resources(task: str, tmp_path: Path) -> None:
     findings = getattr(run_report(task, awaiting_recovery(), tmp_path), "findings", ())

@@ -176,6 +176,7 @@ def test_guest_start_and_restore_refuse_a_guest_that_already_runs_on_a_damaged_n
     assert stage.commands_run == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["start", "restore", "migrate"])
 def test_guest_start_restore_and_migrate_are_refused_if_the_readable_nodes_disagree_on_the_owner(
     command: str, tmp_path: Path

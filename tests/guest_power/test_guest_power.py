@@ -88,6 +88,7 @@ def test_startup_delay_affects_only_later_guests_with_the_same_node_and_order() 
     ]
 
 
+@pytest.mark.slow
 def test_guest_start_follows_the_startup_order_and_waits_for_the_startup_delay(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     times, effects = list[float](), stage.effects
@@ -137,6 +138,7 @@ def test_failed_guest_start_quotes_the_task_log_and_later_guests_still_start(tmp
     assert not journal_copies.read_runs(stage.process("leases").run_context()).leases
 
 
+@pytest.mark.slow
 def test_failed_guest_start_reports_its_own_error_instead_of_that_of_an_older_task(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.fails(100)
@@ -145,6 +147,7 @@ def test_failed_guest_start_reports_its_own_error_instead_of_that_of_an_older_ta
     assert failures(run(stage.process("one"), StartGuests("100"))) == {"start/100": "no such bridge (exit status 255)"}
 
 
+@pytest.mark.slow
 def test_guest_shutdown_that_times_out_leaves_the_guest_running_and_suggests_guest_stop(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.shuts_down_in(100, 9000)
@@ -155,6 +158,7 @@ def test_guest_shutdown_that_times_out_leaves_the_guest_running_and_suggests_gue
     assert any(line.endswith("guest.stop 100") for line in report.next)
 
 
+@pytest.mark.slow
 def test_guest_stop_requires_confirmation_and_passes_overrule_shutdown_only_where_pve_supports_it(
     tmp_path: Path,
 ) -> None:
@@ -167,6 +171,7 @@ def test_guest_stop_requires_confirmation_and_passes_overrule_shutdown_only_wher
     assert commands(stage) == ["qm stop 100 --overrule-shutdown 1", "pct stop 102"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda procedure: procedure.name)
 def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effect(
     procedure: ChangePower, tmp_path: Path
@@ -178,6 +183,7 @@ def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effec
     assert run(stage.process("one"), procedure).exit_code is ExitCode.NEEDS_HANDS
 
 
+@pytest.mark.slow
 def test_guest_stop_of_an_ha_guest_fails_within_a_minute_if_the_crm_drops_the_request(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.effects = lambda *_: None
@@ -322,6 +328,7 @@ def test_guest_start_is_allowed_once_the_risk_of_an_unreachable_cluster_member_i
     assert (report.refusals, report.steps[0].commands) == ((), ("pve01: qm start 100",))
 
 
+@pytest.mark.slow
 def test_guest_start_starts_the_guests_of_healthy_nodes_and_fails_for_those_of_a_dead_node(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.world.kill("pve02")
@@ -349,6 +356,7 @@ def test_guest_start_refuses_a_guest_last_seen_running_on_a_dead_node_unless_it_
     assert bool(report.refusals) is not has_run_here
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda procedure: procedure.name)
 def test_guest_shutdown_and_stop_power_off_a_non_ha_guest_without_quorum(
     procedure: ChangePower, tmp_path: Path
@@ -380,6 +388,7 @@ def test_guest_start_and_resume_plan_qm_start_for_a_hibernated_vm_despite_its_lo
     assert plan(stage, procedure).steps[0].commands == ("pve01: qm start 100",)
 
 
+@pytest.mark.slow
 def test_guest_start_refuses_a_guest_that_begins_running_on_another_node_during_the_run(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     stage.call_later(10.0, lambda: stage.world["pve03"].unconfigured_vms.add(100))
@@ -388,6 +397,7 @@ def test_guest_start_refuses_a_guest_that_begins_running_on_another_node_during_
     assert commands(stage) == ["qm start 101"]
 
 
+@pytest.mark.slow
 def test_guest_shutdown_refuses_a_guest_that_is_added_to_ha_during_the_run(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
     stage.call_later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))

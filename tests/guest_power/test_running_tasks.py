@@ -106,6 +106,7 @@ def test_migration_is_refused_if_a_reboot_task_has_run_for_minutes_but_not_for_s
     assert any(finding.commands == (end,) for finding in report.findings) is is_refused
 
 
+@pytest.mark.slow
 def test_guest_start_that_hits_a_lock_timeout_names_the_task_that_holds_the_lock_file(tmp_path: Path) -> None:
     stage, procedure = stage_with_stopped_guests(tmp_path), StartGuests("100")
     end = run_task(stage, "qmstart", 100)

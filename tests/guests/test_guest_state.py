@@ -238,6 +238,7 @@ def set_service(world: HaWorld, **entry: object) -> None:
     world.ha.manager["service_status"]["vm:100"] = {"uid": "uid100", **entry}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begins_after", [0.0, 20.0])
 def test_the_verification_step_waits_beyond_its_timeout_while_ha_migrates_the_guest(
     begins_after: float, tmp_path: Path
@@ -254,6 +255,7 @@ def test_the_verification_step_waits_beyond_its_timeout_while_ha_migrates_the_gu
     assert report.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_the_verification_step_fails_and_releases_the_lease_when_ha_sets_the_error_state(tmp_path: Path) -> None:
     world = with_ha_vm(state="migrate", service={"target": "pve01"})
 
@@ -265,6 +267,7 @@ def test_the_verification_step_fails_and_releases_the_lease_when_ha_sets_the_err
     assert not journal_copies.read_runs(stage.process("two").run_context()).leases
 
 
+@pytest.mark.slow
 def test_the_verification_step_times_out_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:
     world = with_ha_vm(state="migrate", service={"target": "pve01"})
     add_task(world["pve02"], "qmigrate", 100, "migration aborted", "2026-11-21 03:21:04 ERROR: no route to host")
@@ -276,6 +279,7 @@ def test_the_verification_step_times_out_while_ha_retries_a_failing_migration(tm
     assert stage.now - NOW < 2 * guest_state.TIMEOUT
 
 
+@pytest.mark.slow
 def test_the_verification_step_times_out_if_ha_leaves_the_guest_on_another_node(tmp_path: Path) -> None:
     stage, report = run(tmp_path, with_ha_vm())
 

@@ -216,6 +216,7 @@ def test_all_commands_agree_whether_a_guest_can_migrate(name: str) -> None:
     assert disagreeing({command: MIGRATORS[command](case) for command in commands}, case.migrates) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_all_commands_agree_whether_a_guest_can_start_elsewhere(name: str) -> None:
     case = CASES[name]

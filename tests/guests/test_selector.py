@@ -232,6 +232,7 @@ def test_a_selector_reports_whether_it_has_a_term_that_depends_on_the_guest_stat
     assert not parse("@all,-100").has_term(TermKind.RUNNING, TermKind.STOPPED)
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_selector_with_many_terms_grows_linearly_with_the_number_of_guests() -> None:
     text = "@all,-@running,-@tag-t3," + ",".join(f"-guest{n}" for n in range(1, 90, 3)) + "," + "*a*" * 20
 
@@ -305,6 +306,7 @@ def term_matches(body: str, guest: Candidate) -> bool | None:
     return bool(guest.name) and fnmatch.fnmatchcase(guest.name or "", body)
 
 
+@pytest.mark.slow
 @given(guests, terms)
 def test_a_selection_equals_the_included_guests_minus_the_excluded_guests(
     cluster: list[Candidate], given_terms: list[str]
@@ -323,6 +325,7 @@ def test_a_selection_equals_the_included_guests_minus_the_excluded_guests(
     assert vmids == expected
 
 
+@pytest.mark.slow
 @given(guests, terms, st.randoms(use_true_random=False))
 def test_the_order_of_selector_terms_does_not_affect_the_selection(
     cluster: list[Candidate], given_terms: list[str], random: object
@@ -333,6 +336,7 @@ def test_the_order_of_selector_terms_does_not_affect_the_selection(
     assert select_or_none(given_terms, cluster) == select_or_none(shuffled, cluster)
 
 
+@pytest.mark.slow
 @given(guests, terms, bodies)
 def test_adding_an_exclusion_to_a_selector_never_adds_a_guest(
     cluster: list[Candidate], given_terms: list[str], body: str
@@ -356,6 +360,7 @@ def test_a_selection_has_only_existing_guests_and_is_empty_only_in_an_empty_clus
         assert vmids or not cluster
 
 
+@pytest.mark.slow
 @given(st.text(max_size=30) | st.text("0123456789-,@*?. alnoprtudeg", max_size=30))
 def test_arbitrary_text_either_parses_as_a_selector_or_raises_a_selector_error(text: str) -> None:
     try:

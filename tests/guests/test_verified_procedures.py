@@ -86,6 +86,7 @@ def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(proc
     assert stage.now - NOW < 600
 
 
+@pytest.mark.slow
 def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_migrates(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
     migrate = stage.migrate
@@ -110,6 +111,7 @@ def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) ->
     ]
 
 
+@pytest.mark.slow
 def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
     stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
@@ -118,6 +120,7 @@ def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path
     assert ("pve02", "pct migrate 102 pve01 --restart 1 --timeout 600") in stage.commands_run
 
 
+@pytest.mark.slow
 def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_skipped(tmp_path: Path) -> None:
     world = FailoverWorld()
     world.guest(100, {"pve03": 120})
@@ -140,6 +143,7 @@ def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_ski
     assert failure(stage, report) == f"CT 101 is stopped on {node}, expected running on {node}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_path: Path) -> None:
     stage = managed(tmp_path)
@@ -159,6 +163,7 @@ def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_pa
     assert reason.endswith("fab ha.recover 100")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_an_ha_move_fails_if_a_guest_with_positive_affinity_ends_in_error(kind: Any, tmp_path: Path) -> None:
     stage = managed(tmp_path)
@@ -172,6 +177,7 @@ def test_an_ha_move_fails_if_a_guest_with_positive_affinity_ends_in_error(kind: 
     assert failure(stage, run(stage.process("one"), kind("100", "pve03"))).startswith("VM 101 is running on pve02")
 
 
+@pytest.mark.slow
 def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_behind(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
@@ -182,6 +188,7 @@ def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_b
     assert stage.now - NOW < 600
 
 
+@pytest.mark.slow
 def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
     stage = managed(tmp_path)
     service = services(stage)["vm:100"]
@@ -225,6 +232,7 @@ def test_the_ha_recover_plan_announces_that_ha_stops_a_vm_by_force(method: str, 
     )
 
 
+@pytest.mark.slow
 def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path, status="stopped")
 

@@ -88,6 +88,7 @@ def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
     return planning.plan(procedure, site.observe(procedure.reads), ())
 
 
+@pytest.mark.slow
 def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that_node(tmp_path: Path) -> None:
     stage = stage_with_disarmed_ha(tmp_path / "stage")
     assert isinstance(stage.world, HaWorld)

@@ -64,6 +64,7 @@ def is_armed(stage: Stage) -> bool:
     return set(model.states.values()) == {"active"} and "pve02" in model.armed and len(model.enabled) == 6
 
 
+@pytest.mark.slow
 def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
 
@@ -76,6 +77,7 @@ def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path
     assert planned(stage.process("two"), DisarmHa()).report.steps == ()
 
 
+@pytest.mark.slow
 def test_arm_before_9_2_starts_the_ha_services_in_reverse_order(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
     stage.commands_run.clear()
@@ -108,6 +110,7 @@ def test_disarm_uses_the_crm_command_only_if_no_node_is_older_than_9_2(tmp_path:
     assert len(step.commands) == 9
 
 
+@pytest.mark.slow
 def test_ha_disarmed_by_stopping_services_can_be_armed_after_an_upgrade_to_9_2(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
     for node in stage.world.nodes.values():
@@ -117,6 +120,7 @@ def test_ha_disarmed_by_stopping_services_can_be_armed_after_an_upgrade_to_9_2(t
     assert is_armed(stage)
 
 
+@pytest.mark.slow
 def test_ha_services_stay_stopped_on_a_node_that_reboots_while_ha_is_disarmed(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
     world(stage).boot("pve02")
@@ -176,6 +180,7 @@ def test_each_disarm_gate_check_is_the_only_one_that_detects_its_fault(tmp_path:
         assert failed_checks == [gate]
 
 
+@pytest.mark.slow
 def test_an_lrm_that_does_not_stop_keeps_the_crm_running_and_undo_arms_ha_again(tmp_path: Path) -> None:
     stage = make_stopped_ha_stage(tmp_path / "stage")
     world(stage).stuck.add("pve02")
@@ -238,6 +243,7 @@ def with_stopped_resource(directory: Path) -> Stage:
     return stage
 
 
+@pytest.mark.slow
 def test_disarm_in_ignore_mode_before_9_2_ignores_resources_until_arm_restores_their_states(tmp_path: Path) -> None:
     stage = with_stopped_resource(tmp_path / "stage")
 
@@ -302,6 +308,7 @@ def test_arm_before_9_2_can_be_resumed_from_every_kill_point(tmp_path: Path) -> 
     kill_sweep.sweep(tmp_path, disarmed_stage, lambda process: run(process.stage, ArmHa(), process, 2), check)
 
 
+@pytest.mark.slow
 def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disarmed(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
     world(stage).ha.commands = "stop vm:100 60\n"
@@ -312,6 +319,7 @@ def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disa
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_arm_before_9_2_is_refused_while_a_node_is_isolated(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
     stage.world["pve03"].partition = 2

@@ -47,6 +47,7 @@ def test_a_corosync_restart_without_disarm_ha_is_refused_while_watchdogs_are_arm
     assert plan.report.refusals == ("RST-W-0001:pve02", "RST-W-0001:pve01"), "the CRM master comes last"
 
 
+@pytest.mark.slow
 def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path: Path) -> None:
     stage = stage_with_armed_ha(tmp_path / "stage")
 
@@ -57,12 +58,14 @@ def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path:
     assert is_armed(stage)
 
 
+@pytest.mark.slow
 def test_a_corosync_restart_does_not_disarm_ha_when_no_watchdog_is_armed(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", HaWorld(3), apply_corosync_restart)
     start(stage.process("one"))
     assert native_commands(stage) == [RESTART] * 3
 
 
+@pytest.mark.slow
 def test_a_corosync_restart_leaves_ha_disarmed_if_it_was_disarmed_before(tmp_path: Path) -> None:
     stage = stage_with_disarmed_ha(tmp_path / "stage")
 
@@ -82,6 +85,7 @@ def plan_procedure(stage: Stage, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, stage.process("two").run_context().observe(procedure.reads), ())
 
 
+@pytest.mark.slow
 def test_ha_stays_disarmed_after_ha_disarm_until_ha_arm_is_run(tmp_path: Path) -> None:
     stage = stage_with_armed_ha(tmp_path / "stage")
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import runs
@@ -14,6 +16,7 @@ from tests.support.scenarios.ha_manage_guests import plan_ha_change, run
 from tests.support.task_logs import add_task
 
 
+@pytest.mark.slow
 def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
     assert run(stage, SetGuests("100", state="started")).exit_code is ExitCode.NEEDS_HANDS
@@ -33,6 +36,7 @@ def test_a_failed_ha_set_suggests_ha_recover_as_the_next_command(tmp_path: Path)
     assert any(line.endswith(": fab ha.recover 100") for line in report.next), report.next
 
 
+@pytest.mark.slow
 def test_failed_ha_set_quotes_the_task_log(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
     add_task(stage.world["pve01"], "qmstart", 100, "hookscript error for 100 on pre-start")

@@ -28,6 +28,7 @@ def predicted_nodes(case: Case) -> dict[str, str]:
     return {sid: outcome.target or outcome.source for sid, outcome in predict_outcomes(case).items()}
 
 
+@pytest.mark.slow
 def test_the_ha_forecast_matches_the_placements_of_the_real_proxmox_crm() -> None:
     assert [case for case in GENUINE if predicted_nodes(case) != case["places"]] == []
 

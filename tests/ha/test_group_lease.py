@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, runs
 from tests.support.scenarios.ha_manage_groups import make_group_change, pve8_stage_with_group
 from tests.support.scenarios.ha_manage_rules import RUN, plan_rule_change
 
 
+@pytest.mark.slow
 def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> None:
     stage = pve8_stage_with_group(tmp_path)
     (stage.root / "shims" / "ha-manager").write_text("#!/bin/sh\necho 'update group failed' >&2; exit 255\n")

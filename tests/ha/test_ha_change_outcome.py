@@ -48,6 +48,7 @@ def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) ->
     assert "HA ignores the shutdown timeout (down=600) of vm:110" in finding.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("procedure", "status"), [(DisableGuests("102"), "stopped"), (SetGuests("102", state="stopped"), "running")]
 )

@@ -29,6 +29,8 @@ from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snap
 from tests.support.stage import Process, Stage
 from tests.support.sweep_sampling import SWEPT, sample_kill_points
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = {"max_restart": 3, "failback": 0, "comment": "the one db"}
 CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment the one db\n\n"
 ACCEPT = Accept(HA_NOT_RECOVERING, "100", "HA has given it up")
@@ -77,7 +79,6 @@ RELEASE_COMMANDS = {
 """The commands that release the resource, by whether a CRM is active."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
 def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: Path, managed: bool) -> None:
     stage = failover_stage(tmp_path / "stage", managed=managed)
@@ -94,7 +95,6 @@ def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: 
     assert any(note.endswith(line) for note in report.next) is not managed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
 def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_path: Path, managed: bool) -> None:
     stage = failover_stage(tmp_path / "stage", managed=managed)
@@ -108,7 +108,6 @@ def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_pa
     assert stage.cluster.ha.resources == CONFIGURED
 
 
-@pytest.mark.slow
 def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others(tmp_path: Path) -> None:
     """The resource enters error state after planning, and no CRM can clear the error. It is not removed from HA."""
     stage = failing.make_failover_stage(tmp_path / "stage")

@@ -42,6 +42,7 @@ def members(stage: Stage) -> dict[str, str]:
     return groups
 
 
+@pytest.mark.slow
 def test_ha_add_group_creates_the_group_and_then_assigns_its_guests(tmp_path: Path) -> None:
     stage = pve8_stage_with_group(tmp_path)
     process = stage.process("one")
@@ -64,6 +65,7 @@ def test_ha_add_group_creates_the_group_and_then_assigns_its_guests(tmp_path: Pa
     assert [(row.guest, row.target) for row in plan.report.guests] == [(100, "pve03"), (101, "pve03")]
 
 
+@pytest.mark.slow
 def test_adding_and_dropping_guests_does_not_modify_the_ha_group_itself(tmp_path: Path) -> None:
     stage = pve8_stage_with_group(tmp_path)
 
@@ -73,6 +75,7 @@ def test_adding_and_dropping_guests_does_not_modify_the_ha_group_itself(tmp_path
     assert not any(line.startswith("ha-manager group") for line in ha_manager_commands(stage))
 
 
+@pytest.mark.slow
 def test_ha_remove_group_unassigns_its_guests_before_it_removes_the_group(tmp_path: Path) -> None:
     stage = pve8_stage_with_group(tmp_path)
 

@@ -25,6 +25,7 @@ def states(stage: Stage) -> dict[int, str]:
     return {vmid: state for node in stage.world.nodes.values() for vmid, state in node.vms.items()}
 
 
+@pytest.mark.slow
 def test_ha_add_keeps_running_guests_running_and_stopped_guests_stopped(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
     before = states(stage)
@@ -53,6 +54,7 @@ def test_ha_add_starts_a_stopped_guest_when_the_state_started_is_requested(tmp_p
     assert states(stage)[101] == "running"
 
 
+@pytest.mark.slow
 def test_ha_disable_and_enable_keep_the_options_and_the_state_of_a_resource(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
 
@@ -84,6 +86,7 @@ def test_ha_set_deletes_an_option_that_is_set_back_to_its_default(tmp_path: Path
     assert planned_step.commands == ("pve01: ha-manager set vm:102 --state started --delete failback",)
 
 
+@pytest.mark.slow
 def test_ha_remove_leaves_the_guest_running(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
 
@@ -104,6 +107,7 @@ def with_rules(directory: Path) -> Stage:
     return stage
 
 
+@pytest.mark.slow
 def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_too_small(tmp_path: Path) -> None:
     stage = with_rules(tmp_path)
     process = stage.process("one")

@@ -68,6 +68,7 @@ def test_ha_add_rule_writes_the_rule_in_the_format_of_proxmox_ve(
     assert rules(stage) == written
 
 
+@pytest.mark.slow
 def test_avoid_is_written_as_the_list_of_all_other_nodes_on_releases_without_negative_node_affinity(
     tmp_path: Path,
 ) -> None:
@@ -125,6 +126,7 @@ def test_an_existing_conflict_in_an_unrelated_rule_does_not_block_ha_add_rule(tm
     ).report.refusals
 
 
+@pytest.mark.slow
 def test_ha_set_rule_adds_and_drops_guests_and_also_drops_former_ha_resources(tmp_path: Path) -> None:
     stage = make_ha_rules_stage(tmp_path)
     ha_world_of(stage).node_affinity("web", "vm:100,vm:777", "pve01", more="\tcomment kept")
@@ -136,6 +138,7 @@ def test_ha_set_rule_adds_and_drops_guests_and_also_drops_former_ha_resources(tm
     assert "comment kept" in rules(stage)
 
 
+@pytest.mark.slow
 def test_ha_set_rule_changes_negative_node_affinity_to_positive(tmp_path: Path) -> None:
     stage = make_ha_rules_stage(tmp_path)
     ha_world_of(stage).node_affinity("web", "vm:100", "pve02", more="\taffinity negative\n")
@@ -145,6 +148,7 @@ def test_ha_set_rule_changes_negative_node_affinity_to_positive(tmp_path: Path) 
     assert ha_manager_commands(stage) == ["ha-manager rules set node-affinity web --affinity=positive"]
 
 
+@pytest.mark.slow
 def test_disabling_and_enabling_an_ha_rule_restores_its_original_configuration(tmp_path: Path) -> None:
     stage = make_ha_rules_stage(tmp_path)
     ha_world_of(stage).node_affinity("web", "vm:100", "pve01")
@@ -211,6 +215,7 @@ def test_ha_add_rule_rejects_missing_conflicting_or_malformed_options(options: d
         make_add_rule("web", **options)
 
 
+@pytest.mark.slow
 def test_a_group_selector_in_an_ha_rule_selects_only_ha_resources(tmp_path: Path) -> None:
     stage = make_ha_rules_stage(tmp_path)
 

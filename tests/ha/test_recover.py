@@ -75,6 +75,7 @@ def service(stage: Stage) -> Any:
     return stage.world.ha.manager["service_status"].get("vm:100")
 
 
+@pytest.mark.slow
 def test_ha_recover_keep_clears_the_error_without_stopping_the_guest_or_losing_options(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path)
     assert isinstance(stage.world, HaCluster)
@@ -91,6 +92,7 @@ def test_ha_recover_keep_clears_the_error_without_stopping_the_guest_or_losing_o
     assert (statuses, service(stage)["state"]) == ({"running"}, "started")
 
 
+@pytest.mark.slow
 def test_ha_recover_restart_disables_the_resource_before_it_starts_it(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path)
 
@@ -131,6 +133,7 @@ def test_ha_recover_reports_a_guest_lock_as_the_cause_and_refuses_to_restart(tmp
     assert refused.next_command == "fab guest.unlock 100"
 
 
+@pytest.mark.slow
 def test_ha_recover_restarts_a_manually_moved_guest_on_the_node_that_has_its_configuration(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path, status="stopped", on="pve03")
 

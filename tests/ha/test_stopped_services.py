@@ -92,6 +92,7 @@ def test_a_non_ha_guest_starts_although_the_ha_services_are_down(tmp_path: Path)
     assert plan(stage, StartGuests("100")).refusals == ()
 
 
+@pytest.mark.slow
 def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")

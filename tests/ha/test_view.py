@@ -252,6 +252,7 @@ def test_the_cost_of_the_ha_report_grows_linearly_with_the_number_of_guests(monk
     assert operations(500) <= 12 * operations(50)
 
 
+@pytest.mark.slow
 def test_a_rule_that_conflicts_with_all_others_gives_short_reasons_at_linear_cost() -> None:
     def operations(guests: int) -> int:
         world = large_world(guests)

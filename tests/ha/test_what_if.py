@@ -171,6 +171,7 @@ def test_what_if_output_fits_80_columns_and_summarizes_unmoved_resources_in_one_
     assert "fab guest.failover pve01" in " ".join(out.getvalue().split()), "a long outcome is wrapped, not cut"
 
 
+@pytest.mark.slow
 def test_the_cost_of_what_if_grows_linearly_with_the_number_of_guests() -> None:
     def operations(guests: int) -> int:
         world = ReplicationHaWorld(4)

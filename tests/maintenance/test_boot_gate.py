@@ -46,6 +46,7 @@ def resume(stage: UpdateStage, directory: Path, *accepts: str) -> RunReport:
     return report
 
 
+@pytest.mark.slow
 def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
     MISSING_DISK(stage.world)
@@ -58,6 +59,7 @@ def test_reboot_plan_is_refused_for_a_certain_boot_failure_unless_it_is_accepted
     assert runs.start(planned, context, "20261121-032104-0001").state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_reboot_stops_when_a_boot_failure_appears_after_planning(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
     stage.call_later(10, lambda: MISSING_DISK(stage.world))

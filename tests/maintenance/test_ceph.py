@@ -165,6 +165,7 @@ def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: Drai
     assert [is_clean for _, _, is_clean in outages] == [True, True]
 
 
+@pytest.mark.slow
 def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: DrainStage) -> None:
     boots_again = stage.boot_node
 
@@ -227,6 +228,7 @@ def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
     assert runs.start(run_plan, process.run_context(), RUN).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Path) -> None:
     stage = DrainStage(tmp_path / "stage", make_ceph_world(4), apply_drain_command)
     ceph(stage).osds = {number: node for number, node in ceph(stage).osds.items() if node != "pve04"}
@@ -235,6 +237,7 @@ def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Pa
     assert not [line for _, line in stage.commands_run if line.startswith("ceph ")]
 
 
+@pytest.mark.slow
 def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(stage: DrainStage) -> None:
     report = run(stage, Shutdown("pve02"))
 
@@ -274,6 +277,7 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
         assert (step in acted) is bool(dropped)
 
 
+@pytest.mark.slow
 def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: DrainStage) -> None:
     """Any later process that finds the node online again can run the step that clears the flag."""
     assert run(stage, Shutdown("pve02")).state is RunState.DONE

@@ -38,6 +38,7 @@ def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: D
     }
 
 
+@pytest.mark.slow
 def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: DrainStage) -> None:
     report = run(stage, Drain("pve02"))
 
@@ -101,6 +102,7 @@ def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(sta
     assert "\tstate started\n\tfailback 0" in stage.cluster.ha.resources
 
 
+@pytest.mark.slow
 def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainStage) -> None:
     stage.cluster.vm(
         105, "pve02", f"{SHARED_DISK_CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running"
@@ -259,6 +261,7 @@ def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(sta
     assert [accepts_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
 
 
+@pytest.mark.slow
 def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     stage.place(100, "pve01", "pve03")
@@ -286,6 +289,7 @@ def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None
     ) == Undrain("pve02")
 
 
+@pytest.mark.slow
 def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: DrainStage) -> None:
     """HA does not move its guest, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
     stage.held.add("vm:103")
@@ -300,6 +304,7 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
     assert running_guests(stage)[100] != "pve02", "the non-HA guests have still migrated"
 
 
+@pytest.mark.slow
 def test_drain_with_a_failed_migration_reports_that_the_node_stays_in_maintenance_mode(stage: DrainStage) -> None:
     before = running_guests(stage)
     stage.refuses("pct migrate 102")
@@ -343,6 +348,7 @@ def kill_drain_after(stage: DrainStage, step: str) -> None:
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
 
+@pytest.mark.slow
 def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: DrainStage) -> None:
     kill_drain_after(stage, "maintenance/pve02")
 
@@ -353,6 +359,7 @@ def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: Drai
     assert not stage.manager["node_request"]
 
 
+@pytest.mark.slow
 def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: DrainStage) -> None:
     kill_drain_after(stage, "left/pve02")
 
@@ -373,6 +380,7 @@ def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: Drain
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.target} == {"pve01", "pve03"}
 
 
+@pytest.mark.slow
 def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: DrainStage) -> None:
     def kill_after_the_request(_: int) -> None:
         if any("node-maintenance enable" in line for _, line in stage.commands_run):

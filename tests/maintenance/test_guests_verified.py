@@ -44,6 +44,7 @@ def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node
     assert not [line for _, line in stage.commands_run if line.startswith("systemd-run")]
 
 
+@pytest.mark.slow
 def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp_path: Path) -> None:
     stage = with_ha_container(tmp_path)
     boots_again = stage.boot_node
@@ -96,6 +97,7 @@ def test_rolling_reboot_is_refused_if_a_guest_without_failback_would_overfill_a_
     assert "not enough capacity on pve03" in planned.guests[-1].why
 
 
+@pytest.mark.slow
 def test_rolling_reboot_checks_capacity_again_before_each_node(tmp_path: Path) -> None:
     stage = with_large_vm(tmp_path)
     stage.cluster.vm(110, "pve01", memory_config(30), status="running")

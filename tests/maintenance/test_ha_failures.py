@@ -65,6 +65,7 @@ def test_drain_reports_a_failed_ha_migration_and_stops_waiting_after_a_repeated_
     assert (verdict.met, verdict.final) == (False, stops)
 
 
+@pytest.mark.slow
 def test_drain_skips_maintenance_mode_when_an_idle_crm_would_not_process_the_request(tmp_path: Path) -> None:
     world = DrainWorld()
     world.vm(100, "pve02", SHARED_DISK_CONF.format(100), status="running")

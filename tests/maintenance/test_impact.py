@@ -61,6 +61,7 @@ def test_plan_impact_lists_each_affected_guest_with_its_downtime(
     assert plan(stage, procedure).impact == expected
 
 
+@pytest.mark.slow
 def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStage) -> None:
     add_vm(stage, 105, DEVICE)
     run(stage, Drain("pve02", stop_rest=True))

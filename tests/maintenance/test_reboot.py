@@ -65,6 +65,7 @@ def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: 
     assert running_guests(stage) == ORIGINAL_PLACEMENT | {104: "pve02", 105: "pve02"}
 
 
+@pytest.mark.slow
 def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStage) -> None:
     stage.stays_down.add("pve02")
 
@@ -76,6 +77,7 @@ def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStag
     assert any("fab node.power pve02 status" in line for line in report.next)
 
 
+@pytest.mark.slow
 def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(stage: DrainStage) -> None:
     stage.stays_down.add("pve02")
     run(stage, Reboot(("pve02",)))
@@ -89,6 +91,7 @@ def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(
     assert [vmid for vmid, _ in undrain.away] == [100, 102]
 
 
+@pytest.mark.slow
 def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
 
@@ -108,6 +111,7 @@ def two_node_cluster(directory: Path, device: bool = False) -> DrainStage:
     return DrainStage(directory, world, apply_drain_command)
 
 
+@pytest.mark.slow
 def test_reboot_in_a_two_node_cluster_requires_accepting_the_loss_of_quorum(tmp_path: Path) -> None:
     stage = two_node_cluster(tmp_path / "stage")
     accept = Accept("DRN-W-0003", "lab", "at night")

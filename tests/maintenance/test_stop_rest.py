@@ -27,6 +27,8 @@ from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import run, running_guests
 from tests.support.stage import Killed, Process
 
+pytestmark = pytest.mark.slow
+
 DRAIN = Drain("pve02", stop_rest=True)
 DEVICE = "hostpci0: 0000:01:00.0\n"
 
@@ -61,7 +63,6 @@ def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
         begin(process, procedure)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("procedure", "managed"),
     [(DRAIN, False), (DRAIN, True), (Reboot(("pve02",), stop_rest=True), True), (Shutdown("pve02", True), True)],
@@ -107,7 +108,6 @@ def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(
     assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [DRAIN, Reboot(("pve02",), stop_rest=True)], ids=["drain", "reboot"])
 @pytest.mark.parametrize("abort", [runs.undo, runs.clean], ids=["undo", "clean"])
 def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path, procedure: Any, abort: Any) -> None:
@@ -124,7 +124,6 @@ def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path
     assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
-@pytest.mark.slow
 def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, seconds=0)
     stage.refuses("qm shutdown 106")
@@ -156,7 +155,6 @@ def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tm
     assert report.state is RunState.DONE, report.steps
 
 
-@pytest.mark.slow
 def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path: Path) -> None:
     stage = make_drain_stage(tmp_path)
     stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105) + DEVICE, status="running")

@@ -101,6 +101,7 @@ def test_drain_prefers_suspending_an_ha_rule_to_shutting_down_the_guest(stage: D
     assert "stop/103" not in {step.id for step in steps}
 
 
+@pytest.mark.slow
 def test_a_suspended_rule_is_reported_until_an_undrain_without_journals_restores_it(stage: DrainStage) -> None:
     before = rules(stage)
 
@@ -112,6 +113,7 @@ def test_a_suspended_rule_is_reported_until_an_undrain_without_journals_restores
     assert (rules(stage), warnings(stage), running_guests(stage)[103]) == (before, [], "pve02")
 
 
+@pytest.mark.slow
 def test_an_undrain_leaves_a_rule_that_the_operator_has_disabled(stage: DrainStage) -> None:
     stage.cluster.ha.rules = SPREAD.replace("\tcomment", "\tdisable 1\n\tcomment")
     run(stage, DRAIN)
@@ -222,6 +224,7 @@ def test_a_strict_rule_is_suspended_only_if_its_guest_can_start_everywhere(stage
     assert "--suspend-rules" not in plan(stage, Drain("pve02")).blocking_findings[0].fix
 
 
+@pytest.mark.slow
 def test_a_restricted_group_of_proxmox_ve_8_is_suspended_and_restored(stage: DrainStage) -> None:
     for node in stage.world.nodes.values():
         node.version = "8.4.1"
@@ -235,6 +238,7 @@ def test_a_restricted_group_of_proxmox_ve_8_is_suspended_and_restored(stage: Dra
     assert stage.cluster.ha.groups == "group: only\n\tnodes pve02\n\trestricted 1\n\n"
 
 
+@pytest.mark.slow
 def test_undrain_makes_a_suspended_ha_group_strict_again_after_its_conversion_to_a_rule(stage: DrainStage) -> None:
     stage.cluster.ha.rules = PINNED.replace("strict 1", "comment [unrestricted by pvefleet for pve02]")
     assert warnings(stage) == [("fab node.undrain pve02",)]

@@ -17,6 +17,8 @@ from tests.support.drain_stage import DrainStage, make_drain_stage
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.step_failures import failure_reasons
 
+pytestmark = pytest.mark.slow
+
 HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
@@ -29,7 +31,6 @@ def undrain(stage: DrainStage) -> Undrain:
     return undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
 
-@pytest.mark.slow
 def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     stage.ha_migration_seconds = 300.0
@@ -40,7 +41,6 @@ def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) 
     assert running_guests(stage) == HOME
 
 
-@pytest.mark.slow
 def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     stage.world["pve01"].unreachable = UnreachableReason.TIMEOUT
@@ -56,7 +56,6 @@ def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stag
     assert running_guests(stage) == HOME
 
 
-@pytest.mark.slow
 def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_plan(stage: DrainStage) -> None:
     stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, Drain("pve02"))
@@ -66,7 +65,6 @@ def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_pla
     assert running_guests(stage)[103] != "pve02"
 
 
-@pytest.mark.slow
 def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainStage) -> None:
     stage.cluster.add("ct:102", "pve02")
     stage.fails(102)
@@ -79,7 +77,6 @@ def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainS
     assert running_guests(stage)[100] == "pve02"
 
 
-@pytest.mark.slow
 def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainStage) -> None:
     """HA forgets the maintenance node when it begins the migration, and does not try again."""
     run(stage, Drain("pve02"))

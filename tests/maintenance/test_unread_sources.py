@@ -29,6 +29,7 @@ def time_out_source(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", SOURCE_NAMES)
 def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> None:
     for nodes in (("pve02",), ("pve03",), ("pve01", "pve03"), ("pve01", "pve02", "pve03")):
@@ -55,6 +56,7 @@ def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> N
     assert {guest.guest for guest in report.guests if guest.target} == {100, 102, 103}
 
 
+@pytest.mark.slow
 def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: Path) -> None:
     stage = make_drain_stage(tmp_path / "stage")
     assert isinstance(stage.world, DrainWorld)

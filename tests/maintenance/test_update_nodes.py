@@ -147,6 +147,7 @@ def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kil
     kill_sweep.sweep(tmp_path, make_stage, begin, check)
 
 
+@pytest.mark.slow
 def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
     stage.cluster.armed.add("pve02")
     set_apt(stage, "pve02", mirror=COROSYNC)

@@ -100,6 +100,7 @@ def test_unsafe_upgrade_revealed_by_apt_update_stops_the_run_before_any_migratio
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_failing_apt_repository_stops_the_run_before_any_migration(stage: UpdateStage) -> None:
     (stage.own("pve03") / "apt/refused").touch()
 

@@ -87,6 +87,7 @@ def test_join_runs_updatecerts_for_a_member_without_a_certificate(tmp_path: Path
     assert [line for _, line in stage.commands_run if line.startswith("pvecm")] == ["pvecm updatecerts"]
 
 
+@pytest.mark.slow
 def test_join_of_a_second_node_warns_of_the_temporary_quorum_loss_and_succeeds(tmp_path: Path) -> None:
     stage = make_join_stage(tmp_path / "stage", 1, "pve02")
 
@@ -206,6 +207,7 @@ def test_interrupted_pvecm_add_is_repeated_or_completed_depending_on_its_progres
     assert is_fully_joined(stage)
 
 
+@pytest.mark.slow
 def test_api_join_stores_the_member_host_key_to_fetch_an_outdated_configuration(tmp_path: Path) -> None:
     stage = make_join_stage(tmp_path / "stage", 2, "pve03", pve03="outdated")
     process = stage.process("one")
@@ -267,6 +269,7 @@ def join_without_gate(stage: JoinStage, gate: str) -> JoinWithoutGate:
     return JoinWithoutGate(original.joiners, login=original.login, dropped=gate)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gate", ["", "join_prechecks_pass"])
 def test_final_precheck_stops_the_join_of_a_node_that_gained_a_guest_after_planning(tmp_path: Path, gate: str) -> None:
     stage = make_join_stage(tmp_path / "stage", 2, "pve03")

@@ -139,6 +139,7 @@ def stage_with_stale_nodelist_entry(directory: Path) -> JoinStage:
     return stage
 
 
+@pytest.mark.slow
 def test_reinstalled_node_rejoins_in_one_run_when_its_clock_skew_is_accepted(tmp_path: Path) -> None:
     stage = stage_with_stale_nodelist_entry(tmp_path / "stage")
     stage.world["pve03"].clock = 4.0
@@ -305,6 +306,7 @@ def test_join_to_a_single_node_cluster_is_refused_while_its_watchdog_is_armed(tm
     assert plan_join(stage.process("one"), "pve02").report.refusals == ("JOI-W-0002:pve01",)
 
 
+@pytest.mark.slow
 def test_second_join_is_refused_while_an_unfinished_join_locks_the_cluster(tmp_path: Path) -> None:
     stage = make_join_stage(tmp_path / "stage", 2, "pve03", "pve04")
     with pytest.raises(Killed):

@@ -123,6 +123,7 @@ def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_pat
     assert stage.world.device is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["quorum", "outdated"])
 def test_join_keeps_the_qdevice_when_an_interrupted_join_only_needs_completing(tmp_path: Path, failure: str) -> None:
     stage = make_manual_join_stage(tmp_path / "stage", failure)

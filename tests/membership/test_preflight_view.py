@@ -55,5 +55,6 @@ def test_preflight_output_has_no_line_wider_than_the_terminal(count: int) -> Non
     assert max(map(len, render(count, Network()).splitlines())) <= 80
 
 
+@pytest.mark.slow
 def test_preflight_output_summarizes_connectivity_for_thirty_two_nodes() -> None:
     assert "CONNECTIVITY  992 of 992 node-to-node paths OK" in render(32, Network())

@@ -48,6 +48,7 @@ def has_no_qdevice(stage: QdeviceStage) -> bool:
     return stage.world.device is None and not any(side.leftovers or side.runs for side in sides)
 
 
+@pytest.mark.slow
 def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path, login_denied={"pve01"})
 
@@ -62,6 +63,7 @@ def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_pa
     assert planned(stage.process("two"), SET_UP).report.steps == (), "the QDevice already works"
 
 
+@pytest.mark.slow
 def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path, lacking={"pve02"})
     stage.server = replace(stage.server, installed=False, runs=False)
@@ -73,6 +75,7 @@ def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp
     assert qdevice_votes(stage)
 
 
+@pytest.mark.slow
 def test_qdevice_setup_first_cleans_up_the_leftovers_of_an_earlier_setup(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path)
     stage.distribute_keys()
@@ -134,6 +137,7 @@ def test_qdevice_remove_with_purge_host_uninstalls_an_unused_qnetd(tmp_path: Pat
     assert not stage.server.installed
 
 
+@pytest.mark.slow
 def test_qdevice_remove_keeps_qnetd_when_another_cluster_starts_using_it_during_the_run(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path, device=True)
 
@@ -197,6 +201,7 @@ def steps_of(directory: Path, procedure: Any) -> tuple[QdeviceStage, dict[str, S
     return stage, {step.id: step for step in lane.steps}
 
 
+@pytest.mark.slow
 def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tmp_path: Path) -> None:
     for procedure in (INSTALL, PURGE):
         _, steps = steps_of(tmp_path / procedure.name, procedure)

@@ -35,6 +35,7 @@ def native_commands(stage: MemberStage) -> list[str]:
     return [" ".join(line.split()[-2:]) if line.startswith("ssh") else line for line in lines]
 
 
+@pytest.mark.slow
 def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tmp_path: Path) -> None:
     stage = make_removal_stage(tmp_path / "stage")
 
@@ -51,6 +52,7 @@ def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tm
     assert not any("lease" in line for line in report.notes), "no lease is reported for the removed node"
 
 
+@pytest.mark.slow
 def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membership(tmp_path: Path) -> None:
     stage = make_removal_stage(tmp_path / "stage")
     survivor = stage.world["pve02"]
@@ -75,6 +77,7 @@ def test_remove_plan_shows_the_votes_and_quorum_after_each_delnode(tmp_path: Pat
     ]
 
 
+@pytest.mark.slow
 def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> None:
     stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve02", "pve03"))
     plan = plan_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES)
@@ -90,6 +93,7 @@ def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> No
     assert not stage.lock
 
 
+@pytest.mark.slow
 def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path) -> None:
     """The script allows the command five seconds, which a busy test host can exceed."""
     stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve02", "pve03"))
@@ -138,6 +142,7 @@ def test_qdevice_is_removed_before_a_live_node_but_after_a_dead_node(tmp_path: P
     assert commands == (in_order[::-1] if dead else in_order)
 
 
+@pytest.mark.slow
 def test_remove_postpones_the_qdevice_removal_while_another_node_is_offline(tmp_path: Path) -> None:
     """``pvecm qdevice remove`` requires all nodes in the nodelist to be online. The run does not wait for that."""
     process = make_removal_stage(tmp_path / "stage", 6, dead=("pve05", "pve06"), device=True).process("one")
@@ -209,6 +214,7 @@ def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path)
     )
 
 
+@pytest.mark.slow
 def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_join(tmp_path: Path) -> None:
     stage = make_removal_stage(tmp_path / "stage")
     process = stage.process("one")

@@ -31,6 +31,7 @@ def native_commands(stage: ResetStage) -> list[str]:
     return [line for _, line in stage.commands_run if line.startswith(("systemd-run", "pvecm", "ssh"))]
 
 
+@pytest.mark.slow
 def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path: Path) -> None:
     stage = make_reset_stage(tmp_path / "stage", listed=True)
 
@@ -56,6 +57,7 @@ def test_reset_removes_the_qdevice_after_delnode_when_an_odd_number_of_nodes_rem
     assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}", *final_commands]
 
 
+@pytest.mark.slow
 def test_reset_of_an_already_removed_node_only_runs_the_separation_script(tmp_path: Path) -> None:
     stage = make_reset_stage(tmp_path / "stage")
 
@@ -65,6 +67,7 @@ def test_reset_of_an_already_removed_node_only_runs_the_separation_script(tmp_pa
     assert native_commands(stage) == ["systemd-run separate"]
 
 
+@pytest.mark.slow
 def test_reset_reports_the_error_output_of_a_failed_separation_script(tmp_path: Path) -> None:
     stage = make_reset_stage(tmp_path / "stage")
     stage.fails = True

@@ -20,6 +20,8 @@ from tests.support.failover_stage import FailoverStage, apply_failover_command, 
 from tests.support.stage import Killed, Stage
 from tests.support.world import NOW
 
+pytestmark = pytest.mark.slow
+
 GUEST_LOCK = "can't lock file '/var/lock/pve-manager/pve-migrate-101' - got timeout"
 CLUSTER_LOCK = "2026-11-21 03:21:04 ERROR: cfs-lock 'file-replication_cfg' error: got lock request timeout"
 

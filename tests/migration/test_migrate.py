@@ -57,6 +57,7 @@ def reasons_to_stay(stage: FailoverStage, procedure: Any) -> list[str]:
     return [row.why for row in plan.report.guests if not row.target]
 
 
+@pytest.mark.slow
 def test_failback_skips_a_guest_with_unreplicated_data_on_the_target_and_moves_the_rest(stage: FailoverStage) -> None:
     report = start(stage, Failback("pve02", "@all"))
 
@@ -86,6 +87,7 @@ def test_migrate_refuses_a_target_whose_ssh_host_key_differs_from_the_known_key(
     assert any("NOD-W-0014" in refusal for refusal in refusals(stage, Migrate("pve01", "101")))
 
 
+@pytest.mark.slow
 def test_failback_succeeds_after_a_salvage_and_keeps_the_salvaged_volume(stage: FailoverStage) -> None:
     report = start(stage, Salvage("pve02"))
     assert report.state is RunState.DONE
@@ -99,6 +101,7 @@ def test_failback_succeeds_after_a_salvage_and_keeps_the_salvaged_volume(stage: 
     assert salvaged in stage.cluster.pools.volumes["pve02"]
 
 
+@pytest.mark.slow
 def test_failback_proceeds_once_the_loss_of_unreplicated_data_is_accepted_for_the_guest(stage: FailoverStage) -> None:
     report = start(stage, Failback("pve02", "100"), Accept(UNREPLICATED_DATA, "100", "the shop was closed"))
 
@@ -124,6 +127,7 @@ def test_migrate_and_switchover_refuse_to_overwrite_unreplicated_data_on_the_tar
     assert refusals(stage, procedure_type("pve02", "100")) == ("none of the selected guests can be migrated to pve02",)
 
 
+@pytest.mark.slow
 def test_a_switchover_runs_the_replication_job_before_it_migrates(stage: FailoverStage) -> None:
     start(stage, Switchover("pve02", "101"))
 
@@ -131,6 +135,7 @@ def test_a_switchover_runs_the_replication_job_before_it_migrates(stage: Failove
     assert [verb for verb in verbs if verb in ("schedule-now", "migrate")] == ["schedule-now", "migrate"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("running_job", ["101-0", "101-1"])
 def test_a_switchover_waits_for_a_replication_that_holds_the_guest_lock(stage: FailoverStage, running_job: str) -> None:
     stage.cluster.job("101-1", "pve01", on="pve03", exists=False)
@@ -143,6 +148,7 @@ def test_a_switchover_waits_for_a_replication_that_holds_the_guest_lock(stage: F
     assert [step.id for step in report.steps] == ["wait/101-0", "run/101-0", "move/101"]
 
 
+@pytest.mark.slow
 def test_a_guest_without_a_replica_on_the_target_can_migrate_but_not_switch_over(stage: FailoverStage) -> None:
     assert refusals(stage, Switchover("pve01", "101")) == ("none of the selected guests can be migrated to pve01",)
 
@@ -150,6 +156,7 @@ def test_a_guest_without_a_replica_on_the_target_can_migrate_but_not_switch_over
     assert stage.running_on[101] == "pve01"
 
 
+@pytest.mark.slow
 def test_live_migration_uses_force_for_a_vm_that_is_replicated_to_another_node(stage: FailoverStage) -> None:
     start(stage, Migrate("pve01", "101"))
     assert [line for _, line in stage.commands_run if " migrate " in line] == [
@@ -157,6 +164,7 @@ def test_live_migration_uses_force_for_a_vm_that_is_replicated_to_another_node(s
     ]
 
 
+@pytest.mark.slow
 def test_migrate_copies_file_based_disks_and_warns_if_they_could_fill_the_target(stage: FailoverStage) -> None:
     stage.cluster.vm(110, "pve01", "scsi0: files:110/vm-110-disk-0.qcow2,size=32G\nide2: nas:iso/x.iso,media=cdrom\n")
     rows = "local-zfs zfspool active 9 1 8 1%\nnas nfs active 9 1 8 1%\n"
@@ -220,6 +228,7 @@ def test_salvage_keeps_the_old_disks_even_if_the_job_is_deleted_or_has_no_source
     assert any("salvage-" in name for name in stage.cluster.pools.volumes["pve02"])
 
 
+@pytest.mark.slow
 def test_failback_destroys_a_stale_cloud_init_volume_on_the_target(stage: FailoverStage) -> None:
     """A cloud-init volume is never replicated, and the stale volume would make the migration fail."""
     confs = stage.cluster.shared.confs

@@ -67,6 +67,7 @@ def guest_nodes(stage: DrainStage) -> dict[int, str]:
     return {vmid: node.name for node in nodes for vmid in (*node.vms, *node.containers)}
 
 
+@pytest.mark.slow
 def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_crm(stage: DrainStage) -> None:
     rows = {row.guest: row.how for row in plan(stage, Migrate("pve03", "@node-pve02")).guests}
     report = run(stage, Migrate("pve03", "@node-pve02"))
@@ -77,6 +78,7 @@ def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_c
     assert ("pve01", "ha-manager crm-command migrate vm:103 pve03") in stage.commands_run
 
 
+@pytest.mark.slow
 def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(stage: DrainStage) -> None:
     add_second_ha_guest(stage)
     stage.cluster.resource_affinity("together", "positive", "vm:103,vm:104")
@@ -90,6 +92,7 @@ def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(st
     ]
 
 
+@pytest.mark.slow
 def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}hostpci0: 0000:01:00.0\n", status="running")
 
@@ -113,6 +116,7 @@ def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model
     assert rows[106] == ("pve03", ""), "a stopped VM can start on any CPU model"
 
 
+@pytest.mark.slow
 def test_migrate_without_a_target_places_each_guest_on_a_node_with_enough_memory(stage: DrainStage) -> None:
     for vmid in (105, 106):
         stage.cluster.vm(vmid, "pve02", f"memory: {30 * 1024}\n", status="running")
@@ -158,6 +162,7 @@ def test_migrate_without_a_target_leaves_a_guest_that_a_strict_ha_rule_pins(stag
     assert rows[103] == ("", "HA rule here restricts vm:103 to pve02")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "affinity", "nodes"), [("together", "positive", 1), ("apart", "negative", 2)])
 def test_migrate_without_a_target_honors_positive_and_negative_resource_affinity(
     stage: DrainStage, name: str, affinity: str, nodes: int

@@ -49,6 +49,7 @@ def test_ha_migrate_and_relocate_move_the_guest_with_one_crm_command(tmp_path: P
     assert stage.commands_run == [("pve01", f"ha-manager crm-command {kind.verb} vm:100 pve03")]
 
 
+@pytest.mark.slow
 def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path, loses=2)
 
@@ -91,6 +92,7 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
     assert (verdict().met, verdict().final) == (False, False)
 
 
+@pytest.mark.slow
 def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
     assert isinstance(stage.world, HaWorld)

@@ -20,6 +20,7 @@ def planned(procedure: Any, line: str = "") -> PlanReport:
     return planning.plan(procedure, world.facts(*procedure.reads), ()).report
 
 
+@pytest.mark.slow
 def test_failback_moves_a_named_guest_on_shared_storage(tmp_path: Path) -> None:
     stage, failback = make_drain_stage(tmp_path / "stage"), Failback("pve02", "110")
     site = stage.process("failback").run_context()

@@ -191,6 +191,7 @@ def test_power_on_is_refused_when_quorum_is_forced_during_the_confirmation_promp
     assert cluster.bmc_commands == []
 
 
+@pytest.mark.slow
 def test_power_cycle_of_a_running_node_needs_the_same_confirmation_as_a_power_off(cluster: ClusterWithBmc) -> None:
     """pve02 is running, and the cluster needs its vote for quorum."""
     cluster.stage.world["pve02"].unreachable, cluster.stage.world["pve02"].corosync = None, "running"
@@ -215,6 +216,7 @@ def test_power_cycle_of_a_powered_off_node_needs_the_same_confirmation_as_a_powe
     assert cluster.bmc_commands == []
 
 
+@pytest.mark.slow
 def test_power_cycle_sends_no_power_on_when_the_node_does_not_power_off(cluster: ClusterWithBmc) -> None:
     (cluster.directory / "power").write_text("on\n")
     (cluster.directory / "deaf").touch()
@@ -223,6 +225,7 @@ def test_power_cycle_sends_no_power_on_when_the_node_does_not_power_off(cluster:
     assert cluster.bmc_commands == ["off"]
 
 
+@pytest.mark.slow
 def test_power_on_reports_a_node_that_stays_off(cluster: ClusterWithBmc) -> None:
     (cluster.directory / "deaf").touch()
     report = cluster.run_power("on", confirm="pve02")

@@ -35,6 +35,7 @@ def test_corosync_conf_serialisation_preserves_line_endings(case: Case, end: str
     assert corosync_conf.serialise(corosync_conf.read(text)) == text
 
 
+@pytest.mark.slow
 @given(st.sampled_from([case.text for case in CASES]), some_mutations())
 def test_mutated_corosync_conf_that_still_parses_is_serialised_byte_for_byte(text: str, steps: list[Mutation]) -> None:
     text = mutated(text, steps)

@@ -100,6 +100,7 @@ def test_parser_rejects_blank_input_unless_its_source_can_be_empty(parser: str, 
             module.read(text)
 
 
+@pytest.mark.slow
 @every_parser
 @pytest.mark.parametrize("text", ERROR_MESSAGES, ids=lambda text: text[:30])
 def test_parser_does_not_mistake_an_error_message_for_valid_output(parser: str, text: str) -> None:
@@ -110,6 +111,7 @@ def test_parser_does_not_mistake_an_error_message_for_valid_output(parser: str, 
         parsers.get(parser).read(text)
 
 
+@pytest.mark.slow
 @every_case
 def test_parser_rejects_truncated_output_or_returns_a_subset_of_the_full_result(case: Case) -> None:
     absent = ["None", "False", "''"] * 9
@@ -138,6 +140,7 @@ def test_parser_rejects_translated_output_or_returns_only_values_from_the_input(
     parse_and_validate(case.parser, translated(case.text))
 
 
+@pytest.mark.slow
 @every_parser
 def test_parser_rejects_hostile_tokens_or_returns_only_values_from_the_input(parser: str) -> None:
     # Use the longest fixture under 1500 characters, or else the shortest. A longer text would only add run time.
@@ -168,6 +171,7 @@ def test_hypothesis_finds_no_mutation_that_makes_a_parser_crash_or_invent_values
     holds()
 
 
+@pytest.mark.slow
 @every_parser
 def test_parser_rejects_arbitrary_text_or_returns_only_values_from_it(parser: str) -> None:
     @given(st.text())

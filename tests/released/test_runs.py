@@ -123,6 +123,7 @@ def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_relea
     assert stage.served["pve02"] == fingerprint(CHAIN)
 
 
+@pytest.mark.slow
 @for_each_release
 def test_backup_that_an_earlier_release_made_before_a_node_removal_survives_backup_rotation(
     release: Path, tmp_path: Path

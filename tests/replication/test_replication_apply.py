@@ -66,6 +66,7 @@ def step_ids(report: PlanReport) -> list[str]:
     return [step.id for step in report.steps]
 
 
+@pytest.mark.slow
 def test_replication_apply_changes_only_differing_jobs_and_is_idempotent(stage: Stage) -> None:
     declarations = (entry("@all", *BOTH, schedule="*/5"),)
     process = stage.process("one")
@@ -110,6 +111,7 @@ def test_pruning_a_job_announces_the_unreplicated_data_on_its_target(stage: Stag
     )
 
 
+@pytest.mark.slow
 def test_prune_deletes_undeclared_jobs_and_forces_deletion_of_jobs_without_a_guest(stage: Stage) -> None:
     world = stage.world
     assert isinstance(world, ReplicationWorld)
@@ -208,6 +210,7 @@ def test_replication_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -
             assert step_ids(plan(stage, *declarations)) == [], kill_point
 
 
+@pytest.mark.slow
 def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries() -> None:
     def operations(count: int) -> int:
         world = ReplicationWorld(3)

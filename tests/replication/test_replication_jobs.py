@@ -162,6 +162,7 @@ def process_killed_after_job_creation(stage: Stage) -> Process:
     return process
 
 
+@pytest.mark.slow
 def test_undoing_replication_create_deletes_a_new_replica_but_keeps_a_preexisting_one(tmp_path: Path) -> None:
     for replica_existed, last_command in ((False, "pvesr delete 100-1"), (True, "pvesr delete 100-1 --keep 1")):
         stage = make_replication_stage(tmp_path / str(replica_existed))
@@ -181,6 +182,7 @@ def test_undoing_replication_create_deletes_a_new_replica_but_keeps_a_preexistin
 # -- update, enable, disable ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_replication_update_changes_only_the_given_settings(stage: Stage) -> None:
     start(stage.process("one"), UpdateJob("100-0", rate=50.0))
     start(stage.process("two"), UpdateJob("100-0", schedule="*/5", comment="shop"))
@@ -211,6 +213,7 @@ def test_a_run_onto_an_unrelated_replica_is_refused_with_the_command_that_rename
     assert plan(stage, RunJob("100-0")).refusals == ("GST-E-0048:100",)
 
 
+@pytest.mark.slow
 def test_a_disabled_job_can_be_enabled_if_its_replica_has_no_unreplicated_data(stage: Stage) -> None:
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), EnableJob("100-0"))
@@ -239,6 +242,7 @@ def test_enabling_a_job_that_would_overwrite_unreplicated_data_is_refused_unless
     assert stage.commands_run == [("pve02", "pvesr enable 100-0")]
 
 
+@pytest.mark.slow
 def test_a_write_to_the_replica_after_planning_keeps_the_job_disabled(stage: Stage) -> None:
     start(stage.process("one"), DisableJob("100-0"))
     process, run = stage.process("two"), "20261121-032104-0002"
@@ -265,6 +269,7 @@ def test_replication_disable_raises_a_usage_error_for_an_unknown_job(stage: Stag
 # -- delete -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_replication_delete_waits_until_the_scheduler_has_removed_the_job(stage: Stage) -> None:
     began = stage.now
 
@@ -299,6 +304,7 @@ def test_replication_delete_states_its_impact_and_needs_confirmation_to_delete_a
     assert kept.findings[0].message == "the replica of guest 100 on pve02 is kept, but no longer updated"
 
 
+@pytest.mark.slow
 def test_deleting_a_disabled_job_enables_it_so_that_older_schedulers_remove_it(stage: Stage) -> None:
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), DeleteJob("100-0", RemovalMode.KEEP))

@@ -59,6 +59,7 @@ def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completio
     )
 
 
+@pytest.mark.slow
 def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(stage: Stage) -> None:
     run_replication_job(stage, "100-0")
 
@@ -68,6 +69,7 @@ def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(s
     assert report.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
     stage.world.job("100-1", "pve03")
     run_replication_job(stage, "100-1")
@@ -78,6 +80,7 @@ def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -
     assert report.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_runs(stage: Stage) -> None:
     stage.call_later(
         5, partial(run_replication_job, stage, "100-0", error="No common base snapshot on volume(s) x\nand more")
@@ -92,6 +95,7 @@ def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_run
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: Stage) -> None:
     process = stage.process("one")
 

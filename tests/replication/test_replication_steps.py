@@ -74,6 +74,7 @@ def facts(stage: Stage) -> ClusterFacts:
     return stage.world.facts(REPLICATION)
 
 
+@pytest.mark.slow
 def test_a_temporarily_disabled_replication_job_is_enabled_again(tmp_path: Path) -> None:
     stage = make_stage(tmp_path / "stage")
 

@@ -294,6 +294,7 @@ def test_the_next_run_of_a_random_schedule_agrees_with_a_brute_force_search(
         assert found_in_window is None or found_in_window in matching
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(text=st.text(alphabet="0123456789*/.,:- montueUTChrly\t", max_size=20))
 def test_random_schedule_text_is_either_rejected_or_yields_only_future_runs(text: str) -> None:
@@ -305,6 +306,7 @@ def test_random_schedule_text_is_either_rejected_or_yields_only_future_runs(text
     assert all(run > last for run in schedule.runs(last, BERLIN, 3))
 
 
+@pytest.mark.slow
 def test_a_year_of_quarter_hourly_runs_is_complete_ordered_and_free_of_duplicates() -> None:
     runs = list(parse("mon..fri 8..17:0/15").runs(epoch("2026-01-01 00:00"), BERLIN, 261 * 40))
     assert len(runs) == 261 * 40

@@ -54,10 +54,12 @@ def test_explain_schedule_warns_about_a_pitfall_and_rejects_invalid_text_with_a_
     assert "for every hour write *:00 or hourly" in wrong.stderr
 
 
+@pytest.mark.slow
 def test_explain_schedule_accepts_the_schedule_as_a_named_option() -> None:
     assert "every 15 minutes" in run("fab", "replication.explain-schedule", "--schedule=*/15").stdout
 
 
+@pytest.mark.slow
 def test_explain_schedule_rejects_the_hosts_option() -> None:
     result = run("fab", "-H", "pve01", "replication.explain-schedule", "--schedule", "*/15")
 

@@ -145,6 +145,7 @@ def test_ceph_dead_host_runbook_waits_until_all_placement_groups_are_clean(
     assert ceph.meets(step.after) is has_recovered
 
 
+@pytest.mark.slow
 def test_ceph_dead_disk_runbook_skips_safe_to_destroy_on_three_nodes_with_one_osd_each() -> None:
     assert "safe-to-destroy" not in repr(steps(world_from_recording("osd-down"), "ceph-dead-disk", *DISK))
     assert "safe-to-destroy" in repr(steps(make_ceph_world(), "ceph-dead-disk", *DISK))
@@ -172,6 +173,7 @@ def test_ceph_dead_host_runbook_waits_for_clean_pgs_only_if_enough_nodes_remain_
     assert condition.words == f"all Ceph placement groups are {awaited}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "is_safe"),
     [

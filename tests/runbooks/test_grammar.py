@@ -99,6 +99,7 @@ def test_error_in_the_runbook_front_matter_is_reported_with_its_cause(front: str
         parse_test_runbook("## a\n", front)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.sampled_from(["#", "## a", "- if: ", "-", "```", "sh", "\n", "\n\n", "> ", "<!--", " lab", "1. ", "  "])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from lab.spec import LabSpec
 from pvefleet.runbooks.lab_model import model_lab
 from pvefleet.runbooks.list_show_print_command import load_runbook_context
@@ -13,6 +15,7 @@ def spec_for(world: DrainWorld) -> LabSpec:
     return LabSpec(**model_lab(load_runbook_context(fleet_of(world), "rolling-reboot", (), "en").facts).spec)
 
 
+@pytest.mark.slow
 def test_rehearsal_lab_has_as_many_ceph_osds_per_node_as_the_real_cluster() -> None:
     small = make_ceph_world()
     assert small.ceph is not None

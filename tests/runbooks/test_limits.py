@@ -71,6 +71,7 @@ def test_expensive_runbook_template_is_refused_before_it_uses_much_memory(templa
     assert peak < 20_000_000
 
 
+@pytest.mark.slow
 def test_runbook_step_repeated_20000_times_is_refused_for_exceeding_the_template_operation_limit() -> None:
     with pytest.raises(RunbookError, match=OPERATIONS):
         fill_test_runbook(parse_test_runbook("## a\n- each: n in range(20000)\n- human: Wait.\n"))
@@ -101,6 +102,7 @@ def test_runbook_parser_accepts_lists_nested_nine_levels_deep() -> None:
     assert len(step.prose) == 9
 
 
+@pytest.mark.slow
 def test_runbook_list_reports_unreadable_files_and_still_lists_the_other_runbooks(tmp_path: Path) -> None:
     directory = tmp_path / "runbooks"
     directory.mkdir()

@@ -36,6 +36,7 @@ def status_warnings(world: FailoverWorld) -> list[str]:
     return [finding.message for finding in cluster_status(fleet_of(world)).findings if finding.code == "REP-W-0027"]
 
 
+@pytest.mark.slow
 def test_lost_node_runbook_protects_unreplicated_data_of_a_guest_that_ha_has_already_recovered() -> None:
     assert actions(with_a_recovered_guest()) == [
         "replication.disable 300-0",
@@ -136,6 +137,7 @@ def test_lost_node_runbook_starts_guests_recorded_as_running_and_asks_about_unre
     assert str(question_step.native[0]).endswith("qm start 204")
 
 
+@pytest.mark.slow
 def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_running() -> None:
     world = FailoverWorld()
     for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):

@@ -104,6 +104,7 @@ def test_lost_node_runbook_replicates_to_the_repaired_node_only_after_its_volume
     assert (result.stdout == "replicating\n") is saved
 
 
+@pytest.mark.slow
 def test_replace_node_runbook_installs_ceph_and_creates_a_monitor_a_manager_and_osds_on_the_new_node() -> None:
     lines = actions(make_ceph_world(), "replace-node")
 
@@ -203,6 +204,7 @@ def test_nodes_rebooted_runbook_arms_ha_only_if_all_corosync_links_are_connected
     assert [check.test.node for check in step.before if "links" in check.words] == ["pve01", "pve02", "pve03"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "arrival"), [("lost-node", "power it on"), ("replace-node", "pvecm add")])
 def test_runbooks_disable_ha_auto_rebalancing_while_a_repaired_or_replaced_node_rejoins(
     tmp_path: Path, name: str, arrival: str

@@ -179,6 +179,7 @@ def test_upgrade_runbook_runs_pve8to9_before_each_upgrade_and_reboot_and_keeps_n
     )
 
 
+@pytest.mark.slow
 def test_site_power_runbook_powers_ceph_monitor_nodes_off_last_and_on_first() -> None:
     runbook_steps = printed_steps(make_ceph_world(4), "site-power")
 
@@ -213,6 +214,7 @@ def test_site_power_run_uses_cluster_shutdown_and_cluster_start_instead_of_nativ
     assert [step.title for step in runbook_steps if step.native and not step.pvefleet] == []
 
 
+@pytest.mark.slow
 def test_ha_failover_test_runbook_migrates_stopped_ha_guests_and_suspends_their_failback() -> None:
     world = make_drain_world()
     world.add("vm:101", "pve02", state="stopped", wanted="stopped", running=False, exists=False)

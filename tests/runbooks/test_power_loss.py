@@ -19,6 +19,7 @@ def suggested_runbooks(world: World) -> list[str]:
     return [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits]
 
 
+@pytest.mark.slow
 def test_power_loss_runbook_is_suggested_before_the_runbook_for_the_resulting_stale_lock() -> None:
     world = make_drain_world()
     world.vm(120, "pve01", SHARED_DISK_CONF.format(120) + "lock: migrate\n")

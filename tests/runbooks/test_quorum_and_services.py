@@ -95,6 +95,7 @@ def test_quorum_runbooks_move_config_db_only_on_the_intended_node_and_with_pmxcf
     assert database.exists() is (host != "pve02" or pmxcfs_runs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LOST_QUORUM)
 def test_lost_quorum_runbooks_check_the_ceph_monitor_quorum_before_forcing_corosync_quorum(
     node: Node, name: str
@@ -158,6 +159,7 @@ def test_split_brain_runbook_stops_the_guests_before_it_changes_or_saves_anythin
     assert "guest-from-backup" in later[-1].human
 
 
+@pytest.mark.slow
 def test_split_brain_runbook_stops_ha_on_all_discarded_nodes_before_it_stops_corosync() -> None:
     runbook_steps = steps(partitioned_cluster(5, "pve04", "pve05"), "split-brain", "node=pve04")
 
@@ -205,6 +207,7 @@ def test_corosync_address_runbook_keeps_an_old_address_that_a_file_or_socket_sti
     assert node.meets(removal.when) is not bool(user)
 
 
+@pytest.mark.slow
 def test_corosync_address_runbook_refuses_to_change_link_0_while_a_qdevice_is_configured(node: Node) -> None:
     world = make_drain_world()
     world.device = QDeviceModel()
@@ -240,6 +243,7 @@ def make_key_pair(node: Node, certificate: str, key: str, state: str) -> None:
         paths[1].unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "removed"), [("good", False), ("wrong key", True), ("damaged", True), ("no key", False)]
 )
@@ -256,6 +260,7 @@ def test_web_interface_runbook_removes_a_custom_certificate_only_if_it_is_unusab
         assert node.succeeds(removal.native[0].line) is removed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["good", "wrong key", "damaged", "no key"])
 def test_certificates_runbook_renews_node_certificates_only_if_the_ca_key_is_valid(node: Node, state: str) -> None:
     make_key_pair(node, "etc/pve/pve-root-ca.pem", "etc/pve/priv/pve-root-ca.key", state)

@@ -126,6 +126,7 @@ def step_of(runbook: FilledRunbook, title: str) -> FilledStep:
     return next(step for step in runbook.steps if step.title.startswith(title))
 
 
+@pytest.mark.slow
 def test_site_lost_runbook_takes_its_default_restore_options_from_the_standby_configuration() -> None:
     options = (
         "--from prod --backups nas --map-storage local-zfs=tank --map-bridge vmbr0=vmbr1 "
@@ -202,6 +203,7 @@ def test_printed_site_lost_runbook_reports_a_missing_backup_and_a_missing_backup
     assert "has an enabled backup storage gone" in " ".join(sites.printed("site-lost", "backups=gone").intro)
 
 
+@pytest.mark.slow
 def test_site_return_runbook_moves_back_only_the_guests_that_have_run_on_the_standby_cluster() -> None:
     runbook = Sites().take_over().shown("site-return", *RETURN)
 
@@ -240,6 +242,7 @@ def test_site_return_runbook_is_refused_when_the_list_of_guests_blocked_from_sta
         sites.shown("site-return", *RETURN)
 
 
+@pytest.mark.slow
 def test_printed_site_return_runbook_renames_the_old_disks_and_replicas_before_the_restore() -> None:
     step = step_of(Sites().printed("site-return", *RETURN), "Restore guest 100")
 

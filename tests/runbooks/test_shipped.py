@@ -35,6 +35,7 @@ def with_dead_nodes(world: World, *dead: str) -> World:
     return world
 
 
+@pytest.mark.slow
 def test_no_runbook_is_suggested_for_a_healthy_cluster() -> None:
     assert suggested_commands(make_drain_world()) == []
 
@@ -52,6 +53,7 @@ def test_lost_node_runbook_is_suggested_first_when_a_node_is_dead() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_rejected_ssh_key_suggests_the_disk_full_runbook_starting_with_the_login_repair() -> None:
     world = make_drain_world()
     world["pve03"].unreachable = UnreachableReason.AUTH_REJECTED
@@ -97,6 +99,7 @@ def test_suggested_lost_quorum_runbook_depends_on_the_node_count_and_the_qdevice
     assert suggested_commands(with_dead_nodes(with_device, "pve02")) == ["fab runbook.run lost-quorum-qdevice"]
 
 
+@pytest.mark.slow
 def test_storage_hangs_runbook_is_suggested_for_an_inactive_nfs_storage() -> None:
     world = make_drain_world()
     world["pve01"].overrides["room-storages"] = (

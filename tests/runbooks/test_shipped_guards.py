@@ -127,6 +127,7 @@ def test_lost_node_runbook_stops_the_failback_if_the_pool_cannot_be_listed_or_st
     assert shell.run(line).stdout.strip() == result
 
 
+@pytest.mark.slow
 def test_runbook_for_hanging_storage_is_not_suggested_for_a_local_zfs_pool_and_refuses_it() -> None:
     world = make_drain_world()
     status = "Name Type Status Total Used Available %\nlocal-zfs zfspool inactive 0 0 0 0.00%\n"

@@ -12,6 +12,8 @@ from pvefleet.runbooks.list_show_print_command import printable_runbook, show_ru
 from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
 
+pytestmark = pytest.mark.slow
+
 
 def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
     fleet = fleet_of(make_drain_world())
@@ -24,7 +26,6 @@ def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("language", ["en", "fr"])
 @pytest.mark.parametrize(
     ("name", "parameter"),

@@ -197,6 +197,7 @@ def test_site_drill_reports_all_blockers_together_and_advises_no_task_that_chang
     assert tasks <= {"", "guest.backups", "guest.list", "runbook.drill"}
 
 
+@pytest.mark.slow
 def test_site_drill_table_fits_80_columns_and_matches_the_html_and_json_output(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

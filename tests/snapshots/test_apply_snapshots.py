@@ -43,6 +43,7 @@ def refusal_reasons(report: RunReport) -> dict[str, str]:
     return {step.id: step.why for step in report.steps if step.phase == "refused"}
 
 
+@pytest.mark.slow
 def test_snapshot_apply_counts_the_new_snapshot_towards_the_retention_limit(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
 
@@ -52,6 +53,7 @@ def test_snapshot_apply_counts_the_new_snapshot_towards_the_retention_limit(tmp_
     assert vm100_commands == [f"qm snapshot 100 {NEW_SNAPSHOT}", f"qm delsnapshot 100 {OLD_SNAPSHOTS[0]}"]
 
 
+@pytest.mark.slow
 def test_snapshot_apply_keeps_the_old_snapshots_if_creating_the_new_one_fails(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots(), fails={101: "out of space"})
 
@@ -79,6 +81,7 @@ def test_snapshot_apply_refuses_only_the_guests_on_a_nearly_full_storage(tmp_pat
     assert snapshots_by_guest(stage)[101] == [*OLD_SNAPSHOTS[1:], f"{NEW_SNAPSHOT}-2"]
 
 
+@pytest.mark.slow
 def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succeeds(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
     conf = cluster.conf(101)
@@ -96,6 +99,7 @@ def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succe
     ]
 
 
+@pytest.mark.slow
 def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
     cluster.shared.confs[cluster.place(101)] = "what is this\n"
@@ -110,6 +114,7 @@ def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(t
     assert not any(" 101 " in line for line in stage.run)
 
 
+@pytest.mark.slow
 def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
     conf = cluster.conf(100)

@@ -281,6 +281,7 @@ chains = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(chains)
 def test_walking_any_snapshot_tree_yields_each_snapshot_once_after_its_parent(
     rows: list[tuple[int, int | None, int]],

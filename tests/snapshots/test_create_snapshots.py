@@ -35,6 +35,7 @@ def outcome(report: RunReport) -> dict[int, tuple[str, str]]:
     return {int(step.id.rpartition("/")[2]): (step.phase, step.why) for step in report.steps}
 
 
+@pytest.mark.slow
 def test_snapshot_create_uses_qm_for_a_vm_and_pct_for_a_container(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots())
 
@@ -61,6 +62,7 @@ def test_snapshot_create_keeps_each_node_busy_up_to_its_concurrency_limit(tmp_pa
     assert stage.now - before < 1.15 * 30 * 5.0 / (3 * 2)
 
 
+@pytest.mark.slow
 def test_a_group_snapshot_starts_when_all_guests_are_unlocked_and_reports_the_spread(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(12))
     conf = stage.guests.conf(100)
@@ -97,6 +99,7 @@ def test_a_group_snapshot_is_refused_for_all_guests_if_one_has_a_stale_lock(tmp_
     assert len(refusals) == 3
 
 
+@pytest.mark.slow
 def test_snapshot_create_reports_guests_with_host_path_disks_and_snapshots_the_others(tmp_path: Path) -> None:
     cluster = SnapshotWorld()
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
@@ -223,6 +226,7 @@ def test_snapshot_create_is_refused_if_a_guest_already_has_a_snapshot_of_that_na
     ]
 
 
+@pytest.mark.slow
 def test_snapshot_create_saves_ram_only_for_running_vms(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(6))
 
@@ -267,6 +271,7 @@ def test_snapshot_create_skips_templates_and_with_only_running_also_stopped_gues
     )
 
 
+@pytest.mark.slow
 def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(6))
     conf = stage.guests.conf(100)
@@ -287,6 +292,7 @@ def test_snapshot_create_waits_for_a_guests_backup_without_delaying_other_guests
     assert stage.run[-1] == "qm snapshot 100 before"
 
 
+@pytest.mark.slow
 def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_poll(tmp_path: Path) -> None:
     """Locks and tasks are not read at the same instant."""
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(3))
@@ -304,6 +310,7 @@ def test_snapshot_create_does_not_treat_a_lock_as_stale_if_its_task_ended_mid_po
     assert runs.start(plan, replace(site, observe=observe), RUN).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_snapshot_create_reuses_the_poll_under_the_lease_for_the_first_guests(tmp_path: Path) -> None:
     """Reusing the facts saves one poll of every node, so the first tasks start sooner."""
     stage = make_snapshot_stage(tmp_path / "stage", world_without_snapshots(3))
@@ -382,6 +389,7 @@ def test_failed_snapshots_do_not_stop_other_guests_and_a_rerun_takes_the_missing
     assert {vmid: result[0] for vmid, result in outcome(again).items()} == {101: "done", 104: "already", 107: "done"}
 
 
+@pytest.mark.slow
 def test_snapshot_create_retries_a_task_that_could_not_lock_the_config_file(tmp_path: Path) -> None:
     stage = make_snapshot_stage(
         tmp_path / "stage",

@@ -48,6 +48,7 @@ def phases(report: RunReport) -> dict[str, str]:
     return {step.id: step.phase for step in report.steps}
 
 
+@pytest.mark.slow
 def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history())
     conf = stage.guests.conf(101)
@@ -73,6 +74,7 @@ def test_snapshot_delete_names_the_missing_disks_as_its_reason_to_keep_a_snapsho
     assert refusals == ("snapshot old is kept, because disks of guest 120 are missing",)
 
 
+@pytest.mark.slow
 def test_snapshot_prune_deletes_the_oldest_first_and_keeps_manual_snapshots(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2))
 
@@ -174,6 +176,7 @@ def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path:
     assert [step.id for step in steps] == ["delete/100/auto-weekly-20261101-030000"]
 
 
+@pytest.mark.slow
 def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -> None:
     busy = "zfs error: cannot destroy snapshot rpool/data/vm-100-disk-0@by-hand: dataset is busy"
     stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2), fails={100: busy})
@@ -200,6 +203,7 @@ def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -
     assert all("lock" not in stage.guests.conf(100 + number).options for number in range(6))
 
 
+@pytest.mark.slow
 def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(tmp_path: Path) -> None:
     stage = make_snapshot_stage(
         tmp_path / "stage", world_with_snapshot_history(2), fails={100: "could not find any snapshots to destroy"}
@@ -306,6 +310,7 @@ def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first
     assert [step.id for step in plan.steps] == ["delete/100/by-hand"]
 
 
+@pytest.mark.slow
 def test_deleting_a_snapshot_missing_on_a_zfs_disk_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
     cluster = replicated("__replicate_100-0_1794999000__")
     stage = make_snapshot_stage(tmp_path / "stage", cluster)
@@ -351,6 +356,7 @@ def test_snapshot_prune_needs_force_only_for_the_snapshot_that_is_missing_on_a_d
     assert report.refusals == (f"SNT-W-0007:100/{names[2]}",)
 
 
+@pytest.mark.slow
 def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
     """Each guest has 10 snapshots and loses the oldest."""
     text, before = "", ""
@@ -374,6 +380,7 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
     assert operations(300) <= 12 * operations(30)
 
 
+@pytest.mark.slow
 def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: Path) -> None:
     def operations(snapshots_per_guest: int) -> int:
         cluster = SnapshotWorld()

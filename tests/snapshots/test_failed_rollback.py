@@ -61,6 +61,7 @@ def locked_world() -> SnapshotWorld:
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("ha", [False, True])
 def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: Path, ha: bool, killed: bool) -> None:
@@ -108,6 +109,7 @@ def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) 
     assert "is locked (rollback)" in plan.report.refusals[0]
 
 
+@pytest.mark.slow
 def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) -> None:
     stage = make_snapshot_stage(
         tmp_path, world_with_three_snapshots(), fails={100: BUSY.format(volume="vm-100-disk-0")}
@@ -119,6 +121,7 @@ def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) ->
     assert stage.leftover_files() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("volume", "command"),
     [
@@ -138,6 +141,7 @@ def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
     assert (report.state, command in report.steps[0].why) == (RunState.STUCK, True)
 
 
+@pytest.mark.slow
 def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_path: Path) -> None:
     stage = fail_rollback(tmp_path)
 
@@ -149,6 +153,7 @@ def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_p
     assert (stage.leftover_files(), stage.guests["pve01"].vms[100]) == ([], "running")
 
 
+@pytest.mark.slow
 def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp_path: Path) -> None:
     stage = fail_rollback(tmp_path, ha=True)
 
@@ -159,6 +164,7 @@ def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp
     assert stage.leftover_files() == []
 
 
+@pytest.mark.slow
 def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path, world_with_three_snapshots(), cannot_start={100})
     process = stage.process("first")
@@ -169,6 +175,7 @@ def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_pat
     assert not any("rollback" in line for line in report.next)
 
 
+@pytest.mark.slow
 def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path, locked_world())
     site = stage.process("unlock").run_context()

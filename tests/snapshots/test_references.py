@@ -153,6 +153,7 @@ def test_newer_bookmarks_block_a_rollback_except_on_the_replica() -> None:
     assert plan(answer(replicated(), rows, node="pve02"), make_rollback()).report.refusals == ()
 
 
+@pytest.mark.slow
 def test_a_bookmark_created_during_a_rollback_run_stops_it_with_the_guest_running(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), seconds=20.0)
 
@@ -184,6 +185,7 @@ def test_a_rollback_names_the_tool_whose_snapshots_block_it() -> None:
     assert finding.commands == (f"zfs list -t snapshot -o name,creation,used {DISK}",)
 
 
+@pytest.mark.slow
 def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", hold(world_with_three_snapshots(), "one"))
 
@@ -191,6 +193,7 @@ def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_pat
     assert (sorted(stage.guests.snapshots(100)), stage.leftover_files()) == (["next", "one", "three"], [])
 
 
+@pytest.mark.slow
 def test_snapshot_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
     stage.guests["pve01"].overrides["zfs-references"] = (124, "", "")

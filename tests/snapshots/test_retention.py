@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -38,6 +39,7 @@ def every(hours: int, start: str, end: str) -> Iterator[int]:
         timestamp += timedelta(hours=hours)
 
 
+@pytest.mark.slow
 def test_daily_pruning_over_five_years_always_keeps_each_retention_period() -> None:
     """The five years include two leap days and ten daylight saving changes."""
     keep = Keep(last=3, hourly=12, daily=7, weekly=4, monthly=12)
@@ -126,6 +128,7 @@ def test_older_than_protects_young_snapshots_that_no_count_rule_keeps() -> None:
 _NUMBERS = st.integers(0, 6)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.integers(1_700_000_000, 1_730_000_000), max_size=60),
     st.builds(Keep, _NUMBERS, _NUMBERS, _NUMBERS, _NUMBERS, _NUMBERS),

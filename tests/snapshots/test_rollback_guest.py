@@ -48,6 +48,7 @@ def test_a_rollback_to_the_newest_snapshot_runs_a_single_qm_rollback(tmp_path: P
     assert stage.run == ["qm rollback 100 three --start 1"]
 
 
+@pytest.mark.slow
 def test_a_rollback_deletes_newer_snapshots_first_once_that_is_accepted(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
     assert plan_rollback(stage.process("zero"), make_rollback("one")).report.refusals == ("SNT-W-0016:100",)
@@ -155,6 +156,7 @@ def test_a_rollback_is_refused_if_it_would_delete_another_tools_snapshot(tmp_pat
     assert plan.report.findings[-1].evidence == ("rpool/data/vm-100-disk-0@autosnap_hourly",)
 
 
+@pytest.mark.slow
 def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
 
@@ -165,6 +167,7 @@ def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path:
     assert "state started" in stage.guests.ha.resources
 
 
+@pytest.mark.slow
 def test_a_rollback_of_a_replicated_guest_runs_replication_afterwards(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots(replicated=True)
     cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794999700__", 300, "pve01", "pve02")
@@ -176,6 +179,7 @@ def test_a_rollback_of_a_replicated_guest_runs_replication_afterwards(tmp_path: 
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "done"}
 
 
+@pytest.mark.slow
 def test_a_rollback_needs_no_replication_if_the_replica_is_older_than_the_snapshot(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots(replicated=True)
     cluster.states["pve01"]["100"]["local/pve02"] |= {"last_sync": 1794998500, "last_try": 1794998500}
@@ -187,6 +191,7 @@ def test_a_rollback_needs_no_replication_if_the_replica_is_older_than_the_snapsh
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "already"}
 
 
+@pytest.mark.slow
 def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(replicated=True))
 
@@ -196,6 +201,7 @@ def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(t
     assert [(step.id, step.phase) for step in report.steps[:-1]] == [(step, "done") for step in steps]
 
 
+@pytest.mark.slow
 def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
     conf = stage.guests.conf(100)
@@ -213,6 +219,7 @@ def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored
     assert run(stage, make_rollback()).state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_a_rollback_is_retried_after_a_timeout_on_the_migration_lock_file(tmp_path: Path) -> None:
     busy = "can't lock file '/var/lock/pve-manager/pve-migrate-100' - got timeout"
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), fails={100: busy})
@@ -251,6 +258,7 @@ def test_a_rollback_is_rejected_if_the_snapshot_is_missing_on_disk_or_in_the_con
         plan_rollback(stage.process("one"), make_rollback("four"))
 
 
+@pytest.mark.slow
 def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_cleaned(tmp_path: Path) -> None:
     stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True), fails={100: "can't rollback"})
 

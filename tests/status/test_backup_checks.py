@@ -227,6 +227,7 @@ def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path:
     assert replayed == polled
 
 
+@pytest.mark.slow
 def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() -> None:
     def cost(guests: int) -> int:
         world = make_backed_up_world(guests)

@@ -181,6 +181,7 @@ def test_an_expiring_cluster_ca_is_reported_once_for_the_whole_cluster() -> None
     assert codes(world) == [("CRT-W-0004", "lab")]
 
 
+@pytest.mark.slow
 def test_cluster_check_reports_risky_node_counts_and_a_single_corosync_link() -> None:
     assert codes(World(2)) == [("ARC-W-0001", "lab")]
     assert codes(World(4)) == [("ARC-W-0002", "lab")]

@@ -120,6 +120,7 @@ def test_a_recording_without_the_new_section_replays_it_as_unknown(
     assert report.exit_code is ExitCode.WARNING
 
 
+@pytest.mark.slow
 def test_every_health_check_runs_with_only_the_sections_that_it_declares() -> None:
     world = ReplicationHaWorld(3)
     everything = world.facts(*checked_sections())

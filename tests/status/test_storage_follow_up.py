@@ -111,6 +111,7 @@ def test_status_runs_pvesm_if_an_overloaded_node_lacks_storage_statistics(
     assert [finding.code for finding in status(world)] == expected
 
 
+@pytest.mark.slow
 def test_every_unread_check_of_an_overloaded_node_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     for node in world.nodes.values():
         node.load = OVERLOADED

@@ -93,6 +93,7 @@ def test_no_line_of_the_status_nodes_or_links_report_is_wider_than_the_terminal(
     assert not [line for line in lines if line != line.rstrip()]
 
 
+@pytest.mark.slow
 def test_status_lists_only_disconnected_links_if_the_link_matrix_does_not_fit(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(32)
     world.cut.add(("pve03", 1))

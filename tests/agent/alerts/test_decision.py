@@ -111,6 +111,7 @@ def test_brief_recovery_does_not_resolve_a_firing_alert(world: World, alerted: W
     assert alerted.settle() == []
 
 
+@pytest.mark.slow
 def test_flapping_alert_stays_firing_until_its_finding_has_been_absent_for_an_extended_period(
     world: World, alerted: Watcher
 ) -> None:

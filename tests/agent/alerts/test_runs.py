@@ -178,6 +178,7 @@ def test_node_reboot_silences_the_alerts_for_the_findings_that_it_causes(tmp_pat
     assert watched.silenced >= {"NOD-E-0001 pve02", "HAV-W-0009 pve02"}
 
 
+@pytest.mark.slow
 def test_corosync_restart_silences_the_alerts_for_every_finding_that_it_causes(tmp_path: Path) -> None:
     stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
     watched = Watched(stage, Watcher(stage.world))
@@ -197,6 +198,7 @@ def test_a_run_writes_no_expected_findings_file_if_no_node_has_alerts_configured
     assert list(stage.root.rglob("expected")) == []
 
 
+@pytest.mark.slow
 def test_waiting_run_rewrites_its_expected_findings_file_without_extending_the_alert_silence(tmp_path: Path) -> None:
     stage = Stage(
         tmp_path / "stage", World(3), lambda stage, name, _: setattr(stage.world[name], "corosync", "stopped")

@@ -169,6 +169,7 @@ def test_emergency_shutdown_rejects_a_missing_invalid_or_misplaced_deadline(
         emergency_request(cluster.fleet, emergency=emergency, deadline=deadline, auto_start=False)
 
 
+@pytest.mark.slow
 def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(cluster: Cluster) -> None:
     """The dead node never answers, so this also shows that the hand-over does not wait for it."""
     kill(cluster, "pve03")
@@ -192,6 +193,7 @@ def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(clust
     assert set(report.notes) <= set(runs.run_details(context, stored).notes)
 
 
+@pytest.mark.slow
 def test_time_at_the_confirmation_prompt_does_not_count_against_the_emergency_deadline(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -206,6 +208,7 @@ def test_time_at_the_confirmation_prompt_does_not_count_against_the_emergency_de
     assert (report.state, report.notes) == (RunState.DONE, ())
 
 
+@pytest.mark.slow
 def test_node_missing_from_the_inventory_gets_the_emergency_job_from_its_peers(cluster: Cluster) -> None:
     cluster.world.listed.remove("pve03")
     cluster.site.nodes["pve03"].guests[200] = FakeGuest(inf)
@@ -217,6 +220,7 @@ def test_node_missing_from_the_inventory_gets_the_emergency_job_from_its_peers(c
     assert report.notes == ("pve03: forced off: VM 200",)
 
 
+@pytest.mark.slow
 def test_emergency_shutdown_reports_a_node_that_refuses_the_job_and_powers_off_the_rest(cluster: Cluster) -> None:
     cluster.site.nodes["pve03"].write("/proc/sys/kernel/random/boot_id", "rebooted")
 
@@ -229,6 +233,7 @@ def test_emergency_shutdown_reports_a_node_that_refuses_the_job_and_powers_off_t
     ]
 
 
+@pytest.mark.slow
 def test_second_emergency_command_reports_the_shutdown_that_is_in_progress(cluster: Cluster) -> None:
     fleet = cluster.fleet
     first = emergency_request(fleet, emergency=True, deadline="600", auto_start=False).procedure

@@ -191,6 +191,7 @@ def test_emergency_job_logs_an_internal_error_and_still_shuts_down_the_guests(
     assert "internal error: ValueError()" in log
 
 
+@pytest.mark.slow
 def test_emergency_job_gives_a_guest_without_a_timeout_the_time_later_guests_do_not_need(site: Site) -> None:
     storage, database = FakeGuest(30, config={"startup": "order=1,down=60"}), FakeGuest(400)
     node = site.add("pve01", {100: storage, 101: database})

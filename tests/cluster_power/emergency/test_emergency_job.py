@@ -100,6 +100,7 @@ def test_emergency_job_powers_off_before_the_watchdog_fires_when_pmxcfs_is_unusa
     assert f"resets it within {WATCHDOG_SECONDS} s" in site.records()["pve01"].notes[0]
 
 
+@pytest.mark.slow
 def test_emergency_job_uses_the_full_deadline_without_quorum_if_no_watchdog_is_armed(site: Site) -> None:
     site.quorate = False
     node = site.add("pve01", {100: FakeGuest(100, config={"lock": "snapshot"})})
@@ -134,6 +135,7 @@ def test_emergency_job_clears_onboot_of_a_stopped_ha_guest_and_records_it(site: 
     assert [kept.vmid for kept in as_shutdown_premise("lab", [*site.records().values()]).kept_off] == [100]
 
 
+@pytest.mark.slow
 def test_emergency_job_keeps_an_idle_node_on_for_quorum_but_does_not_wait_for_a_dead_node(site: Site) -> None:
     idle, guest = site.add("pve01"), FakeGuest(40)
     site.add("pve02", {100: guest})
@@ -172,6 +174,7 @@ def test_emergency_job_still_starts_when_systemd_run_fails(site: Site) -> None:
     assert not node.is_on
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), [(600, 50), (60, 600)])
 def test_second_emergency_shutdown_joins_the_first_and_the_earlier_deadline_applies(
     site: Site, first: int, second: int
@@ -233,6 +236,7 @@ def test_emergency_job_reports_a_failure_to_set_noout_and_still_powers_off(site:
     assert node.off_at < 30
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reaches_peers", "earliest", "latest"), [(True, 40, 60), (False, 95, 100)])
 def test_emergency_job_keeps_a_ceph_node_on_until_all_guests_stop_or_the_deadline(
     site: Site, reaches_peers: bool, earliest: float, latest: float

@@ -126,6 +126,7 @@ def test_a_failed_bond_port_names_the_guests_above_the_bond(failed: list[str], c
     assert "eno3 (port of bond0) has no carrier" in finding.evidence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "runbook"), [(rename_nics, "no-network"), (cut_off_by_firewall, "firewall-lockout")])
 def test_status_on_an_isolated_node_does_not_report_its_peers_as_down(fault, runbook: str) -> None:
     world = on_console(GuestWorld())

@@ -78,6 +78,7 @@ def test_logs_distinguishes_a_journalctl_failure_from_an_empty_result(
     assert report.nodes[0].error == error
 
 
+@pytest.mark.slow
 def test_logs_rejects_oversized_and_truncated_journal_output() -> None:
     a_megabyte = gzip.compress(bytes(1 << 20))
     endless = JournalNode("pve01", result=CommandResult(0, a_megabyte * 129, b""))

@@ -77,6 +77,7 @@ def test_one_encrypted_cluster_backup_file_has_the_host_files_and_secrets_of_eve
     assert SECRET.decode() not in repr(opened)
 
 
+@pytest.mark.slow
 def test_backup_download_with_secrets_records_the_export_of_the_pbs_key_on_each_node(
     site: Path, encrypted: Path
 ) -> None:
@@ -124,6 +125,7 @@ def test_opening_a_backup_directory_selects_the_newest_database_of_the_nodes_clu
     assert str(file.parent) in raised.value.hint
 
 
+@pytest.mark.slow
 def test_peer_database_with_only_a_newer_ha_status_does_not_make_a_cluster_backup_outdated(tmp_path: Path) -> None:
     create_node_files(tmp_path / "pve01")
     create_node_files(tmp_path / "pve02", extra=("ha/manager_status",))
@@ -134,6 +136,7 @@ def test_peer_database_with_only_a_newer_ha_status_does_not_make_a_cluster_backu
     assert open_backup(own.fetched, passphrase).nodes_with_newer_database == ()
 
 
+@pytest.mark.slow
 def test_backup_includes_the_job_files_of_pve_zsync_and_sanoid(tmp_path: Path) -> None:
     jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
     create_node_files(tmp_path / "pve01")
@@ -274,6 +277,7 @@ def test_offline_mode_refuses_an_encrypted_backup_and_says_why(encrypted: Path) 
         offline.load(encrypted)
 
 
+@pytest.mark.slow
 def test_opening_a_backup_uses_little_memory_even_if_it_exceeds_the_size_limit(
     plain: BackupReport, tmp_path: Path
 ) -> None:

@@ -49,6 +49,7 @@ def names(archive: bytes) -> set[str]:
         return {member.name.partition("/")[2] for member in tar if member.isfile()}
 
 
+@pytest.mark.slow
 def test_downloaded_backup_contains_no_secrets_and_is_readable_only_by_its_owner(fleet: Fleet, tmp_path: Path) -> None:
     report = backup(fleet, to=str(tmp_path / "here"), with_secrets=False)
 
@@ -73,6 +74,7 @@ def test_backup_with_secrets_can_be_decrypted_with_openssl_and_the_passphrase(
     assert SECRET in contents(decrypted)
 
 
+@pytest.mark.slow
 def test_backup_download_to_a_full_disk_leaves_no_partial_archive(fleet: Fleet, tmp_path: Path) -> None:
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
 
@@ -98,6 +100,7 @@ def test_backup_download_to_a_full_disk_leaves_no_partial_archive(fleet: Fleet, 
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
 
 
+@pytest.mark.slow
 def test_backup_reports_an_error_for_a_node_without_config_db(fleet: Fleet) -> None:
     report = backup(fleet, to="", with_secrets=False)
 

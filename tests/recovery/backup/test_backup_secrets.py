@@ -17,6 +17,7 @@ from tests.support.report_output import present
 from tests.support.scenarios.backup_command import DirectoryNode
 
 
+@pytest.mark.slow
 def test_unencrypted_backup_report_names_the_secret_settings_without_printing_their_values(tmp_path: Path) -> None:
     entries = (NodeEntry("pve01", "pve01", "lab", Endpoint("", 0)),)
     fleet = Fleet(

@@ -37,6 +37,7 @@ def make_backups(node: Path, names: list[str], reason: str = "cluster.backup", k
     return sorted(path.name for path in (node / "var/lib/pvefleet/backups").iterdir() if path.is_dir())
 
 
+@pytest.mark.slow
 def test_backups_made_with_a_large_keep_survive_automatic_backups_and_those_without_keep(node: Path) -> None:
     make_backups(node, NAMES[:12], keep=14)
     make_backups(node, NAMES[12:23], "cluster.set-totem")
@@ -45,6 +46,7 @@ def test_backups_made_with_a_large_keep_survive_automatic_backups_and_those_with
     assert make_backups(node, NAMES[24:25], keep=2) == NAMES[13:25]
 
 
+@pytest.mark.slow
 def test_backup_retention_keeps_the_backup_of_an_unfinished_run_until_the_run_is_closed(node: Path) -> None:
     make_backups(node, NAMES[:1], "cluster.set-totem")
     journal = node / "var/lib/pvefleet/runs" / NAMES[0] / "journal"
@@ -124,6 +126,7 @@ def test_backup_index_that_names_a_file_in_another_directory_is_ignored() -> Non
     assert read_index(replace(NEW, files={"../pve01.tar.gz": "0"}).text.encode()) is None
 
 
+@pytest.mark.slow
 def test_backup_with_keep_removes_old_downloads_only_if_the_new_backup_is_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,6 +148,7 @@ def test_backup_with_keep_removes_old_downloads_only_if_the_new_backup_is_comple
     assert download("2", "pve01") == [*NAMES[1:4], "before-upgrade"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("damage", "warning"),
     [

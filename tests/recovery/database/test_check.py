@@ -129,6 +129,7 @@ def test_database_check_salvages_the_sqlite_leaf_pages_below_a_lost_root_page(tm
     assert (copy.stops_pmxcfs, copy.is_complete, set(copy.files)) == (True, False, set(plain_files(FILES)))
 
 
+@pytest.mark.slow
 def test_pmxcfs_loads_every_randomly_damaged_database_that_the_check_calls_intact(tmp_path: Path) -> None:
     database = Host.install(tmp_path).database
     original, chance, intact = database.read_bytes(), random.Random(1), 0

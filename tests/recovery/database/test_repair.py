@@ -78,6 +78,7 @@ def test_repair_db_has_nothing_to_do_for_an_intact_database(tmp_path: Path) -> N
     assert (report.steps, report.refusals, report.idle) == ((), (), "the database of pve02 is intact")
 
 
+@pytest.mark.slow
 def test_repair_db_on_a_cluster_member_gets_the_database_from_healthy_peers(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "bad-page")
     planned = plan(stage)
@@ -97,6 +98,7 @@ def test_repair_db_refuses_to_salvage_or_use_a_backup_while_healthy_peers_are_ru
     assert codes(plan(stage, source)) == ["CDB-E-0006"]
 
 
+@pytest.mark.slow
 def test_repair_db_syncs_from_peers_that_are_unreachable_by_ssh_only_if_the_risk_is_accepted(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
     stage.world["pve01"].unreachable = stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
@@ -149,6 +151,7 @@ def test_repair_db_is_refused_if_a_dead_peer_returns_after_the_plan_was_made(tmp
         run(stage, planned)
 
 
+@pytest.mark.slow
 def test_repair_db_with_an_armed_watchdog_is_refused_unless_pmxcfs_is_running(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "low-version")
     stage.host.watchdog.mkdir()
@@ -167,6 +170,7 @@ def test_repair_db_is_refused_on_a_cluster_member_without_running_corosync(tmp_p
     assert codes(plan(stage)) == ["CDB-E-0005"]
 
 
+@pytest.mark.slow
 def test_repair_db_uses_the_newest_backup_if_rows_are_lost_and_its_plan_lists_the_differences(tmp_path: Path) -> None:
     stage = alone(tmp_path, "bad-page")
     moved = {path.replace("pve03/qemu-server/101", "pve01/qemu-server/101"): data for path, data in FILES.items()}
@@ -207,6 +211,7 @@ def test_repair_db_refuses_a_backup_of_another_cluster(tmp_path: Path) -> None:
     assert codes(plan(stage, SourceRequest(backup="20250101"))) == ["CDB-E-0007"]
 
 
+@pytest.mark.slow
 def test_repair_db_on_a_standalone_node_can_use_the_database_dump_from_a_cluster_join(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     assert codes(plan(stage)) == ["CDB-E-0007"]
@@ -221,6 +226,7 @@ BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
 """What Proxmox VE writes into an empty database when the node boots."""
 
 
+@pytest.mark.slow
 def test_repair_db_restores_the_backup_of_a_standalone_node_that_booted_with_an_empty_database(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
@@ -237,6 +243,7 @@ def test_repair_db_restores_the_backup_of_a_standalone_node_that_booted_with_an_
     assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
 
 
+@pytest.mark.slow
 def test_repair_db_installs_the_named_backup_on_a_standalone_node_even_without_database_defects(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     write_database(stage.host.database, BLANK)
@@ -249,6 +256,7 @@ def test_repair_db_installs_the_named_backup_on_a_standalone_node_even_without_d
     assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
 
 
+@pytest.mark.slow
 def test_repair_db_warns_about_a_database_written_in_pmxcfs_local_mode_and_lowers_its_version(tmp_path: Path) -> None:
     stage = alone(tmp_path, "empty")
     write_database(stage.host.database, BLANK)
@@ -263,6 +271,7 @@ def test_repair_db_warns_about_a_database_written_in_pmxcfs_local_mode_and_lower
     assert load_database(stage.host.database).version == 6
 
 
+@pytest.mark.slow
 def test_repair_db_restores_the_old_database_and_ends_as_refused_if_the_peers_supply_none(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
     stage.host.peers_supply = False
@@ -275,6 +284,7 @@ def test_repair_db_restores_the_old_database_and_ends_as_refused_if_the_peers_su
     assert read_files(stage.host.database) == before
 
 
+@pytest.mark.slow
 def test_undo_of_an_interrupted_repair_db_run_restores_the_old_database(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
     before = read_files(stage.host.database)

@@ -228,6 +228,7 @@ def test_restore_plan_starts_a_container_although_its_bind_mount_is_not_in_the_b
     assert rows(plan(world, "105"))[105].starts
 
 
+@pytest.mark.slow
 def test_restore_plan_starts_a_vm_with_pci_passthrough_only_if_its_node_and_device_are_unchanged() -> None:
     config = vm_config(101, "hostpci0: 0000:01:00.0\nonboot: 1\n")
     world, changed, reinstalled = with_vm(config), with_vm(config), with_vm(config)

@@ -180,6 +180,7 @@ def test_guest_restore_is_refused_without_quorum() -> None:
         plan(world, "101")
 
 
+@pytest.mark.slow
 def test_guest_restore_includes_deleted_guests_only_if_selected_by_vmid_or_range() -> None:
     world = damaged_world()
 
@@ -248,6 +249,7 @@ def test_guest_restore_does_not_rename_a_volume_that_another_guest_uses() -> Non
     assert "zfs rename" not in commands(plan(world, "101"))
 
 
+@pytest.mark.slow
 def test_guest_restore_chooses_another_node_only_for_lack_of_space_or_memory() -> None:
     world = damaged_world()
     assert rows(plan(world, "101"))[101].target == "pve02"

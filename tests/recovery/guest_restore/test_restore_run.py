@@ -119,6 +119,7 @@ def test_restore_from_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: 
         assert failure.endswith(f": {report.next_command}")
 
 
+@pytest.mark.slow
 def test_guest_restore_of_a_damaged_archive_suggests_guest_backups_if_there_is_no_older_backup(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
     stage.truncate(stage.restore_world.restore("101").choice.backups[0].volid)
@@ -174,6 +175,7 @@ def test_restoring_a_dead_nodes_guest_elsewhere_leaves_replication_disabled_and_
     assert "state ignored" in world.ha.resources
 
 
+@pytest.mark.slow
 def test_guest_restore_does_not_replace_a_guest_that_is_started_during_the_run(tmp_path: Path) -> None:
     stage = make_restore_stage(tmp_path)
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
 from tests.support.restore_stage import RestoreWorld, make_restore_stage, vm_config
 
 
+@pytest.mark.slow
 def test_guest_restore_on_a_standalone_host_completes_without_a_note_about_quorum(tmp_path: Path) -> None:
     world = RestoreWorld()
     world.vm(100, "pve01", vm_config(100))

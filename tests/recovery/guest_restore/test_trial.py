@@ -174,6 +174,7 @@ def test_restore_test_does_not_overwrite_a_record_of_a_newer_format() -> None:
         plan(world)
 
 
+@pytest.mark.slow
 def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
     stage.failing.add(100)
@@ -185,6 +186,7 @@ def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_
     assert "VM 101: test passed; restored and started in 42 s" in report.notes[-1]
 
 
+@pytest.mark.slow
 def test_restore_test_run_ends_promptly_and_reports_the_cleanup_timer_if_the_node_dies(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
     stage.call_later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
@@ -195,6 +197,7 @@ def test_restore_test_run_ends_promptly_and_reports_the_cleanup_timer_if_the_nod
     assert report.steps[-1].why == "pve01 has left the cluster; when it returns, its timer removes any test guest"
 
 
+@pytest.mark.slow
 def test_restore_test_fails_for_a_guest_without_a_backup_but_still_tests_the_other_guests(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
 

@@ -294,6 +294,7 @@ def test_restore_test_record_keeps_separate_results_for_two_guests_with_the_same
     assert [test["identity"] for test in host.tests] == [["uuid=2"], ["uuid=1"]]
 
 
+@pytest.mark.slow
 def test_cleanup_timer_removes_the_test_guest_after_a_restore_test_is_killed_at_any_point(tmp_path: Path) -> None:
     for point in count():
         host = armed_host(tmp_path / str(point), kill_at=point)

@@ -25,6 +25,8 @@ from tests.support.node_restore_stage import (
 )
 from tests.support.stage import Process
 
+pytestmark = pytest.mark.slow
+
 OLD_STATE = {
     "ha/resources.cfg": "vm: 100\n\tstate started\n",
     "ha/manager_status": '{"service_status": {}}',
@@ -110,7 +112,6 @@ def test_node_restore_with_a_failed_join_can_be_resumed_once_the_operator_has_st
     assert_rejoined(stage)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("returning", ["old node", "old peer"])
 def test_node_restore_stops_before_replacing_the_database_if_an_old_node_returns_during_the_run(
     tmp_path: Path, returning: str

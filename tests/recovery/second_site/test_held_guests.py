@@ -182,6 +182,7 @@ def test_refused_standby_start_also_suggests_the_off_option_if_the_source_lacks_
     assert "--off @prod=" in finding.fix
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("written", "release"), [(0, "done"), (2**20, "skipped")])
 def test_guest_start_keeps_the_hold_if_a_released_job_would_overwrite_data(
     tmp_path, written: int, release: str

@@ -239,6 +239,7 @@ SOURCES: dict[str, tuple[Callable[[SiteWorld], object], str, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", SOURCES)
 def test_takeover_starts_a_guest_only_if_the_source_cluster_cannot_run_it(state: str) -> None:
     prepare, options, code = SOURCES[state]
@@ -305,6 +306,7 @@ def test_takeover_is_refused_if_the_configuration_of_the_guest_with_that_vmid_is
     assert not report.guests
 
 
+@pytest.mark.slow
 def test_repeated_takeover_skips_the_guests_that_were_already_taken_over() -> None:
     standby = site_lost()
     standby.take_over(100)
@@ -317,6 +319,7 @@ def test_repeated_takeover_skips_the_guests_that_were_already_taken_over() -> No
     assert (report.refusals, report.steps, report.idle) == ((), (), "already taken over: guests 100, 101, 102")
 
 
+@pytest.mark.slow
 def test_a_guest_that_was_taken_over_under_another_vmid_is_not_restored_twice() -> None:
     standby = site_lost()
     add_own_guest(standby)
@@ -491,6 +494,7 @@ def test_failback_advises_holding_an_original_guest_that_is_not_held() -> None:
     assert advice(report, "SBY-E-0004") == "-H @prod guest.shutdown 100 --hold-for dr"
 
 
+@pytest.mark.slow
 def test_failback_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
     prod = after_takeover(vmid=900)
     add_own_guest(prod.other, status="running")
@@ -503,6 +507,7 @@ def test_failback_finds_a_guest_that_has_another_vmid_on_the_standby() -> None:
     assert (renamed.refusals, starts(renamed)) == ((), {100: True})
 
 
+@pytest.mark.slow
 def test_template_is_restored_and_released_by_a_takeover_and_skipped_by_a_failback() -> None:
     standby, config = two_clusters(), vm_config_with_identity(103, "template: 1\n")
     standby.other.add_guest(103, config, status="stopped")
