@@ -14,7 +14,8 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.section import all_sections
 from pvefleet.ha.status_command import ha_status_report
 from pvefleet.snapshots.config import snapshot_config
-from tests.support.scenarios.status_reports import REPORTS, ReplicationHaWorld, render_text_and_json
+from tests.support.cluster_world import ClusterWorld
+from tests.support.scenarios.status_reports import REPORTS, render_text_and_json
 
 VM = """\
 #root login%3A PLANTED
@@ -58,8 +59,8 @@ rootfs: local-zfs:subvol-101-disk-0,size=8G
 STORAGE = "\n# PLANTED\ncifs: nas\n\tserver 192.0.2.9\n\tshare backup\n\toptions vers=3,password=PLANTED\n"
 
 
-def cluster_with_secrets() -> ReplicationHaWorld:
-    world = ReplicationHaWorld(3)
+def cluster_with_secrets() -> ClusterWorld:
+    world = ClusterWorld(3)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", VM, status="running")
     world.ct(101, "pve02", CONTAINER)
@@ -117,7 +118,7 @@ def test_only_the_owner_can_read_a_recording(tmp_path: Path, exists: bool) -> No
     if exists:
         directory.mkdir(mode=0o755)
 
-    recording.save(ReplicationHaWorld(2).poll(), directory)
+    recording.save(ClusterWorld(2).poll(), directory)
     recording.add_output(directory, "pve01", "replication-log-100-0", b"log\n")
 
     modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (directory, *directory.rglob("*"))}

@@ -23,10 +23,9 @@ from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.status_command import ha_status, ha_status_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
+from tests.support.cluster_world import ClusterWorld
 from tests.support.fixes import fix_problem
-from tests.support.ha_world import HaWorld
 from tests.support.operation_count import count_operations
-from tests.support.replication_world import ReplicationWorld
 
 SECTIONS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM)
 STORAGES = "Name Type Status Total Used Available %\n{}"
@@ -35,7 +34,7 @@ ZFS = "scsi0: local-zfs:vm-{}-disk-0,size=4G\n"
 THICK = "scsi0: local-lvm:vm-{}-disk-0,size=4G\n"
 
 
-class Cluster(ReplicationWorld, HaWorld):
+class Cluster(ClusterWorld):
     """A cluster model with guest disks, replication jobs and HA resources. Every storage is active on every node."""
 
     def __init__(self, count: int = 3) -> None:

@@ -37,8 +37,7 @@ from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import status_report
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.cluster_world import ClusterWorld
 
 
 @dataclass(frozen=True)
@@ -76,7 +75,7 @@ PLAIN = tuple(Name(f"pve{number:02d}", f"pve{number:02d}", None) for number in (
 NAMES = st.tuples(names(1), names(2), names(3))
 
 
-class NamedWorld(ReplicationWorld, HaWorld):
+class NamedWorld(ClusterWorld):
     """A cluster model of three nodes with guests, which hosts.toml lists under the given names."""
 
     def __init__(self, called: tuple[Name, ...]) -> None:

@@ -10,14 +10,10 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_coverage import replicated_volumes
 from pvefleet.replication.status_list_and_log import replication_report
-from tests.support.ha_world import HaWorld
+from tests.support.cluster_world import ClusterWorld
 from tests.support.replication_world import STORAGES, ReplicationWorld
 
 STORAGE = {storage.id: storage for storage in storage_cfg.read(STORAGES)}
-
-
-class CoverWorld(ReplicationWorld, HaWorld):
-    """A cluster model with guests, replication jobs and HA."""
 
 
 def codes(world: ReplicationWorld, *sections: Section) -> list[tuple[str, str]]:
@@ -162,8 +158,8 @@ def test_replication_coverage_is_not_checked_without_the_guest_configs() -> None
     assert replication_report(world.facts(REPLICATION)).findings == ()
 
 
-def ha_world() -> CoverWorld:
-    world = CoverWorld(3)
+def ha_world() -> ClusterWorld:
+    world = ClusterWorld(3)
     world.job("100-0", "pve02")
     world.add("vm:100", "pve01")
     return world
@@ -228,7 +224,7 @@ def test_an_ha_guest_with_replicas_on_all_nodes_needs_no_affinity_rule() -> None
 
 
 def test_the_ha_replica_check_skips_an_ha_guest_without_a_replication_job() -> None:
-    world = CoverWorld(3)
+    world = ClusterWorld(3)
     world.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
     world.add("vm:100", "pve01")
     world.job("101-0", "pve02")

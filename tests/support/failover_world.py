@@ -14,8 +14,7 @@ from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import ZFS
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.cluster_world import ClusterWorld
 from tests.support.world import NOW
 
 SECTIONS = frozenset(
@@ -36,7 +35,7 @@ SECONDS_SINCE_FAILURE = 600
 """The time since pve02 was last a member."""
 
 
-class FailoverWorld(ReplicationWorld, HaWorld):
+class FailoverWorld(ClusterWorld):
     """A cluster model in which pve02 failed ten minutes ago. :meth:`guest` adds guests to that node."""
 
     def __init__(self, count: int = 3, **options: object) -> None:

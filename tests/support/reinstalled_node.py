@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from tests.support.ha_world import HaWorld
+from tests.support.cluster_world import ClusterWorld
 from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import ABSENT, ReplicationWorld
 
 
-class ClusterWithHa(ReplicationWorld, HaWorld):
-    """A healthy cluster with replication and HA."""
-
-
-def with_guests_on_pve02(count: int = 3) -> ClusterWithHa:
+def with_guests_on_pve02(count: int = 3) -> ClusterWorld:
     """Return a cluster in which pve02 has VM 101, which is replicated to pve01, and VM 104, which has onboot."""
-    world = ClusterWithHa(count)
+    world = ClusterWorld(count)
     world.job("101-0", "pve01", on="pve02")
     add_replicas(world, 101, "pve02", "pve01")
     world.vm(104, "pve02", "scsi0: local-zfs:vm-104-disk-0,size=4G\nonboot: 1\n")

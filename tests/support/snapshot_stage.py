@@ -16,10 +16,10 @@ from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
 from pvefleet.core.node import CommandResult
 from tests.support import replication_stage
+from tests.support.cluster_world import ClusterWorld
 from tests.support.guest_world import Place
-from tests.support.ha_world import HA_MANAGER, HaWorld
+from tests.support.ha_world import HA_MANAGER
 from tests.support.pools import Volume
-from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Stage
 from tests.support.task_queue_shim import python3_shim
 from tests.support.world import NOW
@@ -66,7 +66,7 @@ class SnapshotTask:
         return f"task {self.task}\nunit {'inactive' if ended else 'active'}\n{code}said {output}\n"
 
 
-class SnapshotWorld(ReplicationWorld, HaWorld):
+class SnapshotWorld(ClusterWorld):
     """A cluster model with guests and their snapshot tasks."""
 
     def __init__(self, count: int = 3) -> None:

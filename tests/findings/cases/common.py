@@ -18,12 +18,7 @@ from tests.findings.cases.case import Fault
 from tests.support.drain_stage import DrainWorld
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
 from tests.support.world import World
-
-
-class ReplicatedHaWorld(ReplicationWorld, HaWorld):
-    """A cluster model with guests, replication jobs and HA."""
 
 
 def check_findings(world: World) -> Sequence[Finding]:

@@ -14,7 +14,6 @@ from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import (
-    ReplicatedHaWorld,
     add_resource,
     disarm_ha,
     ha_findings,
@@ -22,24 +21,25 @@ from tests.findings.cases.common import (
     set_on_pve02,
     with_ha_resources,
 )
+from tests.support.cluster_world import ClusterWorld
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import HOUR
 from tests.support.world import NOW
 
 
-def ha_guest_check_findings(world: ReplicatedHaWorld) -> Sequence[Finding]:
+def ha_guest_check_findings(world: ClusterWorld) -> Sequence[Finding]:
     sections = (GUESTS, GUEST_CONFIGS, HA, REPLICATION, ROOM)
     return check_report(world.facts(*sections)).findings
 
 
-def what_if_findings(world: ReplicatedHaWorld) -> Sequence[Finding]:
+def what_if_findings(world: ClusterWorld) -> Sequence[Finding]:
     """Return the findings of a simulated loss of pve02."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return simulate_scenario(world.facts(*sections), Scenario(lost=("pve02",))).findings
 
 
-def with_running_ha_vm() -> ReplicatedHaWorld:
-    world = ReplicatedHaWorld(3)
+def with_running_ha_vm() -> ClusterWorld:
+    world = ClusterWorld(3)
     world.vm(100, "pve02", "memory: 512\n", status="running")
     world.add("vm:100", "pve02")
     return world

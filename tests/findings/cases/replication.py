@@ -9,10 +9,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.ha import HA
 from pvefleet.replication.status_list_and_log import replication_report
 from tests.findings.cases.case import Case, Fault
-from tests.findings.cases.common import (
-    ReplicatedHaWorld,
-    add_resource,
-)
+from tests.findings.cases.common import add_resource
+from tests.support.cluster_world import ClusterWorld
 from tests.support.ha_world import HaWorld
 from tests.support.replication_stage import add_replicas
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
@@ -30,8 +28,8 @@ def with_replication_job() -> ReplicationWorld:
     return world
 
 
-def ha_cluster_with_replication_job() -> ReplicatedHaWorld:
-    world = ReplicatedHaWorld(3)
+def ha_cluster_with_replication_job() -> ClusterWorld:
+    world = ClusterWorld(3)
     world.job("100-0", "pve02")
     return world
 

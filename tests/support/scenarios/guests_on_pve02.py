@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.cluster_world import ClusterWorld
 
 
-class ReplicationHaWorld(ReplicationWorld, HaWorld):
-    """A cluster model with guests, replication jobs and HA."""
-
-
-def world_with_guests_on_pve02(count: int = 3) -> ReplicationHaWorld:
+def world_with_guests_on_pve02(count: int = 3) -> ClusterWorld:
     """Return a cluster in which pve02 has an HA guest and a non-HA guest, and replication jobs in both directions."""
-    world = ReplicationHaWorld(count)
+    world = ClusterWorld(count)
     world.vm(300, "pve02", "name: web\nscsi0: local-zfs:vm-300-disk-0\n", status="running")
     world.job("300-0", "pve03", on="pve02", exists=False)
     world.vm(301, "pve02", "name: db\nscsi0: nas:vm-301-disk-0\n", status="running")

@@ -10,19 +10,14 @@ from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import WhatIfReport
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.cluster_world import ClusterWorld
 
 SHARED_DISK = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
 
 
-class ReplicationHaWorld(ReplicationWorld, HaWorld):
-    """A cluster model with guests, replication jobs and HA."""
-
-
-def make_what_if_world(nodes: int = 3) -> ReplicationHaWorld:
+def make_what_if_world(nodes: int = 3) -> ClusterWorld:
     """Return a cluster with HA guests 100 and 101 and non-HA guest 102 on pve01, and HA guest 103 on pve02."""
-    world = ReplicationHaWorld(nodes)
+    world = ClusterWorld(nodes)
     for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
         world.vm(vmid, node, "memory: 2048\n" + SHARED_DISK.format(vmid), status="running")
         if vmid != 102:
@@ -30,7 +25,7 @@ def make_what_if_world(nodes: int = 3) -> ReplicationHaWorld:
     return world
 
 
-def what_if_facts(world: ReplicationHaWorld) -> ClusterFacts:
+def what_if_facts(world: ClusterWorld) -> ClusterFacts:
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return world.facts(*sections)
 

@@ -14,8 +14,6 @@ from pvefleet.replication.status_list_and_log import replication_list, replicati
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
 from tests.support.report_output import present
 
 REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {
@@ -32,10 +30,6 @@ REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {
     "guest.list": lambda facts: guest_list(facts, parse("@all")),
     "snapshot.list": lambda facts: snapshot_list(facts, parse("@all")),
 }
-
-
-class ReplicationHaWorld(ReplicationWorld, HaWorld):
-    """A cluster model with guests, replication jobs and HA."""
 
 
 def render_text_and_json(report: Any) -> tuple[str, str]:
