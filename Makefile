@@ -29,7 +29,7 @@ lint: venv ## check style, types, shell scripts and import rules
 	$(if $(or $(CI),$(shell command -v shellcheck)),$(SHELLCHECK),@echo 'lint: skipping the shell scripts, because shellcheck is not installed')
 	$(BIN)/lint-imports --no-logo
 
-test: setup lint ## run lint, the quick in-memory tests and one lab scenario
+test: setup lint ## run lint, the quick in-memory tests and one short lab test
 	$(RUNNER) run quick smoke
 
 test-ci: setup ## run the tests that CI adds to make test
