@@ -9,6 +9,7 @@ import subprocess
 import textwrap
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,9 @@ from lab.program import OPERATOR_PROGRAM
 _BLOCK = 97
 """The demo avoids the default address block, so that it does not conflict with a lab that is already running."""
 _SETTLE_SECONDS = 60.0
+_HASTE = 5.0
+"""The emulated replication scheduler makes a pass every 3 s instead of every 15 s. The failback waits for it."""
+_UNREPLICATED_SECONDS = 3
 _LOSS_TOLERANCE = 2
 """Seconds by which the lost orders may fall below the plan's minimum, because an order takes slightly over a second."""
 _HEALTHY, _WARNING, _CRITICAL = 0, 4, 5
@@ -27,8 +31,11 @@ _DISK = "/dev/zvol/rpool/data/vm-101-disk-0"
 _SHOP = f"n=0; while sleep 1; do n=$((n + 1)); echo order $n >{_DISK}; done"
 _REPLICAS = {100: ("pve01", "pve03"), 102: ("pve03", "pve01"), 103: ("pve01", "pve03"), 104: ("pve02", "pve01")}
 """The source and target node of each guest that the lab does not replicate by default."""
-_REPLICATE = "for try in 1 2 3 4 5 6; do pvesr run --id {job} && exit; sleep 2; done; exit 1"
+_REPLICATE = "for try in $(seq 24); do pvesr run --id {job} && exit; sleep 0.5; done; exit 1"
 """The command retries, because the node's scheduler may already be running the job."""
+_HOLD_SCHEDULER = "exec 9>/var/lock/pvesr.lck && flock 9 && { setsid sleep 60 >/dev/null 2>&1 </dev/null & }"
+"""A node that loses power during a scheduler pass leaves a cluster-wide lock, which delays the failover by minutes."""
+_WAIT_FOR_TWO_VOTES = "until corosync-quorumtool -s | grep -q '^Total votes: *2$'; do sleep 0.2; done"
 
 
 def demo(command: Sequence[str], state_dir: Path) -> None:
@@ -43,7 +50,7 @@ def demo(command: Sequence[str], state_dir: Path) -> None:
     """
     started = time.monotonic()
     _announce("Starting a three-node lab cluster: real corosync and sshd, emulated Proxmox VE commands.")
-    lab = Lab.up(state_dir, nodes=3, block=_BLOCK, ha=False, tied=True, report=_announce)
+    lab = Lab.up(state_dir, nodes=3, block=_BLOCK, ha=False, haste=_HASTE, tied=True, report=_announce)
     try:
         _run_scenario(lab, _Tool(command, lab))
     finally:
@@ -55,21 +62,23 @@ def _run_scenario(lab: Lab, tool: _Tool) -> None:
     tool.wait_for(_HEALTHY)
     tool.show("cluster.status", expected=_STATUS_CODES)
     _announce("Replicating all six guests. VM 101 on pve02 is a shop that writes one order per second to its disk.")
-    for guest, (source, target) in _REPLICAS.items():
-        _run_on(lab, source, f"pvesr create-local-job {guest}-0 {target}")
-        _run_on(lab, source, _REPLICATE.format(job=f"{guest}-0"))
     _run_on(lab, "pve02", "qm set 101 --onboot 1 && qm start 101")
     _run_on(lab, "pve02", f"setsid sh -c '{_SHOP}' >/dev/null 2>&1 </dev/null &")
-    time.sleep(3)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda guest: _add_replica(lab, guest), _REPLICAS))
+    _run_on(lab, "pve02", f"until grep -q order {_DISK}; do sleep 0.2; done")
     _run_on(lab, "pve02", _REPLICATE.format(job="101-0"))
-    time.sleep(8)
+    _run_on(lab, "pve02", _HOLD_SCHEDULER)
+    time.sleep(_UNREPLICATED_SECONDS)
     _announce("pve02 loses power.")
     lab.kill("pve02")
-    tool.wait_for(_CRITICAL)
-    tool.show("cluster.status", expected=_STATUS_CODES)
+    _run_on(lab, "pve01", _WAIT_FOR_TWO_VOTES)
+    tool.show("cluster.status", expected=(_CRITICAL,))
     _announce("The failover plan shows where the guests of pve02 would start, and how much data they would lose.")
-    tool.show("guest.failover", "--lost", "pve02", "--plan")
-    plan = tool.document("guest.failover", "--lost", "pve02", "--plan")
+    with ThreadPoolExecutor() as pool:
+        as_json = pool.submit(tool.document, "guest.failover", "--lost", "pve02", "--plan")
+        tool.show("guest.failover", "--lost", "pve02", "--plan")
+    plan = as_json.result()
     confirmation, shop = plan["confirmation"], next(entry for entry in plan["guests"] if entry["guest"] == 101)
     min_loss, max_loss = shop["lost"], shop["lost_at_most"] or shop["lost"]
     _announce(f"The BMC confirms that pve02 is powered off. Confirming the failover with {confirmation!r}.")
@@ -103,6 +112,12 @@ def _run_scenario(lab: Lab, tool: _Tool) -> None:
     tool.wait_for(_HEALTHY)
 
 
+def _add_replica(lab: Lab, guest: int) -> None:
+    source, target = _REPLICAS[guest]
+    _run_on(lab, source, f"pvesr create-local-job {guest}-0 {target}")
+    _run_on(lab, source, _REPLICATE.format(job=f"{guest}-0"))
+
+
 def _announce(text: str) -> None:
     print("\n" + textwrap.fill(text, 80, initial_indent="==> ", subsequent_indent="    "), flush=True)
 
@@ -119,7 +134,10 @@ def _require(condition: bool, message: str) -> None:
 
 
 def _run_on(lab: Lab, node: str, script: str) -> str:
-    code, out, err = lab.exec(node, ["sh", "-c", script])
+    try:
+        code, out, err = lab.exec(node, ["sh", "-c", script], timeout=_SETTLE_SECONDS)
+    except TimeoutError as error:
+        raise LabError(f"the demo stopped: `{script}` timed out on {node}") from error
     _require(not code, f"`{script}` failed on {node}: {err.decode(errors='replace').strip()}")
     return out.decode().strip()
 
