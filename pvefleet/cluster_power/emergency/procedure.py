@@ -174,6 +174,13 @@ class EmergencyShutdown(Procedure[Premise]):
             )
         return (pvefleet_step("to start the cluster again, power on the nodes and run", self.next_command).line,)
 
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
+        """Advise a new run, because a resume does not repeat a finished hand-over for a job that has died."""
+        options = f"--emergency --deadline {self.deadline}{' --auto-start' if self.auto_start else ''}"
+        condition = "If a node is still on after the deadline"
+        repeat = pvefleet_step("repeat the shutdown", f"{PROGRAM} cluster.shutdown {options}", condition=condition)
+        return (repeat.line,), ""
+
     def notes_from_journal(self, premise: Premise, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
         notes = []
         for node in sorted(premise.hostnames):
