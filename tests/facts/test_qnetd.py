@@ -22,7 +22,8 @@ class Shell:
 
     def __init__(self, directory: Path, **commands: str) -> None:
         self.directory = directory
-        for name, text in commands.items():
+        # The script uses bash only to connect to the server's port, which a test must not do.
+        for name, text in (commands | {"bash": "exit 1"}).items():
             path = directory / name.replace("_", "-")
             path.write_text(f"#!/bin/sh\n{text}\n")
             path.chmod(0o755)
@@ -48,7 +49,6 @@ def test_qnetd_probe_reports_the_state_of_the_node_and_the_clusters_on_the_serve
         Shell(
             tmp_path,
             ssh='echo "Debian GNU/Linux: authorised people only" >&2; shift $(($# - 2)); exec "$@"',
-            timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"',
             systemctl='[ "$3" = corosync-qnetd ]',
             ip="echo '2: eth0 inet 10.77.0.1/24 scope global eth0'",
             corosync_qnetd="",
@@ -77,9 +77,7 @@ def test_qnetd_probe_reports_the_state_of_the_node_and_the_clusters_on_the_serve
     [("echo 'root@192.0.2.100: Permission denied (publickey).' >&2", "Permission denied"), ("", "no response")],
 )
 def test_qnetd_probe_reports_the_reason_for_a_failed_ssh_login(tmp_path: Path, ssh_script: str, why: str) -> None:
-    facts = probe(
-        Shell(tmp_path, ssh=f"{ssh_script}\nexit 255", timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"')
-    )
+    facts = probe(Shell(tmp_path, ssh=f"{ssh_script}\nexit 255"))
 
     assert facts.server is None
     assert why in facts.sides[0].login_error
