@@ -149,6 +149,7 @@ TASK_ARGUMENTS = {"snapshot.config": ("100", "base"), "ha.what-if": ("--lost", "
 TASK_ARGUMENTS |= dict.fromkeys(("runbook.show", "runbook.print"), ("lost-node",))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", [name for name in ns.task_names if ns[name].reads and name != "cluster.logs"])
 @pytest.mark.parametrize("file", ["blackbox.zip", "backup.tar.gz"])
 def test_every_report_works_offline_and_does_not_treat_missing_data_as_a_fault(

@@ -54,6 +54,7 @@ def recovered(*, job_disabled: bool, keeps_guests: bool) -> FailoverWorld:
 @pytest.mark.parametrize("keeps_guests", [False, True], ids=["empty node", "guests left"])
 @pytest.mark.parametrize("job_disabled", [False, True], ids=["replication", "failback"])
 @pytest.mark.parametrize("task", REPORTS)
+@pytest.mark.slow
 def test_every_report_cautions_against_powering_on_a_node_after_an_ha_recovery(
     task: str, tmp_path: Path, *, job_disabled: bool, keeps_guests: bool
 ) -> None:

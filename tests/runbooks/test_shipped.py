@@ -155,6 +155,7 @@ def command(tmp_path: Path) -> Command:
     return partial(pvefleet, **{name: str(path) for name, path in paths.items()})
 
 
+@pytest.mark.slow
 def test_runbook_lint_finds_no_errors_in_the_shipped_runbooks(command: Command) -> None:
     document = json.loads(command("runbook.lint", "--json").out)
 

@@ -272,6 +272,7 @@ def test_error_for_an_uncompressed_backup_gives_the_command_that_compresses_it(
     assert open_backup(f"{file}.gz", passphrase).node == "pve01"
 
 
+@pytest.mark.slow
 def test_offline_mode_refuses_an_encrypted_backup_and_says_why(encrypted: Path) -> None:
     with pytest.raises(UsageError, match="is encrypted"):
         offline.load(encrypted)
