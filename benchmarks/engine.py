@@ -29,7 +29,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import fan_out
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 T = TypeVar("T")
 

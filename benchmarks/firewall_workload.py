@@ -14,8 +14,8 @@ from ipaddress import IPv4Address
 
 from pvefleet.facts.firewall import FIREWALL
 from pvefleet.facts.network import NETWORK
-from tests.support.guest_world import GuestWorld
 from tests.support.host_network import ENABLED, set_firewall
+from tests.support.in_memory.world import World
 
 try:
     from pvefleet.diagnosis.host_health.firewall import firewall_findings
@@ -31,7 +31,7 @@ def firewall_check(addresses: int) -> Callable[[], list[str]]:
     """Prepare the check of one node whose block list includes the workstation. The check returns its messages."""
     numbers = random.Random(0).sample(range(11 << 24, 127 << 24), addresses - 1)
     entries = "".join(f"{IPv4Address(number)}\n" for number in numbers)
-    world = GuestWorld()
+    world = World()
     set_firewall(world, f"{ENABLED}[IPSET blocked]\n{entries}{WORKSTATION}\n{_RULES}", client=WORKSTATION)
     return lambda: [finding.message for finding in firewall_findings(world.facts(NETWORK, FIREWALL))]
 

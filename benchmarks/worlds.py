@@ -19,9 +19,7 @@ from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import SNAPSHOT_SIZES
 from tests.support.drain_stage import DrainWorld, with_storages
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 _FIRST_VMID = 1001
 _BASE_TIME = 1_794_000_000
@@ -58,7 +56,7 @@ def config(vmid: int, snapshots: int) -> str:
 
 def replication_jobs(directory: Path, *, nodes: int, jobs: int) -> None:
     """Record a cluster with *jobs* guests, each with a replication job to the next node. Some jobs are failing."""
-    world = ReplicationWorld(nodes)
+    world = make_storage_world(nodes)
     names = list(world.nodes)
     for number in range(jobs):
         vmid, owner = _FIRST_VMID + number, names[number % nodes]
@@ -80,7 +78,7 @@ def replication_jobs(directory: Path, *, nodes: int, jobs: int) -> None:
 
 def ha_services(directory: Path, *, nodes: int, services: int) -> None:
     """Record a cluster with *services* HA resources, and a rule of each kind for every tenth resource."""
-    world = HaWorld(nodes)
+    world = World(nodes)
     names = list(world.nodes)
     for number in range(services):
         world.add(f"vm:{_FIRST_VMID + number}", names[number % nodes], max_restart=2)
@@ -123,7 +121,7 @@ def guests_under_ha(directory: Path, *, nodes: int, guests: int) -> None:
 
 def snapshots(directory: Path, *, nodes: int, guests: int, each: int) -> None:
     """Record a cluster with the given number of guests, and *each* snapshots per guest."""
-    world = GuestWorld(nodes)
+    world = World(nodes)
     names = list(world.nodes)
     for number in range(guests):
         vmid = _FIRST_VMID + number

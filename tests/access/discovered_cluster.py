@@ -6,9 +6,10 @@ import shlex
 from contextlib import suppress
 
 from pvefleet.core.node import CommandResult
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.world import World, WorldConnection
 from tests.support.ssh_server import Command, Session, SshServer
 from tests.support.ssh_site import HOST_KEYS, Site
-from tests.support.world import World, WorldConnection, WorldNode
 
 _WRAPPER_ARGUMENTS = 7
 """The number of arguments that the SSH transport puts before the actual command."""

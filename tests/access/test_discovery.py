@@ -19,10 +19,10 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.hostkeys import HostKey
 from tests.access.discovered_cluster import Cluster
+from tests.support.in_memory.world import World
 from tests.support.scenarios.closed_ports import closed_port
 from tests.support.ssh_client import isolated_defaults, path_with_own_ssh
 from tests.support.ssh_site import HOST_KEYS, Site
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

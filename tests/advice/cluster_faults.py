@@ -38,7 +38,7 @@ def _change_key(cluster: Cluster, node: str) -> None:
 
 def _miss_a_conf_change(cluster: Cluster, node: str) -> None:
     _stop(cluster, node, COROSYNC)
-    cluster.model.conf = cluster.model._conf(services.conf_version(cluster.model.conf) + 1)
+    cluster.model.conf = cluster.model.generate_conf(services.conf_version(cluster.model.conf) + 1)
     cluster.wait(20.0)
     cluster.native(node, f"systemctl start {COROSYNC}")
 

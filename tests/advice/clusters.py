@@ -10,7 +10,7 @@ from tests.advice import guests, replication, services
 from tests.advice.ha_daemons import ha_manager
 from tests.advice.memory_backend import MemoryBackend
 from tests.advice.model import QDEVICE, Disk, Model
-from tests.support.qdevice_model import QDeviceModel
+from tests.support.in_memory.state.qdevice import QDeviceModel
 
 
 class Layout(Enum):
@@ -40,7 +40,7 @@ class Cluster(MemoryBackend):
         self.may_lose_writes: set[int] = set()
         model, last = self.model, "pve03" if layout is Layout.THREE_NODES else "pve01"
         model.device = QDeviceModel() if layout is Layout.QDEVICE else None
-        model.conf = model._conf(3) if model.nodelist else ""
+        model.conf = model.generate_conf(3) if model.nodelist else ""
         for host in model.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = model.conf
             host.enabled |= {QDEVICE} if model.device else set()

@@ -7,7 +7,7 @@ from dataclasses import replace
 from lab.pve.cfs import CommandError
 from lab.pve.guest_config import SECTION_LOCAL_KEYS, GuestConfig
 from tests.advice.model import Disk, Model
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
 
 
 def owned_config(model: Model, node: str, vmid: int, *, ignore_lock: bool = False) -> GuestConfig:

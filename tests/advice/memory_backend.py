@@ -31,8 +31,8 @@ from tests.advice.follower import Reply
 from tests.advice.model import QNETD_HOST, Model
 from tests.advice.node_shell import ShellStage
 from tests.advice.programs import UnknownCommand, run_program
+from tests.support.in_memory.world import WorldConnection
 from tests.support.staged_fleet import StageEnvironment
-from tests.support.world import WorldConnection
 
 _MIN_PAUSE = 3.0
 """A poll costs real time, so a run polls less often than it would."""

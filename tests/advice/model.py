@@ -11,13 +11,13 @@ from dataclasses import dataclass, field
 
 from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
-from tests.support.cluster_world import ClusterWorld
-from tests.support.corosync_world import cmap_text
-from tests.support.guest_world import Place
+from tests.support.corosync_texts import cmap_text
 from tests.support.host_network import link
-from tests.support.machine_states import machine_states_answer
-from tests.support.pools import DATA, Volume
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.guests import Place
+from tests.support.in_memory.state.machine_states import machine_states_answer
+from tests.support.in_memory.state.pools import DATA, Volume
+from tests.support.in_memory.world import World
 
 Answer = tuple[int, str, str]
 
@@ -77,7 +77,7 @@ class Host:
     missed_guests: set[int] = field(default_factory=set)
 
 
-class Model(ClusterWorld):
+class Model(World):
     """A cluster, or a standalone host, with guests, replication and HA.
 
     Attributes:

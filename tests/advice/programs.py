@@ -97,7 +97,7 @@ def _corosync_tool(simulation: Simulation, node: str, argv: list[str]) -> str | 
                 raise CommandError("cluster not ready - no quorum?")
             model.standalone_nodes.add(name)
             model.removed_nodes.append(name)
-            model.conf = model._conf(services.conf_version(model.conf) + 1)
+            model.conf = model.generate_conf(services.conf_version(model.conf) + 1)
             services.sync_conf(model)
         case _:
             return None

@@ -6,8 +6,8 @@ from lab.pve.cfs import CommandError
 from parsers.errors import ParseError
 from pvefleet.core.errors import UnreachableReason
 from tests.advice.model import COROSYNC, PMXCFS, QDEVICE, Model
-from tests.support.corosync_world import read_conf
-from tests.support.world import NOW
+from tests.support.corosync_texts import read_conf
+from tests.support.in_memory.node import NOW
 
 _OLD_VERSION = "[CMAP  ] Received config version ({}) is different than my config version ({})! Exiting"
 

@@ -17,7 +17,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
 from tests.support.alert_receiver import Receiver, local_receiver
 from tests.support.fleets import NetworkedNode, fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 pytestmark = pytest.mark.clocked
 

@@ -12,8 +12,8 @@ from pvefleet.agent.report import AgentState
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
 from tests.support.fleets import NetworkedNode, fleet_of
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 
 TIMEOUT = (124, "", "")
 
@@ -59,7 +59,7 @@ def test_node_record_fails_for_a_node_whose_agent_lookup_timed_out_and_still_wri
 
 
 def test_black_box_gets_no_new_summary_of_a_node_whose_replication_state_query_timed_out() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world["pve02"].overrides["replication-state"] = TIMEOUT
 
     assert [summary.node for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [

@@ -21,16 +21,16 @@ from pvefleet.status.command import cluster_status
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.forked import ProcessResult, pvefleet
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 
 OFFLINE_FIXTURES = Path(__file__).parents[1] / "fixtures/offline/v1"
 """The directory with a black box and a backup of the lab, both in format 1."""
 
 
 @pytest.fixture
-def world() -> ReplicationWorld:
-    world = ReplicationWorld(3)
+def world() -> World:
+    world = make_storage_world(3)
     world.vm(101, "pve02", status="running", name="db")
     world.job("101-0", "pve03", on="pve02", synced=600)
     for node in world.nodes.values():
@@ -38,7 +38,7 @@ def world() -> ReplicationWorld:
     return world
 
 
-def summary_of_pve02(world: ReplicationWorld) -> LastSeen:
+def summary_of_pve02(world: World) -> LastSeen:
     return next(
         summary
         for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))
@@ -46,19 +46,19 @@ def summary_of_pve02(world: ReplicationWorld) -> LastSeen:
     )
 
 
-def kill_pve02(world: ReplicationWorld, last_seen_on_pve01: str, last_seen_on_pve03: str) -> None:
+def kill_pve02(world: World, last_seen_on_pve01: str, last_seen_on_pve03: str) -> None:
     world.kill("pve02")
     world["pve01"].overrides["last-seen"] = (0, last_seen_on_pve01, "")
     world["pve03"].overrides["last-seen"] = (0, last_seen_on_pve03, "")
 
 
-def agent_messages(world: ReplicationWorld) -> list[str]:
+def agent_messages(world: World) -> list[str]:
     found = [finding for finding in cluster_status(fleet_of(world)).findings if finding.code.startswith("AGT")]
     assert [fix_problem(finding) for finding in found] == [""] * len(found)
     return [finding.message for finding in found]
 
 
-def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box(world: ReplicationWorld) -> None:
+def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box(world: World) -> None:
     last = summary_of_pve02(world)
     assert agent_messages(world) == []
     kill_pve02(world, replace(last, at=NOW - 900, guests=()).line, replace(last, at=NOW - 180).line)
@@ -77,7 +77,7 @@ def test_reports_show_a_dead_nodes_guests_and_replicas_from_the_newest_black_box
 
 @pytest.mark.parametrize(("age", "expected"), [(1700, []), (1900, [("AGT-W-0003", "pve02")])])
 def test_status_reports_a_black_box_that_is_older_than_half_an_hour(
-    world: ReplicationWorld, age: int, expected: list[tuple[str, str]]
+    world: World, age: int, expected: list[tuple[str, str]]
 ) -> None:
     world["pve02"].overrides["agent"] = (0, f"{VERSION} {NOW - age:.0f}\n", "")
 
@@ -86,7 +86,7 @@ def test_status_reports_a_black_box_that_is_older_than_half_an_hour(
     assert [(finding.code, finding.subject) for finding in findings if finding.code.startswith("AGT")] == expected
 
 
-def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(world: ReplicationWorld) -> None:
+def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(world: World) -> None:
     kill_pve02(world, replace(summary_of_pve02(world), fingerprint="a:b").line, "")
 
     assert agent_messages(world) == []
@@ -94,7 +94,7 @@ def test_black_box_record_of_a_same_named_node_in_another_cluster_is_ignored(wor
 
 @pytest.mark.parametrize(("line", "why"), [('{"format": 2}\n', "a newer pvefleet"), ('{"form', "corrupt")])
 def test_unparsable_black_box_is_reported_and_the_other_black_box_is_still_used(
-    world: ReplicationWorld, line: str, why: str
+    world: World, line: str, why: str
 ) -> None:
     kill_pve02(world, line, summary_of_pve02(world).line)
 
@@ -104,7 +104,7 @@ def test_unparsable_black_box_is_reported_and_the_other_black_box_is_still_used(
 
 
 def test_cluster_status_reports_an_outdated_agent_and_a_black_box_that_is_no_longer_updated(
-    world: ReplicationWorld,
+    world: World,
 ) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.1.9 {NOW:.0f}\n", "")
     for name in ("pve02", "pve03"):
@@ -117,7 +117,7 @@ def test_cluster_status_reports_an_outdated_agent_and_a_black_box_that_is_no_lon
     ]
 
 
-def test_node_with_a_hung_pmxcfs_gets_no_new_summary_in_the_black_box(world: ReplicationWorld) -> None:
+def test_node_with_a_hung_pmxcfs_gets_no_new_summary_in_the_black_box(world: World) -> None:
     world["pve02"].pmxcfs = "hung"
 
     assert [summary.node for summary in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [

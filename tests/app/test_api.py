@@ -13,9 +13,9 @@ from pvefleet import api
 from pvefleet.app import library
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.status_report import StatusReport
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, StageNode, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
-from tests.support.world import World
 
 ROOT = Path(__file__).parents[2]
 HOSTS = """\

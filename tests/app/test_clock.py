@@ -11,9 +11,9 @@ from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.environment import Environment
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
-from tests.support.world import World
 
 
 @pytest.mark.slow

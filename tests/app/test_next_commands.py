@@ -20,10 +20,10 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.runbooks.run_command import run_runbook
 from tests.support.drain_stage import DrainWorld
+from tests.support.in_memory.world import World
 from tests.support.runbooks import FRONT_MATTER
 from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
-from tests.support.world import World
 
 RUNBOOK = FRONT_MATTER.format("") + (
     "## Check the cable\n- human: Check the cable.\n\n"

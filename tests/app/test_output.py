@@ -20,7 +20,7 @@ from pvefleet.facts import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import make_storage_world
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -28,7 +28,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 @pytest.fixture(scope="module")
 def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "memory: 64\n", status="running")
     world.vm(102, "pve02", "memory: 64\n[first]\nsnaptime: 1794990000\n", status="running")
     directory = tmp_path_factory.mktemp("replay") / "rec"

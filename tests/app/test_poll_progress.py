@@ -17,8 +17,8 @@ from pvefleet.app.poll_progress import with_poll_progress
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.terminal import Terminal, open_terminal, stderr_on_terminal
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

@@ -18,7 +18,7 @@ from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.failover_stage import make_proof
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @dataclass

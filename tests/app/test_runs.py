@@ -34,7 +34,7 @@ from pvefleet.fleet.local import LocalNode
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.replication import run
 from pvefleet.replication.run import RunJob
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 NAMES = ("pve01", "pve02")
 

@@ -28,10 +28,10 @@ from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots.command import create, delete
 from pvefleet.snapshots.create import CreateSnapshots
+from tests.support.in_memory.world import World
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed, StageNode
 from tests.support.staged_fleet import fleet_for_stage
-from tests.support.world import World
 
 
 @dataclass

@@ -20,7 +20,7 @@ import pytest
 
 from pvefleet.facts import recording
 from pvefleet.facts.section import all_sections
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import make_storage_world
 
 pytestmark = pytest.mark.clocked
 
@@ -30,7 +30,7 @@ TIMEOUT = 60.0
 
 def write_recording(directory: Path, *dead: str) -> Path:
     """Write a recording of three nodes to *directory*, replacing any existing one. The nodes in *dead* are down."""
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     for name in dead:
         world.kill(name)
     fresh = directory.with_name("fresh")

@@ -13,8 +13,8 @@ from pvefleet.facts.sources import Source
 from pvefleet.fleet.local import LocalNode
 from tests.support import local_sources
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.waiting import wait_until
-from tests.support.world import World
 
 
 def test_timeout_command_does_not_expire_in_tests_without_the_clocked_marker() -> None:

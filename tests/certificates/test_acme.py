@@ -17,7 +17,7 @@ from pvefleet.engine.codec import encode
 from pvefleet.facts.acme import PRODUCTION, STAGING
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CUSTOM_CERTIFICATE, openssl_output
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 ACME = f"account staging {STAGING}\naccount default {PRODUCTION}\nplugin dns cloudflare\napi cf\n"
 NAME = "pve01.example.com"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.facts.acme import ACME, STAGING
 from pvefleet.facts.certificates import CERTIFICATES
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def test_the_acme_report_lists_the_cluster_accounts_and_not_those_of_an_unjoined_node() -> None:

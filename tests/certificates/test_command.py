@@ -11,8 +11,8 @@ from pvefleet.certificates import command as certificates
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.environment import Environment
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.tls import write_self_signed
-from tests.support.world import World
 
 
 class NextWeek(Environment):

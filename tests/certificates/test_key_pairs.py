@@ -18,9 +18,9 @@ from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.status.check import check_report
 from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World
 
 CA_KEY_MISSING = (0, f"ca missing {CA_CERTIFICATE} {key_pairs.CA_KEY}\n", "")
 FILES = """

@@ -12,7 +12,7 @@ from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.cluster.run import PlanReport
 from pvefleet.facts.acme import STAGING
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ import pytest
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.facts.certificates import CERTIFICATES
 from tests.support.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
-from tests.support.world import World
 
 
 def table(width: int) -> list[str]:

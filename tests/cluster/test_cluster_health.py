@@ -10,8 +10,8 @@ from pvefleet.cluster import cluster_health
 from pvefleet.facts.base import BASE
 from pvefleet.facts.corosync import COROSYNC_START
 from pvefleet.facts.ha import HA
-from tests.support.ha_world import HaState, HaWorld
-from tests.support.world import World
+from tests.support.in_memory.state.ha import HaState
+from tests.support.in_memory.world import World
 
 KEY_MISSING = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
 OTHER_KEY = (0, "b" * 64 + "  /etc/corosync/authkey\n", "")
@@ -86,7 +86,7 @@ def test_link_check_for_one_node_ignores_a_link_failure_between_two_other_nodes(
 def test_ha_is_settled_only_if_the_crm_and_every_lrm_report_a_current_healthy_status(
     fault: Callable[[HaState], object], why: str
 ) -> None:
-    world = HaWorld()
+    world = World()
     world.add("vm:100", "pve01")
     fault(world.ha)
 
@@ -97,7 +97,7 @@ def test_ha_is_settled_only_if_the_crm_and_every_lrm_report_a_current_healthy_st
 
 
 def test_ha_counts_as_settled_in_a_cluster_without_ha_resources() -> None:
-    assert cluster_health.is_ha_settled(HaWorld().facts(HA)).met
+    assert cluster_health.is_ha_settled(World().facts(HA)).met
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.identity import identity_findings
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 OTHER_AUTHKEY, OTHER_CA = "b" * 64, "d" * 64
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import SERVICE_SECTIONS
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 JOURNAL = f"""\
 unit pve-cluster

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.status.reports import status_report
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def codes(world: World) -> list[tuple[str, str]]:

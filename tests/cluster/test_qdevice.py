@@ -10,8 +10,8 @@ from pvefleet.cluster.expected_votes import configured_votes
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.cluster.status_report import StatusReport
 from pvefleet.status.reports import status_report
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 FIXTURES = Path(__file__).resolve().parents[1] / "fixtures"
 

@@ -9,7 +9,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.engine import planning
 from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainWorld, with_storages
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from pvefleet.engine.journal import Entry
 from pvefleet.facts.held_run import RUNS, SOURCES
 from pvefleet.status.reports import status_report
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.world import World
 from tests.support.stage import Killed, Stage, apply_corosync_restart
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 RESTART = RestartCorosync()

@@ -24,12 +24,11 @@ from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.guest_world import GuestWorld
 from tests.support.host_network import ENABLED, link, rename_nics, set_firewall
+from tests.support.in_memory.world import World
 from tests.support.pasting import refusals_for_command
 from tests.support.power_stage import PowerWorld
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02
-from tests.support.world import World
 
 Fault = Callable[[World], object]
 RESTART = "systemctl reset-failed corosync; systemctl restart corosync"
@@ -44,9 +43,9 @@ def pings(world: World, replies: str) -> None:
     answer(world, "pve02", "link-pings", f"10.77.0.1 {replies}\n10.78.0.1 {replies}\n")
 
 
-def split(count: int = 3) -> GuestWorld:
+def split(count: int = 3) -> World:
     """Return a cluster in which pve02 responds, but is alone in its partition."""
-    world = GuestWorld(count)
+    world = World(count)
     world["pve02"].partition = 1
     for node in world.nodes.values():
         nics = [
@@ -200,7 +199,7 @@ def test_status_advises_repairing_the_network_before_copying_the_authkey() -> No
 
 
 def test_split_finding_has_the_same_fix_as_the_finding_of_the_isolated_node() -> None:
-    world = GuestWorld()
+    world = World()
     rename_nics(world)
 
     assert len({finding.fix for finding in status(world).findings}) == 1

@@ -19,7 +19,8 @@ from pvefleet.cluster.timers import (
     slowest_timers,
 )
 from pvefleet.cluster.totem import LinkTimers, TotemTimers
-from tests.support.corosync_world import CorosyncWorld, cmap_text, conf_text
+from tests.support.corosync_texts import cmap_text, conf_text
+from tests.support.corosync_world import CorosyncWorld
 
 FIXTURES = Path(__file__).resolve().parents[1] / "fixtures"
 

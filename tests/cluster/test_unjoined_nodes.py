@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.cluster.node_standing import without_unjoined_nodes
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def checked_node_names(world: World) -> list[str]:
@@ -35,7 +35,7 @@ def test_offline_member_and_removed_node_that_still_has_a_corosync_conf_stay_in_
     world = World(3)
     world.kill("pve02")
     removed = world.add_standalone_node("pve04")
-    removed.overrides["conf-local"] = (0, world._conf(3).replace("name: pve03", "name: pve04"), "")
+    removed.overrides["conf-local"] = (0, world.generate_conf(3).replace("name: pve03", "name: pve04"), "")
 
     assert checked_node_names(world) == ["pve01", "pve02", "pve03", "pve04"]
 

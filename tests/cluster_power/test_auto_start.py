@@ -28,12 +28,12 @@ from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.alerting import Watcher
 from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld
+from tests.support.in_memory.node import NOW
 from tests.support.scenarios.drain import plan, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import NODES, SITE_PLACEMENT
 from tests.support.site_stage import SiteStage, make_site_stage, site_after_power_on
 from tests.support.stage import Killed
 from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
-from tests.support.world import NOW
 
 YES = ChangeOptions(yes=True)
 UPTIME = 600.5

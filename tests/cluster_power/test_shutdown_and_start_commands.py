@@ -16,7 +16,7 @@ from pvefleet.core.inventory import BmcEntry, Endpoint, PasswordSource
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import run_state
 from pvefleet.fleet.fleet import Fleet
-from tests.support.ha_world import HaState
+from tests.support.in_memory.state.ha import HaState
 from tests.support.scenarios.drain import running_guests
 from tests.support.scenarios.drain_shutdown_cluster import SITE_PLACEMENT
 from tests.support.site_stage import SiteStage, make_site_stage

@@ -10,7 +10,8 @@ import pytest
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.corosync.checks import corosync_report
 from pvefleet.corosync.report import CorosyncReport, Origin, Reload, Waits
-from tests.support.corosync_world import CorosyncWorld, cmap_text, conf_text
+from tests.support.corosync_texts import cmap_text, conf_text
+from tests.support.corosync_world import CorosyncWorld
 
 ALL = ("pve01", "pve02", "pve03")
 

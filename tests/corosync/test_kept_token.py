@@ -10,7 +10,7 @@ from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.timers import configured_timers
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link, token_findings
-from tests.support.corosync_world import conf_text
+from tests.support.corosync_texts import conf_text
 
 
 def conf(count: int, totem: str = "") -> CorosyncConf:

@@ -14,7 +14,7 @@ from pvefleet.cluster.totem import ConfEdit
 from pvefleet.corosync.conf_edit import build_edit, edit_findings, next_version, reparse, rollback_text, with_version
 from pvefleet.corosync.link_edit import add_link, change_link, link_addresses, link_numbers, remove_link
 from tests.support.conf_comments import comments
-from tests.support.corosync_world import conf_text
+from tests.support.corosync_texts import conf_text
 
 QUORUM = "two_node: 1\n# a third place\ndevice {\n  model: net\n  votes: 1\n}"
 

@@ -12,7 +12,8 @@ from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_findings import LinkFacts, add_link_findings, change_link_findings, remove_link_findings
-from tests.support.corosync_world import CorosyncWorld, conf_text
+from tests.support.corosync_texts import conf_text
+from tests.support.corosync_world import CorosyncWorld
 
 NAMES = ("pve01", "pve02", "pve03")
 

@@ -11,8 +11,8 @@ from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.run import RunState
 from pvefleet.corosync.set_totem import SetTotem
 from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.world import World
 from tests.support.scenarios.corosync_set_totem import config_versions, ignore_command, run_set_totem
-from tests.support.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -16,10 +16,11 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane
 from tests.support import interrupted_runs, kill_sweep
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.kill_points import KillPoints
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
-from tests.support.world import NOW, World, WorldNode
 
 RESTART = "systemctl restart corosync"
 

@@ -23,6 +23,7 @@ from pvefleet.engine.procedure import Lane
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.conf_stage import ConfStage
 from tests.support.gates import check_name
+from tests.support.in_memory.world import World
 from tests.support.scenarios.corosync_set_totem import (
     RUN,
     SET_TOKEN,
@@ -35,7 +36,6 @@ from tests.support.scenarios.corosync_set_totem import (
     run_set_totem,
 )
 from tests.support.stage import Killed, Process
-from tests.support.world import World
 
 
 def take_over_run(

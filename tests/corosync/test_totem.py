@@ -15,7 +15,7 @@ from pvefleet.corosync.change_checks import needs_second_reload
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS, UNSUPPORTED_KEYS, TotemKey, parse_settings
 from pvefleet.corosync.totem_plan import TotemPlan, links_follow_late, plan_totem
 from tests.support.conf_comments import comments
-from tests.support.corosync_world import conf_text
+from tests.support.corosync_texts import conf_text
 
 
 def plan(*settings: str, nodes: int = 3, ha: bool = False, totem: str = "") -> TotemPlan:

@@ -10,7 +10,8 @@ import jsonschema
 import pytest
 
 from pvefleet.corosync.checks import corosync_report
-from tests.support.corosync_world import CorosyncWorld, cmap_text, conf_text
+from tests.support.corosync_texts import cmap_text, conf_text
+from tests.support.corosync_world import CorosyncWorld
 from tests.support.report_output import lines_that_must_fit, present, without_next_line
 
 SCHEMA = Path(__file__).resolve().parents[2] / "docs/schemas/cluster.corosync.json"

@@ -21,8 +21,8 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.status.reports import links_report, nodes_report, status_report
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
-from tests.support.world import World
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -101,7 +101,7 @@ def test_status_nodes_and_links_json_match_their_schemas_with_any_number_of_dead
     command: str, build: object, dead: tuple[str, ...]
 ) -> None:
     world = World(3)
-    world["pve01"].vms = {100: "running"}
+    world.vm(100, "pve01", status="running")
     for name in dead:
         world.kill(name)
     out = io.StringIO()

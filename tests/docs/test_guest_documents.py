@@ -13,7 +13,7 @@ import pytest
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -24,7 +24,7 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 def test_guest_and_snapshot_list_json_match_their_schemas_with_any_number_of_dead_nodes(
     command: str, build: object, dead: tuple[str, ...]
 ) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "tags: a\nparent: s1\n\n[s1]\n#why\nsnaptime: 5\n\n[s2]\nparent: s1\nsnapstate: prepare\n")
     world.ct(101, "pve02", "lock: backup\n")
     world.vm(102, "pve03", "broken\n")

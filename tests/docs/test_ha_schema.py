@@ -12,14 +12,14 @@ import jsonschema
 import pytest
 
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
-def cluster_with_ha() -> HaWorld:
-    world = HaWorld(3)
+def cluster_with_ha() -> World:
+    world = World(3)
     world.add("vm:100", "pve01", group="g")
     world.add("vm:101", "pve02", state="migrate", service={"target": "pve03"})
     world.group("g", "pve01:2,pve02")
@@ -30,7 +30,7 @@ def cluster_with_ha() -> HaWorld:
     return world
 
 
-def unreachable_cluster() -> HaWorld:
+def unreachable_cluster() -> World:
     world = cluster_with_ha()
     for name in world.nodes:
         world.kill(name)
@@ -40,9 +40,9 @@ def unreachable_cluster() -> HaWorld:
 @pytest.mark.parametrize(
     ("command", "build"), [("ha.status", ha_report), ("ha.rules", ha_rules_report), ("ha.groups", ha_groups_report)]
 )
-@pytest.mark.parametrize("world", [cluster_with_ha, unreachable_cluster, HaWorld], ids=["used", "unread", "never-used"])
+@pytest.mark.parametrize("world", [cluster_with_ha, unreachable_cluster, World], ids=["used", "unread", "never-used"])
 def test_ha_report_json_matches_its_schema_when_ha_is_in_use_unreadable_or_unused(
-    command: str, build: Callable[[Any], Any], world: Callable[[], HaWorld]
+    command: str, build: Callable[[Any], Any], world: Callable[[], World]
 ) -> None:
     out = io.StringIO()
     present(build(world().ha_facts()), as_json=True, out=out)

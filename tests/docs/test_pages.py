@@ -22,7 +22,7 @@ from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.findings.catalogue import CATALOGUE
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
@@ -181,7 +181,7 @@ def test_example_procedure_in_the_contributing_guide_plans_qm_start() -> None:
     *_, example = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
     names: dict[str, Any] = {"__name__": __name__}
     exec(compile(example, "example", "exec", dont_inherit=True), names)
-    world = GuestWorld()
+    world = World()
     world.vm(130, "pve02", "memory: 128\n")
 
     procedure = names["Boot"]("130")

@@ -21,9 +21,9 @@ from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.section import Section
 from tests.released.changes import CHANGES
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
-from tests.support.world import World
 
 RUN, NEXT = "20261121-032104-0001", "20261122-032104-0001"
 RESTART = RestartCorosync()

@@ -20,6 +20,7 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.backup_on_node import KEPT, keep
 from tests.support import join_stage, joining
 from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.world import World
 from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG, populate_node_root
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import evidence_expected_votes as expecting
@@ -29,7 +30,6 @@ from tests.support.scenarios import joining_remove_node as removing
 from tests.support.scenarios import joining_reset_node as resetting
 from tests.support.stage import Process, Stage
 from tests.support.task_queue_shim import python3_shim
-from tests.support.world import World
 
 NAME = "20261121-032104-0001"
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import kill_sweep
+from tests.support.in_memory.world import World
 from tests.support.stage import Process, Stage, apply_corosync_restart
-from tests.support.world import World
 
 
 def make_stage(directory: Path) -> Stage:

@@ -16,7 +16,7 @@ from pvefleet.facts import detached as facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import FOLDER, TASKS, DetachedTask
 from pvefleet.facts.sources import Answer, Answers
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 pytestmark = pytest.mark.clocked
 

@@ -11,8 +11,8 @@ from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine import journal_copies
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import FORMAT, Entry, Header
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 ACTIVE_RUN_PROGRAM = f"""\

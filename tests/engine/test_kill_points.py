@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.corosync.restart_corosync import RestartCorosync
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.sweep_sampling import SWEPT
-from tests.support.world import World
 
 
 def journal(phase: str) -> Callable[[Stage], None]:

@@ -22,10 +22,10 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.stage import Killed, Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 

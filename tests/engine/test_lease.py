@@ -14,8 +14,8 @@ from pvefleet.core.errors import NotNow
 from pvefleet.engine import lease
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 RUNS = ("20261121-032104-0001", "20261121-032104-0002")
 

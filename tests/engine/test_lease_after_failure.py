@@ -17,8 +17,8 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
-from tests.support.world import World
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,9 +20,9 @@ from tests.released.changes import CHANGES
 from tests.released.journals import RUN, run_until_killed
 from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
+from tests.support.in_memory.world import World
 from tests.support.stage import Killed, Stage, apply_corosync_restart
 from tests.support.stage_operator import StageOperator
-from tests.support.world import World
 
 FULL, READ_ONLY = "4096 26214400 0 0 6291456 6000000\n", "read-only\n"
 OTHER_RUN, OWNER = "20261121-032104-0002", "root@workstation"

@@ -9,8 +9,8 @@ import pytest
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from pvefleet.engine.poller import MAX_CACHE_AGE, Poller
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 BOTH = frozenset({HA, TASKS})
 

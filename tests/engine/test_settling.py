@@ -9,7 +9,7 @@ import pytest
 from pvefleet.cluster.verdict import unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.settling import Settling
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 STEP = Step(id="a", title="a", gate=(), act=(), done=(), timeout=100.0)
 

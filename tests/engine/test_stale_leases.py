@@ -15,8 +15,8 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.stale_leases import take_lease
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 OLD, NEW, OWNER, TIME = "20261121-032104-0001", "20261121-032104-0002", "root@workstation", "2026-11-21T03:21:04Z"
 HEADER = Header(FORMAT, OLD, "guest.restore", "lab", "{}", "{}", ("pve01", "pve02"), OWNER, TIME)

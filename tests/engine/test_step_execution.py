@@ -16,8 +16,8 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 COMMANDS = tuple(Command(node, ("systemctl", "restart", "corosync"), 5.0) for node in ("pve01", "pve02", "pve01"))
 LEASE = Lease("20261121-032104-0001", 1, "somebody@somewhere")

@@ -15,7 +15,7 @@ from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from tests.gates.capture import check_name
 from tests.gates.scenarios import SCENARIOS
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 ON_OBJECT = re.compile(
     r"\b(?:qm|pct) (?!status|config)[a-z]+ ([0-9]+)|\bpvesr [a-z-]+ ([0-9]+)-|\b(?:vm|ct):([0-9]+)"
@@ -82,6 +82,6 @@ def test_a_missing_guest_is_expected_to_stay_missing_only_until_a_step_creates_i
     """``node.restore`` releases guests that do not exist before it has restored /etc/pve."""
     step = Step(id="one", title="one", gate=(), act=(), done=(), timeout=1.0, targets=(Target(100, access),))
 
-    seen = observe_objects(GuestWorld().facts(GUEST_CONFIGS), targets_of([step]))
+    seen = observe_objects(World().facts(GUEST_CONFIGS), targets_of([step]))
 
     assert seen.objects.keys() == recorded

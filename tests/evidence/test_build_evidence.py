@@ -19,22 +19,22 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE, Formation
 from pvefleet.facts.observation import Seen
-from tests.support.ha_world import HaWorld
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22), links=((0, "10.77.0.2"), (1, "10.78.0.2")))
 
 
-def world() -> HaWorld:
+def world() -> World:
     """Return three nodes, of which pve02 has an HA guest and has been dead for five minutes."""
-    cluster = HaWorld(3)
+    cluster = World(3)
     cluster.add("vm:100", "pve02")
     cluster.die("pve02", seconds=300)
     return cluster
 
 
-def facts_of(cluster: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
+def facts_of(cluster: World, *, unchanged: float = 300.0) -> ClusterFacts:
     """Return the facts of a cluster whose membership has not changed for *unchanged* seconds."""
     facts = cluster.facts(HA, EVIDENCE)
     nodes = []
@@ -60,7 +60,7 @@ def unanswered_probes(suspect: Suspect, *names: str) -> dict[str, ProbeRound]:
 
 
 def gather_evidence(
-    cluster: HaWorld, *, entry: NodeEntry = ENTRY, without: str = "", power: tuple[PowerReading, ...] = ()
+    cluster: World, *, entry: NodeEntry = ENTRY, without: str = "", power: tuple[PowerReading, ...] = ()
 ) -> Evidence:
     facts = facts_of(cluster)
     peers = [node.name for node in facts.responding_nodes if node.name not in (entry.name, without)]
@@ -177,7 +177,7 @@ class TestGateway:
 
 class TestSignsOfLife:
     def test_a_node_that_runs_commands_shows_a_sign_of_life(self) -> None:
-        cluster = HaWorld(3)
+        cluster = World(3)
         assert any("ran commands" in sign for sign in signs_of_life(gather_evidence(cluster)))
 
     @pytest.mark.parametrize(
@@ -335,7 +335,7 @@ class TestWatchdog:
         self, votes_here: bool, since: float
     ) -> None:
         """Until then, the QDevice may have voted for the other node, whose watchdog had no reason to fire."""
-        cluster = HaWorld(2)
+        cluster = World(2)
         cluster.device = QDeviceModel(voteless=set() if votes_here else {"pve01"})
         cluster.add("vm:100", "pve02")
         cluster.die("pve02", seconds=300)

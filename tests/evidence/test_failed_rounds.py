@@ -17,10 +17,11 @@ from pvefleet.evidence import liveness_monitor
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.vantage_point import ScriptedVantagePoint
-from tests.support.world import NOW, World
 
 
 class ImmediateQuery:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.evidence.last_write import last_write_bounds
-from tests.support.ha_world import HaWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 
 def test_a_node_that_is_still_a_member_has_no_failure_time_and_may_have_written_until_now() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     facts = world.ha_facts()
 

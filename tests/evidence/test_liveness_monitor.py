@@ -21,9 +21,9 @@ from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.probe_types import Observations
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
+from tests.support.in_memory.world import World
 from tests.support.vantage_point import ScriptedVantagePoint
 from tests.support.waiting import wait_until
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

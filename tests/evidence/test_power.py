@@ -16,7 +16,7 @@ from pvefleet.evidence.power import (
     quorate_viewers,
     quorum_loss_reason,
 )
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
 ON = PowerReading(1.0, Power.ON, "PowerState On", BmcMachine("pve02"))
@@ -76,8 +76,8 @@ def test_power_off_through_the_bmc_of_another_node_cannot_be_accepted(name: str)
 
 def test_power_off_lists_the_guests_of_a_dead_node_as_its_peers_report_them() -> None:
     world = World(3)
-    world["pve02"].vms = {100: "running"}
-    world["pve03"].vms = {101: "running"}
+    world.vm(100, "pve02", status="running")
+    world.vm(101, "pve03", status="running")
     world.kill("pve02")
     assert guests_of(world.facts(), ENTRY) == ("100 (qemu)",)
 

@@ -15,10 +15,10 @@ from pvefleet.engine.journal import Entry, read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.evidence.power_on_checks import READS, last_lrm_update, power_on_findings
 from tests.released.journals import InterruptedRun
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fixes import fix_problem
-from tests.support.replication_world import HOUR
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import World, make_storage_world
 
 ENTRY = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
 RELEASED = Path(__file__).parents[1] / "fixtures/released/3c29f6f/runs"
@@ -26,12 +26,12 @@ BEFORE, SINCE = "2026-11-18T03:00:00Z", "2026-11-18T12:00:00Z"
 """Times before and after the last LRM status update of pve02. The time in the cluster model is 11:30."""
 
 
-def safe_cluster() -> ClusterWorld:
+def safe_cluster() -> World:
     """Return a cluster in which pve02 was shut down an hour ago.
 
     Its guest 100 was moved to pve03 before that, and has a replication job back to pve02.
     """
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.kill("pve02")
     world.ha.lrm_ages["pve02"] = HOUR
     world.job("100-0", "pve02", on="pve03", synced=HOUR)
@@ -54,7 +54,7 @@ def recorded_run(
     return KnownRun(header, (*read_entries(journal), *end))
 
 
-def finding_keys(world: ClusterWorld, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
+def finding_keys(world: World, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
     known = KnownRuns(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
     findings = list(power_on_findings(world.facts(*READS), ENTRY, known))
     assert [fix_problem(finding) for finding in findings] == [""] * len(findings)
@@ -65,7 +65,7 @@ FORCED = {'"forced": false': '"forced": true'}
 REMOVED = {"pve04": "pve02"}
 
 
-def remove_from_node_list(world: ClusterWorld) -> None:
+def remove_from_node_list(world: World) -> None:
     world.standalone_nodes.add("pve02")
 
 
@@ -74,40 +74,40 @@ class Danger:
     """One problem, and the finding that it causes."""
 
     finding: str
-    apply: Callable[[ClusterWorld], object] = lambda _world: None
+    apply: Callable[[World], object] = lambda _world: None
     runs: tuple[KnownRun, ...] = ()
     unread: tuple[str, ...] = ("pve02",)
 
 
-def two_left_without_quorum(world: ClusterWorld) -> None:
+def two_left_without_quorum(world: World) -> None:
     world.kill("pve03")
 
 
-def all_off(world: ClusterWorld) -> None:
+def all_off(world: World) -> None:
     for name in world.nodes:
         world.kill(name)
 
 
-def frozen(world: ClusterWorld) -> None:
+def frozen(world: World) -> None:
     for name in ("pve01", "pve03"):
         world[name].corosync = "frozen"
 
 
-def local_mode(world: ClusterWorld) -> None:
+def local_mode(world: World) -> None:
     world["pve01"].overrides["members"] = (0, '{\n"nodename": "pve01",\n"version": 3\n}\n', "")
 
 
-def recovered(world: ClusterWorld) -> None:
+def recovered(world: World) -> None:
     """Add a guest that HA has recovered on pve03, where the scheduler has reversed its replication job."""
     world.job("104-0", "pve02", on="pve03", synced=None, tried=60, fails=1, error="no route to host")
 
 
-def moved_by_hand(world: ClusterWorld) -> None:
+def moved_by_hand(world: World) -> None:
     """Add a manually moved guest whose replication job still targets the node on which the guest now runs."""
     world.job("104-0", "pve03", on="pve03", source="pve02", synced=None)
 
 
-def owner_unread(world: ClusterWorld) -> None:
+def owner_unread(world: World) -> None:
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
@@ -190,7 +190,7 @@ def test_a_removed_node_may_be_powered_on_after_its_cluster_state_was_reset() ->
 
 def test_lowered_expected_votes_do_not_block_the_power_cycle_of_a_current_member() -> None:
     """This is the situation before a power cycle, when the node is still online."""
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.kill("pve03")
     world.expected = 2
     assert finding_keys(world, recorded_run("cluster.expected")) == []

@@ -23,7 +23,7 @@ from pvefleet.diagnosis.logs import recording as log_recording
 from pvefleet.diagnosis.logs.journals import LogQuery
 from pvefleet.facts import offline, recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 NESTED = "[" * 200_000
 MB = 1_000_000
@@ -43,7 +43,7 @@ def refused(reason: str) -> Iterator[None]:
 
 @pytest.fixture
 def recording_dir(tmp_path: Path) -> Path:
-    recording.save(GuestWorld(1).poll(GUEST_CONFIGS), tmp_path / "rec")
+    recording.save(World(1).poll(GUEST_CONFIGS), tmp_path / "rec")
     return tmp_path / "rec"
 
 

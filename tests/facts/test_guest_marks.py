@@ -19,7 +19,7 @@ from pvefleet.facts.guest_marks import GUEST_MARKS, GuestMarks
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import STATE
 from pvefleet.facts.sources import Answer, Answers
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LOCKED = """\
@@ -121,7 +121,7 @@ def test_quorum_section_replaces_the_base_section_and_runs_only_corosync_quorumt
     assert "corosync-c" not in request.script
     assert "corosync-cfgtool" in cluster.script_for_sections(GUEST_CONFIGS).script
 
-    world = GuestWorld(2)
+    world = World(2)
     world.vm(100, "pve01", "lock: backup\n")
     (first, second) = world.facts(GUEST_MARKS).nodes
 

@@ -13,7 +13,7 @@ from pvefleet.facts.ha import HA, HA_HISTORY, HaFacts, HaFiles
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.sources import Answer, Answers
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LRM = json.dumps({"mode": "active", "results": {}, "state": "active", "timestamp": 1795232764})
@@ -130,14 +130,14 @@ def test_ha_files_output_without_a_valid_clock_line_is_reported_as_unparsable(st
     assert parsed.kind is ProblemKind.NOT_UNDERSTOOD
 
 
-def collect_ha_facts(world: HaWorld, *sections: Section) -> HaFacts:
+def collect_ha_facts(world: World, *sections: Section) -> HaFacts:
     facts = world.facts(HA, *sections).nodes[0].ha
     assert facts is not None
     return facts
 
 
 def test_ha_watchdog_facts_contain_the_armed_state_and_the_driver() -> None:
-    world = HaWorld(1)
+    world = World(1)
     world.armed = {"pve01"}
     watchdog = collect_ha_facts(world).watchdog.value
     assert watchdog is not None
@@ -153,7 +153,7 @@ def test_ha_watchdog_facts_contain_the_armed_state_and_the_driver() -> None:
 
 
 def test_states_of_stopped_ha_services_are_parsed_although_systemctl_exits_nonzero() -> None:
-    world = HaWorld(1)
+    world = World(1)
     world["pve01"].overrides["ha-units"] = (3, "active\nfailed\ninactive\n", "")
     units = collect_ha_facts(world).units.value
     assert units is not None
@@ -164,7 +164,7 @@ def test_states_of_stopped_ha_services_are_parsed_although_systemctl_exits_nonze
 
 
 def test_ha_facts_list_running_migrations_but_not_finished_ones() -> None:
-    world = HaWorld(1)
+    world = World(1)
     world["pve01"].overrides["ha-tasks"] = (
         0,
         "UPID:pve01:00000D2C:0003C0F2:6B00F980:qmigrate:201:root@pam: 0\n"
@@ -178,7 +178,7 @@ def test_ha_facts_list_running_migrations_but_not_finished_ones() -> None:
 
 
 def test_failover_history_is_read_from_the_journal_only_on_request_and_sorted_by_time() -> None:
-    world = HaWorld(1)
+    world = World(1)
     assert collect_ha_facts(world).failovers is None
 
     no_failover = collect_ha_facts(world, HA_HISTORY).failovers
@@ -209,4 +209,4 @@ def test_failover_history_is_read_from_the_journal_only_on_request_and_sorted_by
 
 
 def test_ha_facts_are_none_if_the_ha_section_was_not_requested() -> None:
-    assert HaWorld(1).facts().nodes[0].ha is None
+    assert World(1).facts().nodes[0].ha is None

@@ -13,9 +13,9 @@ from pvefleet.facts import recording
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World, WorldNode
 
 ROOT = Path(__file__).resolve().parents[2]
 CMAP = ROOT / "docs/recordings/healthy/pve01/cmap.out"
@@ -28,7 +28,7 @@ print(done.returncode, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss, f
 """
 
 
-class LargeWorld(ReplicationWorld):
+class LargeWorld(World):
     """A cluster model whose cmap output is as large as that of a real corosync."""
 
     def _cmap(self, node: WorldNode) -> tuple[int, str, str]:

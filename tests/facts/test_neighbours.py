@@ -9,8 +9,8 @@ import pytest
 
 from pvefleet.core.errors import TimedOut
 from pvefleet.facts.neighbours import SOURCES, parse_neighbours
+from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

@@ -9,8 +9,8 @@ import pytest
 
 from pvefleet.cluster.next_boot import kernel_findings
 from pvefleet.facts.next_boot import NEXT_BOOT, SOURCES, NextBoot, parse_next_boot
+from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

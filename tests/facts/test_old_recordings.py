@@ -26,8 +26,8 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.snapshots.list_command import list_orphans, list_snapshots
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import make_storage_world
 from tests.support.scenarios.status_reports import render_text_and_json
 
 REPORTS: dict[str, Callable[[Fleet], Any]] = {
@@ -49,8 +49,8 @@ def replay(directory: Path) -> Fleet:
 @pytest.mark.slow
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
     sections = [section for section in all_sections().values() if section not in (CEPH, CEPH_STOP)]
-    recording.save(ClusterWorld(3).poll(*sections), tmp_path / "old")
-    recording.save(ClusterWorld(3).poll(*all_sections().values()), tmp_path / "new")
+    recording.save(make_storage_world(3).poll(*sections), tmp_path / "old")
+    recording.save(make_storage_world(3).poll(*all_sections().values()), tmp_path / "new")
 
     old, new = (run_checks(replay(tmp_path / name))[1] for name in ("old", "new"))
 
@@ -61,7 +61,7 @@ def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_
 
 @pytest.mark.parametrize("command", REPORTS)
 def test_a_report_replays_a_recording_that_has_only_the_base_section(command: str, tmp_path: Path) -> None:
-    recording.save(ClusterWorld(3).poll(), tmp_path / "old")
+    recording.save(make_storage_world(3).poll(), tmp_path / "old")
 
     report = REPORTS[command](replay(tmp_path / "old"))
 
@@ -72,7 +72,7 @@ def test_a_report_replays_a_recording_that_has_only_the_base_section(command: st
 
 @pytest.mark.slow
 def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> None:
-    recording.save(ClusterWorld(1).poll(*all_sections().values()), tmp_path / "old")
+    recording.save(make_storage_world(1).poll(*all_sections().values()), tmp_path / "old")
     frame_file = tmp_path / "old/look.json"
     frame = json.loads(frame_file.read_text())
     exits = frame["nodes"][0]["exits"]
@@ -90,7 +90,7 @@ def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> 
 
 
 def test_status_can_be_recorded_when_it_reads_the_guest_configurations_as_well(tmp_path: Path) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n")
     world.job("100-0", "pve02")
     world["pve01"].overrides["replication-disks"] = (0, "rpool\n", "")

@@ -16,8 +16,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.status.reports import status_report
-from tests.support.guest_world import GuestWorld
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def save_recording(world: World, directory: Path) -> cluster_facts.RawFacts:
@@ -28,7 +27,7 @@ def save_recording(world: World, directory: Path) -> cluster_facts.RawFacts:
 
 def test_replayed_recording_gives_the_same_status_report_as_the_live_facts(tmp_path: Path) -> None:
     world = World(4)
-    world["pve01"].vms = {100: "running"}
+    world.vm(100, "pve01", status="running")
     world.kill("pve02")
     world["pve03"].pmxcfs = "hung"
     world["pve04"].unreachable = UnreachableReason.HOST_KEY_CHANGED
@@ -81,7 +80,7 @@ def test_recording_masks_passwords_with_asterisks_of_the_same_length(tmp_path: P
 
 
 def test_recording_redacts_guest_passwords_and_gives_the_same_guest_list(tmp_path: Path) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "cipassword: $5$salt$secret\nmemory: 64")
     world.vm(101, "pve02", "memory: 128\ncipassword: secret")
     world.vm(102, "pve03", "memory: 256\n")

@@ -14,7 +14,7 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.section import all_sections
 from pvefleet.ha.status_command import ha_status_report
 from pvefleet.snapshots.config import snapshot_config
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.scenarios.status_reports import REPORTS, render_text_and_json
 
 VM = """\
@@ -59,8 +59,8 @@ rootfs: local-zfs:subvol-101-disk-0,size=8G
 STORAGE = "\n# PLANTED\ncifs: nas\n\tserver 192.0.2.9\n\tshare backup\n\toptions vers=3,password=PLANTED\n"
 
 
-def cluster_with_secrets() -> ClusterWorld:
-    world = ClusterWorld(3)
+def cluster_with_secrets() -> World:
+    world = make_storage_world(3)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", VM, status="running")
     world.ct(101, "pve02", CONTAINER)
@@ -118,7 +118,7 @@ def test_only_the_owner_can_read_a_recording(tmp_path: Path, exists: bool) -> No
     if exists:
         directory.mkdir(mode=0o755)
 
-    recording.save(ClusterWorld(2).poll(), directory)
+    recording.save(make_storage_world(2).poll(), directory)
     recording.add_output(directory, "pve01", "replication-log-100-0", b"log\n")
 
     modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (directory, *directory.rglob("*"))}

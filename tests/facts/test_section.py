@@ -15,11 +15,11 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import ParsedSection, SectionNotRequested, all_sections
 from pvefleet.facts.sources import Source
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import make_storage_world
 
 
 def test_a_section_that_was_not_requested_raises_unless_it_is_read_with_get() -> None:
-    node = ClusterWorld(1).facts(HA).nodes[0]
+    node = make_storage_world(1).facts(HA).nodes[0]
 
     assert node[HA] is node.get(HA) is node.ha
     assert (node.get(ROOM), node.room) == (None, None)
@@ -30,7 +30,7 @@ def test_a_section_that_was_not_requested_raises_unless_it_is_read_with_get() ->
 
 
 def test_every_section_of_an_unreachable_node_is_unknown() -> None:
-    world = ClusterWorld(2)
+    world = make_storage_world(2)
     world.kill("pve02")
     node = world.facts(*all_sections().values()).nodes[1]
 

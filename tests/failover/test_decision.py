@@ -19,7 +19,7 @@ from pvefleet.findings.failover import (
 )
 from tests.support.failover_stage import make_proof
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from pvefleet.findings.failover import HA_NOT_RECOVERING, REPLICA_DATED_AFTER_FA
 from tests.support import kill_sweep
 from tests.support.failover_stage import FailoverStage, apply_failover_command, make_proof
 from tests.support.failover_world import FailoverWorld
-from tests.support.machine_states import machine_states_answer
+from tests.support.in_memory.state.machine_states import machine_states_answer
 from tests.support.scenarios.failover import (
     FAILOVER,
     ORIGINAL_PLACEMENT,

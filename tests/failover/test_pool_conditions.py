@@ -24,10 +24,10 @@ from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob
 from tests.support.failover_stage import FailoverStage, make_failback_stage, make_proof
 from tests.support.failover_world import FailoverWorld
-from tests.support.pools import DATA, GIB
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.pools import DATA, GIB
+from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import STORAGES
-from tests.support.world import NOW
 
 DISK = "vm-100-disk-0"
 
@@ -97,7 +97,7 @@ def test_a_reinstalled_node_with_an_empty_pool_has_nothing_to_lose(stage: Failov
 def test_an_unavailable_pool_does_not_block_guests_in_another_pool(stage: FailoverStage) -> None:
     world = stage.cluster
     for node in world.nodes:
-        world[node].overrides["replication-storages"] = (0, f"{STORAGES}zfspool: tank\n\tpool tank\n", "")
+        world[node].overrides["replication-storages"] = (0, f"{ALL_STORAGES}zfspool: tank\n\tpool tank\n", "")
     world.vm(102, "pve03", "scsi0: tank:vm-102-disk-0,size=4G\n")
     world.job("102-0", "pve02", on="pve03", exists=False, disable=True)
     world.pools.unavailable["pve02", "tank"] = "SUSPENDED"

@@ -19,10 +19,10 @@ from pvefleet.guests.node_fit import can_recover
 from pvefleet.migration.migrate_and_failback import Switchover
 from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
-from tests.support.replication_world import DAY, HOUR
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import DAY, HOUR
 from tests.support.scenarios.failover import FAILOVER, disabled_jobs, plan_failover, run_failover
 from tests.support.stage_operator import StageOperator
-from tests.support.world import NOW
 
 FAILED_AT = int(NOW) - SECONDS_SINCE_FAILURE
 ACCEPTED = f"{REPLICA_OF_UNKNOWN_GUEST}:100"

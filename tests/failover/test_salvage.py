@@ -19,11 +19,11 @@ from pvefleet.replication.delete import DeleteJob
 from tests.support import interrupted_runs
 from tests.support.failover_stage import FailoverStage, apply_failover_command
 from tests.support.failover_world import FailoverWorld
+from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.state.replication import HOUR
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
-from tests.support.pools import DATA
 from tests.support.replication_stage import add_replicas, job_options
-from tests.support.replication_world import HOUR
 from tests.support.stage import Killed
 
 RUN = "20261121-032104-0001"

@@ -15,9 +15,9 @@ from tests.findings.change_cases.case import answers, kill, set_on
 from tests.findings.change_cases.hosts import acme_accounts
 from tests.findings.change_cases.membership import add_bmc
 from tests.support.drain_stage import DrainWorld
+from tests.support.in_memory.world import World
 from tests.support.node_restore_stage import RebuildWorld
 from tests.support.restore_point_world import RestorePointWorld
-from tests.support.world import World
 
 
 @dataclass(frozen=True)

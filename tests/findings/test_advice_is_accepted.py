@@ -16,8 +16,8 @@ from tests.findings.cases.case import Case
 from tests.findings.cases.table import CASES
 from tests.findings.change_cases.table import CHANGE_CASES
 from tests.findings.prerequisites import PREREQUISITES
+from tests.support.in_memory.world import World
 from tests.support.pasting import Depth, depth_of, refusals_for_command
-from tests.support.world import World
 
 ALL_CASES = (*CASES, *CHANGE_CASES)
 WITHOUT_CASE = {

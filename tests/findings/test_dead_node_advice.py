@@ -109,7 +109,6 @@ def awaiting_recovery() -> FailoverWorld:
     world = recovered(job_disabled=False, keeps_guests=False)
     world.vm(140, "pve02", "memory: 128\n")
     world.add("vm:140", "pve02")
-    world.ha_cfg = world.ha.resources
     return world
 
 

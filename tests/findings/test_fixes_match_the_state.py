@@ -20,10 +20,10 @@ from pvefleet.status.reports import links_report, status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.drain_stage import DrainWorld, make_drain_world
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.state.replication import DAY
 from tests.support.pasting import refusals_for_command
 from tests.support.power_stage import PowerWorld
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.replication_world import DAY
 
 Change = Callable[[DrainWorld], object]
 ZFS_DISK = "scsi0: local-zfs:vm-{}-disk-0\n"

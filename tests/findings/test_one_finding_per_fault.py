@@ -10,38 +10,38 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.facts.section import all_sections
 from pvefleet.status.reports import status_report
-from tests.support.cluster_world import ClusterWorld
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.replication_world import HOUR
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import World
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02
 
 
-def findings(world: ClusterWorld) -> tuple[Finding, ...]:
+def findings(world: World) -> tuple[Finding, ...]:
     return status_report(world.facts(*all_sections().values())).findings
 
 
-def dead(world: ClusterWorld) -> None:
+def dead(world: World) -> None:
     world.die("pve02", seconds=60)
     world.ha.manager["service_status"]["vm:301"]["state"] = "fence"
 
 
-def dead_with_a_device(world: ClusterWorld) -> None:
+def dead_with_a_device(world: World) -> None:
     """Kill pve02 in a cluster with a QDevice."""
     dead(world)
     world.device = QDeviceModel(algorithm="lms", votes=2)
 
 
-def dead_while_copied_to(world: ClusterWorld) -> None:
+def dead_while_copied_to(world: World) -> None:
     """Kill pve02, which is the target of a replication job."""
     world.job("303-0", "pve02", synced=3 * HOUR, tried=60, fails=1, error="no route to host")
     dead(world)
 
 
-def not_reached(world: ClusterWorld) -> None:
+def not_reached(world: World) -> None:
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
 
 
-def half_loaded(world: ClusterWorld) -> None:
+def half_loaded(world: World) -> None:
     """Let corosync on pve02 run with an outdated configuration version."""
     world["pve02"].config_version = 2
 
@@ -61,7 +61,7 @@ def half_loaded(world: ClusterWorld) -> None:
     ],
 )
 def test_status_reports_a_single_node_fault_as_exactly_one_new_finding(
-    inject_fault: Callable[[ClusterWorld], None], code: str
+    inject_fault: Callable[[World], None], code: str
 ) -> None:
     world = world_with_guests_on_pve02()
     before = {finding.code for finding in findings(world)}
@@ -86,7 +86,7 @@ def test_status_reports_a_single_node_fault_as_exactly_one_new_finding(
     ],
 )
 def test_ha_consequence_of_a_node_fault_is_listed_as_evidence_of_the_node_finding(
-    inject_fault: Callable[[ClusterWorld], None], code: str, evidence: str
+    inject_fault: Callable[[World], None], code: str, evidence: str
 ) -> None:
     world = world_with_guests_on_pve02()
     inject_fault(world)

@@ -8,55 +8,55 @@ import pytest
 
 from pvefleet.facts.section import all_sections
 from pvefleet.status.check import check_report
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 
-def fix_text_of(world: ClusterWorld, code: str) -> str:
+def fix_text_of(world: World, code: str) -> str:
     (found,) = (
         finding for finding in check_report(world.facts(*all_sections().values())).findings if finding.code == code
     )
     return found.fix
 
 
-def kill(*names: str) -> Callable[[ClusterWorld], None]:
-    def spoil(world: ClusterWorld) -> None:
+def kill(*names: str) -> Callable[[World], None]:
+    def spoil(world: World) -> None:
         for name in names:
             world.kill(name)
 
     return spoil
 
 
-def with_guests(world: ClusterWorld) -> None:
+def with_guests(world: World) -> None:
     world.vm(300, "pve04", "name: web\nmemory: 64\n")
     world.kill("pve04")
 
 
-def add_replicated_guest_with_config(text: str) -> Callable[[ClusterWorld], None]:
-    def spoil(world: ClusterWorld) -> None:
+def add_replicated_guest_with_config(text: str) -> Callable[[World], None]:
+    def spoil(world: World) -> None:
         world.vm(300, "pve02", text)
         world.job("300-0", "pve03", on="pve02", exists=False)
 
     return spoil
 
 
-def add_job_with_target(target: str) -> Callable[[ClusterWorld], None]:
-    def spoil(world: ClusterWorld) -> None:
+def add_job_with_target(target: str) -> Callable[[World], None]:
+    def spoil(world: World) -> None:
         world.job("301-0", target)
         world.vm(300, "pve02", "scsi0: local-zfs:vm-300-disk-0\n")
 
     return spoil
 
 
-def an_old_node(world: ClusterWorld) -> None:
+def an_old_node(world: World) -> None:
     world["pve03"].version = "9.1.10"
 
 
-def another_key(world: ClusterWorld) -> None:
+def another_key(world: World) -> None:
     """Give pve01 a different corosync authkey."""
     world["pve01"].overrides["authkey"] = (0, f"{'b' * 64}  /etc/corosync/authkey\n", "")
 
 
-def a_rule_with_strangers(world: ClusterWorld) -> None:
+def a_rule_with_strangers(world: World) -> None:
     """Add a node affinity rule that lists pve09, which is not a cluster member."""
     world.add("vm:300", "pve01")
     world.node_affinity("keep", "vm:300", "pve01:2,pve09,pve02")
@@ -95,9 +95,9 @@ def a_rule_with_strangers(world: ClusterWorld) -> None:
     ],
 )
 def test_fix_command_contains_the_node_names_and_values_observed_in_the_cluster(
-    inject_fault: Callable[[ClusterWorld], None], code: str, expected_ending: str
+    inject_fault: Callable[[World], None], code: str, expected_ending: str
 ) -> None:
-    world = ClusterWorld(4)
+    world = make_storage_world(4)
     inject_fault(world)
 
     assert fix_text_of(world, code).endswith(expected_ending)

@@ -17,7 +17,7 @@ from pvefleet.wizards.cluster_report import Answers
 from pvefleet.wizards.command import read_answers
 from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 FLEET = fleet_of(World(3))
 NODE = '[clusters.lab.nodes.pve01]\naddress = "192.0.2.1"\n'

@@ -12,7 +12,7 @@ from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
 from pvefleet.fleet.skipped_node import skip_direct_logins, skip_removed_nodes
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def make_fleet(world: World) -> Fleet:

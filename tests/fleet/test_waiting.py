@@ -8,8 +8,8 @@ from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.node import Node, Outcome
 from pvefleet.fleet.waiting import WaitSnapshot, WaitTracker
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.waiting import wait_until
-from tests.support.world import World
 
 pytestmark = pytest.mark.clocked
 

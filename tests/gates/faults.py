@@ -17,13 +17,13 @@ from tests.gates.capture import State
 from tests.support import certificates
 from tests.support.boot_answers import MISSING_DISK
 from tests.support.failover_stage import make_proof
-from tests.support.guest_world import Copy, GuestWorld
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.guests import Copy
+from tests.support.in_memory.state.pools import DATA, Pools
+from tests.support.in_memory.world import World
 from tests.support.pending_imports import add_import
-from tests.support.pools import DATA, Pools
 from tests.support.replication_stage import add_replicas
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 TIMED_OUT = (124, "", "")
 
@@ -228,12 +228,12 @@ def qnetd_serves_another_cluster(state: State) -> None:
 
 
 @contextmanager
-def _ha(state: State) -> Iterator[HaWorld]:
+def _ha(state: State) -> Iterator[World]:
     """Yield the HA state for editing. A cluster that does not simulate HA gets one resource."""
-    if isinstance(state.world, HaWorld):
+    if isinstance(state.world, World):
         yield state.world
         return
-    world = HaWorld(len(state.world.nodes))
+    world = World(len(state.world.nodes))
     world.add("vm:100", "pve01")
     yield world
     _answer(state, "ha-files", world.answer("pve01", "ha-files")[1])
@@ -325,7 +325,7 @@ def ha_group_is_created(state: State, name: str) -> None:
 
 def _place(state: State, vmid: int) -> tuple[str, str, int]:
     """Return the node, the type and the VMID. A guest without a configuration counts as a VM."""
-    places = state.world.shared.confs if isinstance(state.world, GuestWorld) else ()
+    places = state.world.shared.confs if isinstance(state.world, World) else ()
     return next((place for place in places if place[2] == vmid), ("", "qemu", vmid))
 
 
@@ -343,7 +343,7 @@ def guest_stops(state: State, vmid: int) -> None:
 
 def guest_config_is_on(state: State, node: str, vmid: int) -> None:
     """Move the configuration to *node*, or create it there."""
-    if isinstance(state.world, GuestWorld):
+    if isinstance(state.world, World):
         confs, place = state.world.shared.confs, _place(state, vmid)
         confs[node, place[1], vmid] = confs.pop(place, "memory: 512\n")
     else:
@@ -429,7 +429,7 @@ def replica_loses_snapshots(state: State, node: str, vmid: int) -> None:
 
 def has_last_copy(state: State, node: str) -> None:
     """pve01 owns VM 199, whose disk exists only on *node*."""
-    if isinstance(state.world, GuestWorld):
+    if isinstance(state.world, World):
         state.world.vm(199, "pve01", "scsi0: local-zfs:vm-199-disk-0,size=4G\n")
         disks_appear(state, node, 199)
         return

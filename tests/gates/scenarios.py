@@ -28,6 +28,7 @@ from tests.support import (
     trial_stage,
 )
 from tests.support.failover_stage import make_proof
+from tests.support.in_memory.state.backups import vm_config
 from tests.support.replication_stage import add_replicas, apply_pvesr
 from tests.support.scenarios import disarmed_ha, failover, joining_remove_node, joining_remove_with_guests
 from tests.support.stage import Stage
@@ -164,7 +165,7 @@ def _without_backup(name: str, make_procedure: Callable[[Any, str], Any]) -> Sce
     """Select all guests, of which VM 105 has no backup."""
 
     def add_guest(world: Any) -> Any:
-        world.vm(105, "pve01", restore_stage.vm_config(105))
+        world.vm(105, "pve01", vm_config(105))
         return world
 
     procedure = make_procedure(add_guest(restore_stage.damaged_world()), "101,105")

@@ -23,8 +23,10 @@ from pvefleet.snapshots.rollback import RollbackGuest
 from tests.released import clusters
 from tests.support import drain_stage, power_stage, restore_stage
 from tests.support.host_storage import mount_share
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import vm_config
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
-from tests.support.world import NOW, World
 
 RUN = "20261121-032104-0001"
 DAMAGED = "pve03"
@@ -225,8 +227,8 @@ def test_guest_restore_is_refused_if_a_node_that_may_hold_the_guests_data_cannot
     damage: Damage, vmid: int, reason: str, tmp_path: Path
 ) -> None:
     world = restore_stage.RestoreWorld()
-    world.vm(100, DAMAGED, restore_stage.vm_config(100))
-    world.vm(101, "pve01", restore_stage.vm_config(101))
+    world.vm(100, DAMAGED, vm_config(100))
+    world.vm(101, "pve01", vm_config(101))
     world.job("101-0", DAMAGED)
     world.backup(vmid)
     stage = restore_stage.make_restore_stage(tmp_path, world)

@@ -29,11 +29,11 @@ from pvefleet.guests.startup import Startup
 from tests.support import kill_sweep
 from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.power_stage import make_power_stage, stage_with_paused_vm, stage_with_stopped_guests
 from tests.support.stage import Process
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
 

@@ -14,9 +14,9 @@ from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartG
 from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 
 def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:

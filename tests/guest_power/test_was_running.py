@@ -23,10 +23,11 @@ from pvefleet.failover.decide import StartPolicy
 from pvefleet.guest_power.command import start_guests
 from pvefleet.guest_power.was_running import SECTIONS, Choice, Skipped, choose_guests
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.power_stage import PowerWorld, make_power_stage, stage_with_stopped_guests
 from tests.support.scenarios import failover
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import NOW, World
 
 BOOT = "00000001-2222-3333-4444-555555555555"
 UPTIME, LONG = 600, 10 * 86400

@@ -15,17 +15,17 @@ from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 
 
 def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "memory: 4096\ncores: 4\nsockets: 2\ntags: prod;web\n", status="running")
     world.ct(101, "pve02", "memory: 1536\ncores: 2\nlock: suspended\n\n[s1]\nsnaptime: 5\n")
     world.vm(102, "pve03", "template: 1\n")
     world.user_cfg = "pool:prod:all of it:100::\n"
-    world.ha_cfg = "vm: 100\n\tstate started\n\n"
+    world.ha.resources = "vm: 100\n\tstate started\n\n"
 
     report = list_guests(world)
 
@@ -65,7 +65,7 @@ def test_a_healthy_cluster_is_listed_with_every_value_and_no_finding() -> None:
 def test_guest_list_uses_proxmox_defaults_for_unset_memory_and_cores_and_none_for_invalid(
     kind: str, text: str, memory: int | None, cores: int | None
 ) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", text)
 
     guest = guest_row(list_guests(world), 100)
@@ -75,14 +75,14 @@ def test_guest_list_uses_proxmox_defaults_for_unset_memory_and_cores_and_none_fo
 
 @pytest.mark.parametrize("tags", ["b;a", "b,a", "b a", "b; a"])
 def test_guest_list_splits_tags_at_semicolons_commas_and_spaces(tags: str) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(100, "pve01", f"tags: {tags}\n")
 
     assert guest_row(list_guests(world), 100).tags == ("b", "a")
 
 
 def test_guest_list_ignores_the_options_in_snapshot_sections() -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(100, "pve01", "\n[s1]\nlock: backup\nmemory: 9\ntags: old\ntemplate: 1\n")
 
     guest = guest_row(list_guests(world), 100)
@@ -91,15 +91,15 @@ def test_guest_list_ignores_the_options_in_snapshot_sections() -> None:
 
 
 def test_guest_list_reports_an_empty_name_for_an_unnamed_guest() -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(100, "pve01", "cores: 1\n", name="")
     world["pve01"].overrides["guest-names"] = (0, "./qemu-server/100.conf\n", "")
 
     assert guest_row(list_guests(world), 100).name == ""
 
 
-def sample_world() -> GuestWorld:
-    world = GuestWorld(3)
+def sample_world() -> World:
+    world = World(3)
     world.vm(100, "pve01", "tags: prod\n", status="running")
     world.vm(101, "pve02", "tags: prod;db\n")
     world.ct(102, "pve03", status="running")
@@ -170,7 +170,7 @@ def test_the_cost_of_guest_list_grows_linearly_with_the_number_of_guests() -> No
     config = options.replace("cores: some value of cores", "cores: 2") + snapshots
 
     def operations(guests: int) -> int:
-        world = GuestWorld(16)
+        world = World(16)
         for number in range(guests):
             world.vm(100 + number, f"pve{number % 16 + 1:02d}", config)
         poll = world.poll(GUEST_CONFIGS, GUESTS)

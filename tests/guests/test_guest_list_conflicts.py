@@ -5,10 +5,11 @@ from __future__ import annotations
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
-from tests.support.guest_world import Copy, GuestWorld
+from tests.support.in_memory.state.guests import Copy
+from tests.support.in_memory.world import World
 
 
-def isolate_pve03(world: GuestWorld) -> Copy:
+def isolate_pve03(world: World) -> Copy:
     """Isolate pve03 with its own copy of /etc/pve, and return that copy."""
     world["pve03"].partition = 1
     own = Copy(dict(world.shared.confs))
@@ -17,7 +18,7 @@ def isolate_pve03(world: GuestWorld) -> Copy:
 
 
 def test_in_a_partition_the_quorate_side_decides_the_owner_and_the_conflict_is_critical() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", "memory: 1024\n", status="running")
     isolate_pve03(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100)) + "cores: 4\n"
@@ -36,7 +37,7 @@ def test_in_a_partition_the_quorate_side_decides_the_owner_and_the_conflict_is_c
 
 
 def test_a_guest_that_runs_on_two_nodes_is_critical() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", status="running")
     isolate_pve03(world)
     world.shared.confs[("pve01", "qemu", 100)] = world.shared.confs.pop(("pve03", "qemu", 100))
@@ -47,7 +48,7 @@ def test_a_guest_that_runs_on_two_nodes_is_critical() -> None:
 
 def test_a_guest_running_on_a_node_that_does_not_own_its_configuration_is_critical() -> None:
     """The configuration was moved while pve02 was isolated. The new owner may or may not have started the guest."""
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03")
     world["pve02"].unconfigured_vms.add(100)
 
@@ -60,7 +61,7 @@ def test_a_guest_running_on_a_node_that_does_not_own_its_configuration_is_critic
 
 
 def test_guest_list_reports_a_running_guest_that_has_no_configuration_on_any_node() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world["pve02"].unconfigured_vms.add(122)
 
     assert [finding.message for finding in list_guests(world).findings] == [
@@ -69,7 +70,7 @@ def test_guest_list_reports_a_running_guest_that_has_no_configuration_on_any_nod
 
 
 def test_a_migrating_guest_that_runs_on_source_and_target_produces_no_finding() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", status="running")
     world["pve02"].unconfigured_vms.add(100)
     world.task("pve03", "qmigrate", 100)
@@ -78,7 +79,7 @@ def test_a_migrating_guest_that_runs_on_source_and_target_produces_no_finding() 
 
 
 def test_guest_list_reports_a_guest_as_running_while_pmxcfs_hangs_on_its_node() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", status="running")
     world["pve03"].pmxcfs = "hung"
 
@@ -86,7 +87,7 @@ def test_guest_list_reports_a_guest_as_running_while_pmxcfs_hangs_on_its_node() 
 
 
 def test_guest_list_shows_the_quorate_configuration_when_the_isolated_owner_has_a_stale_one() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", "memory: 1024\n")
     isolate_pve03(world)
     world.shared.confs[("pve03", "qemu", 100)] = "name: vm100\nmemory: 2048\n"
@@ -100,7 +101,7 @@ def test_guest_list_shows_the_quorate_configuration_when_the_isolated_owner_has_
 
 
 def test_a_guest_known_only_to_an_isolated_node_is_listed_with_an_ownership_conflict() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve03", status="running")
     isolate_pve03(world)
     del world.shared.confs[("pve03", "qemu", 100)]
@@ -113,7 +114,7 @@ def test_a_guest_known_only_to_an_isolated_node_is_listed_with_an_ownership_conf
 
 
 def test_a_guest_that_moves_during_the_poll_is_listed_once_with_an_info_finding() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     moved = Copy(dict(world.shared.confs))
     moved.confs[("pve02", "qemu", 100)] = moved.confs.pop(("pve01", "qemu", 100))
@@ -128,7 +129,7 @@ def test_a_guest_that_moves_during_the_poll_is_listed_once_with_an_info_finding(
 
 
 def test_guest_list_uses_another_nodes_copy_of_a_truncated_guest_configuration() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "memory: 2048\n")
     torn = Copy({("pve01", "qemu", 100): "name: vm100\nmemo\n"})
     world.own["pve01"] = torn

@@ -7,11 +7,11 @@ import pytest
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 
 def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_options() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "this is no option\nmemory: 1024\n", status="running")
     world.vm(101, "pve01")
 
@@ -32,7 +32,7 @@ def test_guest_list_reports_an_invalid_configuration_line_and_keeps_the_other_op
 
 
 def test_raw_lxc_options_are_valid_without_a_value_or_a_colon() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.ct(110, "pve01", "memory: 2048\nlxc.cap.drop:\nlxc.apparmor.profile = unconfined\n")
 
     report = list_guests(world)
@@ -41,7 +41,7 @@ def test_raw_lxc_options_are_valid_without_a_value_or_a_colon() -> None:
 
 
 def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_other_guests() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "this is no option\n", status="running", name="")
     world.vm(101, "pve01")
 
@@ -58,7 +58,7 @@ def test_guest_list_reports_an_unparsable_configuration_and_still_lists_the_othe
 
 
 def test_guest_list_reports_a_guest_that_is_in_the_vmlist_without_a_configuration_file() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     for node in world.nodes.values():
         node.overrides["vmlist"] = (
@@ -93,7 +93,7 @@ def test_guest_list_reports_a_guest_that_is_in_the_vmlist_without_a_configuratio
 def test_a_guest_lock_is_reported_as_stale_unless_a_matching_task_is_running(
     lock: str, task: tuple[str, int | str] | None, expected: list[tuple[str, str]]
 ) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", f"lock: {lock}\n")
     if task:
         world.task("pve02", *task)
@@ -105,7 +105,7 @@ def test_a_guest_lock_is_reported_as_stale_unless_a_matching_task_is_running(
 
 
 def test_the_lock_of_a_guest_on_a_dead_node_is_reported_as_stale() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "lock: migrate\n")
     world.kill("pve02")
 
@@ -117,7 +117,7 @@ def test_the_lock_of_a_guest_on_a_dead_node_is_reported_as_stale() -> None:
 
 @pytest.mark.parametrize("dead", [False, True])
 def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "lock: backup\n")
     if dead:
         world.kill("pve03")
@@ -126,7 +126,7 @@ def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool) -
 
 
 def test_a_guest_lock_on_a_live_but_unreachable_node_is_not_reported_as_stale() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "lock: backup\n")
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
 
@@ -134,7 +134,7 @@ def test_a_guest_lock_on_a_live_but_unreachable_node_is_not_reported_as_stale() 
 
 
 def test_an_incomplete_snapshot_and_its_lock_produce_a_single_finding() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "lock: snapshot\n\n[live1]\nsnapstate: prepare\nsnaptime: 5\n")
 
     report = list_guests(world)
@@ -144,7 +144,7 @@ def test_an_incomplete_snapshot_and_its_lock_produce_a_single_finding() -> None:
 
 
 def test_guest_list_includes_and_reports_the_guests_of_a_removed_node() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.shared.confs[("pve09", "qemu", 100)] = "name: old\n"
 
     report = list_guests(world)

@@ -7,11 +7,11 @@ import pytest
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 
 def test_guests_of_a_dead_node_are_listed_with_their_configuration_and_an_unknown_state() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "memory: 2048\n", status="running")
     world.kill("pve02")
 
@@ -27,7 +27,7 @@ def test_guests_of_a_dead_node_are_listed_with_their_configuration_and_an_unknow
 
 @pytest.mark.parametrize("alive", ["pve01", "pve02", "pve03", "pve04", "pve05"])
 def test_guest_list_reads_every_guest_from_any_single_surviving_node(alive: str) -> None:
-    world = GuestWorld(5)
+    world = World(5)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
     for node in world.nodes:
@@ -48,7 +48,7 @@ def test_guest_list_polls_once_more_to_read_the_guests_of_live_but_unreachable_n
 
     The other nodes see them as online, and therefore read only their own guests in the first poll.
     """
-    world = GuestWorld(4)
+    world = World(4)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
     world["pve01"].unreachable = world["pve02"].unreachable = UnreachableReason.TIMEOUT
@@ -66,7 +66,7 @@ def test_guest_list_polls_once_more_to_read_the_guests_of_live_but_unreachable_n
 
 
 def test_guest_list_reports_configurations_that_no_node_could_read() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "memory: 64\n")
     world.vm(101, "pve01")
     world.vm(102, "pve03")
@@ -84,7 +84,7 @@ def test_guest_list_reports_configurations_that_no_node_could_read() -> None:
 
 
 def test_guest_list_needs_no_second_poll_in_a_healthy_cluster() -> None:
-    world = GuestWorld(16)
+    world = World(16)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node)
 
@@ -95,7 +95,7 @@ def test_guest_list_needs_no_second_poll_in_a_healthy_cluster() -> None:
 
 
 def test_a_single_node_view_lists_every_guest_but_knows_only_local_states() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", status="running")
     world.vm(101, "pve03", "lock: backup\n", status="running")
 
@@ -110,7 +110,7 @@ def test_a_single_node_view_lists_every_guest_but_knows_only_local_states() -> N
 
 
 def test_guest_list_exits_with_11_and_no_selector_error_when_no_node_is_reachable() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     for name in world.nodes:
         world.kill(name)
@@ -123,7 +123,7 @@ def test_guest_list_exits_with_11_and_no_selector_error_when_no_node_is_reachabl
 
 @pytest.mark.parametrize("pmxcfs", ["hung", "stopped"])
 def test_a_node_without_pmxcfs_gives_one_finding_and_its_guests_are_read_from_another_node(pmxcfs: str) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     world["pve01"].pmxcfs = pmxcfs
 
@@ -135,7 +135,7 @@ def test_a_node_without_pmxcfs_gives_one_finding_and_its_guests_are_read_from_an
 
 
 def test_pool_and_ha_membership_are_unknown_when_their_files_cannot_be_read() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     for node in world.nodes.values():
         node.overrides["guest-pools"] = (2, "", "grep: user.cfg: Input/output error")
@@ -149,7 +149,7 @@ def test_pool_and_ha_membership_are_unknown_when_their_files_cannot_be_read() ->
 
 
 def test_a_corrupt_configuration_archive_is_reported_and_guests_are_read_from_another_node() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     world["pve01"].overrides["guest-configs"] = (0, "everything\nrubbish", "")
 

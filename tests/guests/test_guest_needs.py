@@ -9,9 +9,9 @@ import pytest
 from parsers import guest_conf, storage_cfg
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.startup import Startup
-from tests.support.replication_world import STORAGES
+from tests.support.in_memory.state.storages import ALL_STORAGES
 
-STORAGE = {storage.id: storage for storage in storage_cfg.read(STORAGES)}
+STORAGE = {storage.id: storage for storage in storage_cfg.read(ALL_STORAGES)}
 
 
 def needs_of(text: str, kind: str = "qemu") -> Needs:

@@ -19,10 +19,10 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise, guests_as_promised, verification_step
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 RUNNING = GuestPromise(100, "qemu", running=True)
 ON_PVE02 = GuestPromise(100, "qemu", running=True, node="pve02")
@@ -30,18 +30,18 @@ STOPPED = GuestPromise(100, "qemu", running=False)
 TIMED_OUT = (124, "", "")
 
 
-def verify(world: HaWorld, *promises: GuestPromise) -> Verdict:
+def verify(world: World, *promises: GuestPromise) -> Verdict:
     return guests_as_promised(world.facts(*guest_state.READS), promises=promises)
 
 
-def with_vm(status: str = "running") -> HaWorld:
-    world = HaWorld()
-    world["pve02"].vms[100] = status
+def with_vm(status: str = "running") -> World:
+    world = World()
+    world.vm(100, "pve02", status=status)
     return world
 
 
-def with_ha_vm(**options: object) -> HaWorld:
-    world = HaWorld()
+def with_ha_vm(**options: object) -> World:
+    world = World()
     world.add("vm:100", "pve02", **options)  # type: ignore[arg-type]
     return world
 
@@ -58,7 +58,7 @@ def with_ha_vm(**options: object) -> HaWorld:
         (with_ha_vm(state="stopped", wanted="disabled", running=False), STOPPED),
     ],
 )
-def test_verification_passes_for_a_guest_in_its_promised_state(world: HaWorld, promise: GuestPromise) -> None:
+def test_verification_passes_for_a_guest_in_its_promised_state(world: World, promise: GuestPromise) -> None:
     assert verify(world, promise).met
 
 
@@ -119,7 +119,7 @@ def test_ha_error_state_fails_verification_immediately_even_while_another_guest_
     ],
 )
 def test_verification_waits_for_a_guest_whose_state_ha_is_about_to_change(
-    world: HaWorld, promise: GuestPromise, reason: str
+    world: World, promise: GuestPromise, reason: str
 ) -> None:
     verdict = verify(world, promise)
 
@@ -192,8 +192,9 @@ def test_unreadable_task_logs_let_verification_pass_but_not_fail_early() -> None
 
 
 def test_verification_names_every_guest_when_many_are_in_the_wrong_state() -> None:
-    world = HaWorld()
-    world["pve02"].vms = dict.fromkeys(range(100, 108), "stopped")
+    world = World()
+    for vmid in range(100, 108):
+        world.vm(vmid, "pve02")
 
     verdict = verify(world, *(GuestPromise(vmid, "qemu", running=True) for vmid in range(100, 108)))
 
@@ -226,7 +227,7 @@ class Verify(Procedure[GuestPromise]):
         yield Lane(verification_step((premise,)))
 
 
-def run(directory: Path, world: HaWorld, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
+def run(directory: Path, world: World, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
     stage = Stage(directory, world, lambda *_: None)
     for seconds, event in events:
         stage.call_later(seconds, event)
@@ -234,7 +235,7 @@ def run(directory: Path, world: HaWorld, *events: tuple[float, Callable[[], None
     return stage, runs.start(planning.plan(Verify(), site.observe(Verify.reads), ()), site, "20261121-032104-0001")
 
 
-def set_service(world: HaWorld, **entry: object) -> None:
+def set_service(world: World, **entry: object) -> None:
     world.ha.manager["service_status"]["vm:100"] = {"uid": "uid100", **entry}
 
 
@@ -247,6 +248,7 @@ def test_the_verification_step_waits_beyond_its_timeout_while_ha_migrates_the_gu
 
     def arrive() -> None:
         world["pve01"].vms[100] = world["pve02"].vms.pop(100)
+        world.move_config(100, "pve01")
         set_service(world, node="pve01", state="started", running=1)
 
     begin = (begins_after, lambda: set_service(world, node="pve02", state="migrate", target="pve01"))

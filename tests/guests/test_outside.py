@@ -23,50 +23,48 @@ from pvefleet.guests.status_rows import guest_rows
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.orphans import find_orphans
 from tests.support.guest_listing import codes_and_subjects, list_guests
-from tests.support.guest_world import Copy, GuestWorld
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.state.guests import Copy
+from tests.support.in_memory.world import World, make_storage_world
 
 _UUID = "smbios1: uuid=4c4c4544-0044-4a10-8033-b4c04f4e354{}\n"
 
 
-def cluster() -> GuestWorld:
-    world = GuestWorld(3)
+def cluster() -> World:
+    world = World(3)
     world.vm(100, "pve01", _UUID.format(1), status="running", name="web01")
     world.vm(105, "pve03", _UUID.format(5), status="running", name="db01")
     return world
 
 
-def add_own_guest(
-    world: GuestWorld, name: str, vmid: int, text: str = _UUID.format(9), *, status: str = "running"
-) -> None:
+def add_own_guest(world: World, name: str, vmid: int, text: str = _UUID.format(9), *, status: str = "running") -> None:
     """Give a node its own /etc/pve with one guest."""
     world.own[name] = Copy({(name, "qemu", vmid): f"name: mail01\n{text}"})
     world[name].vms = {vmid: status}
     world[name].containers = {}
 
 
-def not_yet_joined(world: GuestWorld) -> str:
+def not_yet_joined(world: World) -> str:
     world.add_standalone_node("pve04")
     return "pve04"
 
 
-def removed(world: GuestWorld) -> str:
+def removed(world: World) -> str:
     """Add a node that was removed from the nodelist and has rebooted with its old cluster configuration."""
     world.add_standalone_node("pve04").corosync = "stopped"
-    old = world._conf(2).replace("name: pve03", "name: pve04")
+    old = world.generate_conf(2).replace("name: pve03", "name: pve04")
     for source in ("conf-local", "conf-cluster"):
         world["pve04"].overrides[source] = (0, old, "")
     return "pve04"
 
 
-def of_another_cluster(world: GuestWorld) -> str:
+def of_another_cluster(world: World) -> str:
     name = removed(world)
     for source, (_, text, _) in list(world[name].overrides.items()):
         world[name].overrides[source] = (0, text.replace("cluster_name: lab", "cluster_name: prod"), "")
     return name
 
 
-def of_another_cluster_of_that_name(world: GuestWorld) -> str:
+def of_another_cluster_of_that_name(world: World) -> str:
     """Add a node of another cluster that has the same name and a newer nodelist."""
     name = removed(world)
     for source, (_, text, _) in list(world[name].overrides.items()):
@@ -76,7 +74,7 @@ def of_another_cluster_of_that_name(world: GuestWorld) -> str:
     return name
 
 
-def set_up_anew(world: GuestWorld) -> str:
+def set_up_anew(world: World) -> str:
     world["pve03"].corosync = "absent"
     return "pve03"
 
@@ -94,7 +92,7 @@ OUTSIDE_NODE_SETUPS = {
     ("add_node", "standing"), OUTSIDE_NODE_SETUPS.items(), ids=[add_node.__name__ for add_node in OUTSIDE_NODE_SETUPS]
 )
 def test_a_guest_on_a_non_member_node_is_listed_apart_from_the_cluster_guest_with_its_vmid(
-    add_node: Callable[[GuestWorld], str], standing: Standing
+    add_node: Callable[[World], str], standing: Standing
 ) -> None:
     world = cluster()
     name = add_node(world)
@@ -224,7 +222,7 @@ def test_selecting_a_vmid_that_only_a_non_member_node_has_fails_with_a_hint_to_n
 
 
 def test_standalone_nodes_with_the_same_vmid_have_their_guests_listed_separately() -> None:
-    world = GuestWorld(0)
+    world = World(0)
     for name, vmid in (("pve01", 100), ("pve02", 100), ("pve03", 103)):
         world.add_standalone_node(name)
         add_own_guest(world, name, vmid)
@@ -252,7 +250,7 @@ def test_status_marks_the_guests_of_a_non_member_node_and_keeps_every_cluster_gu
 
 
 def test_volumes_on_a_non_member_node_are_not_reported_as_orphans_of_the_cluster() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     not_yet_joined(world)
     add_own_guest(world, "pve04", 150)
     world.pools.snapshot("vm-150-disk-0", "before", 60.0, "pve04")

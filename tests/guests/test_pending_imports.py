@@ -13,18 +13,18 @@ from pvefleet.status.command import cluster_status
 from tests.support.alerting import Watcher
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.pending_imports import add_import
-from tests.support.replication_world import ReplicationWorld
 
 
 @pytest.fixture
-def world() -> ReplicationWorld:
-    world = ReplicationWorld()
+def world() -> World:
+    world = make_storage_world()
     world.job("100-0", "pve02", on="pve01")
     return world
 
 
-def import_findings(world: ReplicationWorld) -> list[Finding]:
+def import_findings(world: World) -> list[Finding]:
     return [finding for finding in cluster_status(fleet_of(world)).findings if finding.code == IMPORT_PENDING]
 
 
@@ -47,7 +47,7 @@ def import_findings(world: ReplicationWorld) -> list[Finding]:
     ],
 )
 def test_only_a_process_that_writes_to_the_guest_volume_counts_as_a_pending_import(
-    world: ReplicationWorld, command: str, counts: bool
+    world: World, command: str, counts: bool
 ) -> None:
     world["pve01"].processes[7] = (1, command)
 
@@ -57,7 +57,7 @@ def test_only_a_process_that_writes_to_the_guest_volume_counts_as_a_pending_impo
 
 
 @pytest.mark.parametrize("state", ["running", "stopped"])
-def test_a_pending_import_on_the_node_that_owns_the_guest_is_critical(world: ReplicationWorld, state: str) -> None:
+def test_a_pending_import_on_the_node_that_owns_the_guest_is_critical(world: World, state: str) -> None:
     world["pve01"].vms[100] = state
     add_import(world["pve01"], 100)
 
@@ -70,9 +70,7 @@ def test_a_pending_import_on_the_node_that_owns_the_guest_is_critical(world: Rep
     ("node", "stream"),
     [("pve02", "-"), ("pve02", "tcp://10.0.0.0/24"), ("pve01", "unix:///run/pve/100.storage"), ("pve01", "/root/disk")],
 )
-def test_a_healthy_disk_transfer_is_not_reported_as_a_pending_import(
-    world: ReplicationWorld, node: str, stream: str
-) -> None:
+def test_a_healthy_disk_transfer_is_not_reported_as_a_pending_import(world: World, node: str, stream: str) -> None:
     world["pve01"].vms[100] = "stopped"
     add_import(world[node], 100, stream=stream)
 
@@ -81,7 +79,7 @@ def test_a_healthy_disk_transfer_is_not_reported_as_a_pending_import(
 
 @pytest.mark.parametrize("answer", [(124, "", ""), (1, "", ""), (0, "garbage\n", "")])
 def test_an_unreadable_process_list_is_reported_and_fails_the_pending_import_check(
-    world: ReplicationWorld, answer: tuple[int, str, str]
+    world: World, answer: tuple[int, str, str]
 ) -> None:
     world["pve01"].overrides["pending-imports"] = answer
 
@@ -91,7 +89,7 @@ def test_an_unreadable_process_list_is_reported_and_fails_the_pending_import_che
 
 @pytest.mark.parametrize(("pid", "age", "passes"), [(4711, 20, True), (4711, 900, False), (0, 20, False)])
 def test_migration_is_blocked_only_by_an_import_without_a_sender(pid: int, age: int, passes: bool) -> None:
-    world = ReplicationWorld()
+    world = make_storage_world()
     world.job("100-0", "pve02", on="pve01", tried=20, pid=pid)
     world.processes["pve01"] = [(4711, 47110)]
     add_import(world["pve02"], 100, age=age)
@@ -99,7 +97,7 @@ def test_migration_is_blocked_only_by_an_import_without_a_sender(pid: int, age: 
     assert pending_imports.no_stale_import(world.facts(GUESTS, *REPLICA_READS), places=[("pve02", 100)]).met is passes
 
 
-def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(world: ReplicationWorld) -> None:
+def test_the_agent_alerts_about_a_pending_import_until_the_import_has_ended(world: World) -> None:
     watcher = Watcher(world)
     watcher.settle()
 

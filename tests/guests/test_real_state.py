@@ -13,15 +13,14 @@ from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
-from tests.support.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.world import World
 
 CAPTURES = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp"
 
 
-def captured(name: str) -> GuestWorld:
-    world = GuestWorld(3)
+def captured(name: str) -> World:
+    world = World(3)
     for vmid in (100, 101, 110, 111, 112):
         world.vm(vmid, "pve01", "memory: 64\n", status="running")
     world.vm(113, "pve01", "onboot: 1\n", status="stopped")
@@ -65,10 +64,10 @@ def test_an_unresponsive_qemu_is_a_warning_but_a_busy_qmp_socket_is_not() -> Non
 
 @pytest.mark.parametrize("case", ["failed", "ignored by HA", "HA", "not onboot", "running", "waiting"])
 def test_a_failed_start_is_reported_only_if_nothing_will_start_the_onboot_guest(case: str) -> None:
-    world = HaWorld(3)
+    world = World(3)
     if "HA" in case:
         world.add("vm:100", "pve01", wanted="ignored" if "ignored" in case else "started")
-    world["pve01"].vms[100] = "running" if case == "running" else "stopped"
+    world.vm(100, "pve01", status="running" if case == "running" else "stopped")
     start = failed_start(100, "no such volume", onboot="0" if case == "not onboot" else "1")
     startall = "waiting" if case == "waiting" else ""
     world["pve01"].overrides["machine-states"] = machine_states_answer({}, failed_starts=[start], startall=startall)
@@ -80,7 +79,7 @@ def test_a_failed_start_is_reported_only_if_nothing_will_start_the_onboot_guest(
 
 @pytest.mark.parametrize("case", ["crashed", "running", "starting", "stopping", "disarmed", "node dead"])
 def test_status_warns_about_a_stopped_guest_that_ha_reports_as_started(case: str) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", wanted="stopped" if case == "stopping" else "started", running=case != "starting")
     world["pve02"].vms[100] = "running" if case == "running" else "stopped"
     if case == "disarmed":

@@ -9,42 +9,43 @@ import pytest
 
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.replica_fit import PlannedReplica, replica_fit_findings, run_loses_no_data
-from tests.support.pools import GIB
+from tests.support.in_memory.state.pools import GIB
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import STORAGES, ReplicationWorld
 
 DISK = "vm-100-disk-0"
 REPLICA = PlannedReplica("100-0", "pve01", "pve02")
 
 
-def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld:
+def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> World:
     """Return a cluster model in which guest 100 and its only volume are on pve01."""
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", disks)
     add_replicas(world, 100, "pve01")
     return world
 
 
-def codes(world: ReplicationWorld, *replicas: PlannedReplica) -> list[tuple[str, str]]:
+def codes(world: World, *replicas: PlannedReplica) -> list[tuple[str, str]]:
     findings = replica_fit_findings(world.replication(ZFS), replicas or (REPLICA,))
     return [(finding.code, finding.subject) for finding in findings]
 
 
-def edit_storage_cfg(old: str, new: str) -> Callable[[ReplicationWorld], object]:
+def edit_storage_cfg(old: str, new: str) -> Callable[[World], object]:
     """Return a fault that replaces *old* with *new* in the storage.cfg of every node."""
 
-    def spoil(world: ReplicationWorld) -> None:
+    def spoil(world: World) -> None:
         for node in world.nodes.values():
-            node.overrides["replication-storages"] = (0, STORAGES.replace(old, new), "")
+            node.overrides["replication-storages"] = (0, ALL_STORAGES.replace(old, new), "")
 
     return spoil
 
 
-def another_volume(world: ReplicationWorld) -> None:
+def another_volume(world: World) -> None:
     world.pools.snapshot(DISK, "base", 9000, "pve02")
 
 
-def a_former_source(world: ReplicationWorld) -> None:
+def a_former_source(world: World) -> None:
     add_replicas(world, 100, "pve02")
     world.pools.volume("pve02", DISK, written=4096)
 

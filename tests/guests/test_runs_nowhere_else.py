@@ -13,42 +13,42 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.guest_power.checks import no_other_node_runs
 from pvefleet.guests.gates import runs_nowhere_else
 from pvefleet.recovery.guest_restore.checks import runs_nowhere
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 GUEST: Any = SimpleNamespace(vmid=100, type="qemu", target="pve01", node="pve01", short_label="VM 100")
 
 
-def runs_on_a_member(world: GuestWorld) -> None:
+def runs_on_a_member(world: World) -> None:
     world["pve03"].unconfigured_vms.add(100)
 
 
-def runs_on_its_own_node(world: GuestWorld) -> None:
+def runs_on_its_own_node(world: World) -> None:
     world["pve01"].vms[100] = "running"
 
 
-def runs_on_an_isolated_member(world: GuestWorld) -> None:
+def runs_on_an_isolated_member(world: World) -> None:
     runs_on_a_member(world)
     world["pve03"].partition = 1
 
 
-def runs_on_an_unresponsive_member(world: GuestWorld) -> None:
+def runs_on_an_unresponsive_member(world: World) -> None:
     runs_on_a_member(world)
     world.kill("pve03")
 
 
-def runs_outside_the_cluster(world: GuestWorld) -> None:
+def runs_outside_the_cluster(world: World) -> None:
     world.add_standalone_node("pve04").unconfigured_vms.add(100)
 
 
-def container_with_its_vmid_runs(world: GuestWorld) -> None:
+def container_with_its_vmid_runs(world: World) -> None:
     world["pve03"].containers[100] = "running"
 
 
-def process_list_is_unread(world: GuestWorld) -> None:
+def process_list_is_unread(world: World) -> None:
     world["pve02"].overrides["guest-processes"] = (124, "", "")
 
 
-def runs_on_a_member_while_another_is_unread(world: GuestWorld) -> None:
+def runs_on_a_member_while_another_is_unread(world: World) -> None:
     runs_on_a_member(world)
     process_list_is_unread(world)
 
@@ -71,9 +71,9 @@ def outcome(verdict: Verdict) -> str:
     ],
 )
 def test_each_gate_weighs_the_evidence_for_its_procedure(
-    situation: Callable[[GuestWorld], None], takeover: str, power: str, restore: str
+    situation: Callable[[World], None], takeover: str, power: str, restore: str
 ) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01")
     situation(world)
 

@@ -7,8 +7,8 @@ import pytest
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.guests.snapshot_disks import job_has_replicated, job_has_snapshot
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import make_storage_world
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from tests.support.world import NOW
 def test_only_the_snapshot_of_the_last_successful_run_proves_that_a_job_has_replicated(
     age: int, replicated: bool
 ) -> None:
-    world = ReplicationWorld()
+    world = make_storage_world()
     world.job("100-0", "pve02", synced=300)
     world.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW - age)}__", age, "pve01")
     facts, place = world.replication(ZFS), JobPlace("100-0", "pve01", "pve02")

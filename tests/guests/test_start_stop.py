@@ -5,16 +5,16 @@ from __future__ import annotations
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.guests import start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 VM = PlacedGuest(100, "qemu", "pve02")
 START = start_stop.start_step([start_stop.plain_start(VM)], id="start/100", title="start", gate=())
 STOP = start_stop.stop_step({VM: 30}, id="stop/100", title="stop")
 
 
-def with_vm(status: str) -> HaWorld:
-    world = HaWorld()
-    world["pve02"].vms[100] = status
+def with_vm(status: str) -> World:
+    world = World()
+    world.vm(100, "pve02", status=status)
     return world
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pvefleet.cluster_power.cluster_steps import start_step
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups, start_groups
 from pvefleet.guests.startup import Startup
+from tests.support.in_memory.state.backups import vm_config
 from tests.support.restore_plans import plan
-from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.restore_stage import RestoreWorld
 
 GUESTS = (
     ClusterGuest(100, "qemu", "pve01", startup=Startup(1, 30)),

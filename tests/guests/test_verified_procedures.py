@@ -19,13 +19,13 @@ from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchove
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import drain_stage, failover_stage, snapshot_stage
 from tests.support.failover_world import FailoverWorld
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
 from tests.support.scenarios.ha_recover import stage_with_ha_error
 from tests.support.scenarios.snapshots_rollback_guest import world_with_three_snapshots as with_snapshots
 from tests.support.stage import Killed, Process, Stage
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
 NO_BRIDGE = "bridge 'vmbr9' does not exist"

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 from tests.support.report_output import lines_that_must_fit, present
 
@@ -29,8 +29,8 @@ def snapshot_section(name: str, age: int, parent: str = "", more: str = "", desc
     return f"{head}cores: 1\n{more}" + (f"parent: {parent}\n" if parent else "") + f"snaptime: {NOW - age}\n"
 
 
-def sample_world() -> GuestWorld:
-    world = GuestWorld(3)
+def sample_world() -> World:
+    world = World(3)
     world.vm(
         100,
         "pve01",
@@ -46,7 +46,7 @@ def sample_world() -> GuestWorld:
     world.ct(101, "pve02", "memory: 512\nlock: backup\n" + snapshot_section("autodaily261101000000", 40), name="dns")
     world.vm(102, "pve03", "template: 1\nmemory: 1536\n", name="")
     world.user_cfg = "pool:prod::100::\n"
-    world.ha_cfg = "vm: 100\n\n"
+    world.ha.resources = "vm: 100\n\n"
     return world
 
 
@@ -106,7 +106,7 @@ No problems found.
 
 
 def test_snapshot_list_marks_a_snapshot_as_partly_deleted_or_being_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(100, "pve01", "parent: a\n" + snapshot_section("a", 60, more="snapstate: delete\n"))
     assert "  a                     1m  partly deleted\n" in render(
         snapshot_list(world.guest_facts(), parse("@all")), monkeypatch
@@ -137,7 +137,7 @@ def test_guest_and_snapshot_lists_have_no_line_wider_than_the_terminal(
 
 
 def test_guest_list_drops_tags_before_names_and_locks_on_a_narrow_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(100, "pve01", "tags: some;long;tags;of;this;guest\nlock: snapshot-delete\n", name="mail-relay")
 
     def first_row(width: int) -> str:
@@ -151,7 +151,7 @@ def test_guest_list_drops_tags_before_names_and_locks_on_a_narrow_terminal(monke
 def test_control_characters_in_guest_names_tags_and_descriptions_are_not_printed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     world.vm(
         100, "pve01", "tags: a\x1b[2Jb\n" + snapshot_section("s", 60, description="x%1B[31m\x07%0D%0Ay"), name="n\x9bm"
     )
@@ -186,7 +186,7 @@ def test_the_cost_of_printing_guest_and_snapshot_lists_grows_linearly_with_the_g
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def operations(guests: int) -> int:
-        world = GuestWorld(3)
+        world = World(3)
         for vmid in range(100, 100 + guests):
             world.vm(
                 vmid,

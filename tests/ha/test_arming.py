@@ -23,7 +23,7 @@ from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs
 from tests.support.gates import check_name
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.scenarios.disarmed_ha import ARM, RUN, native_commands, stage_with_armed_ha, stage_with_disarmed_ha
 from tests.support.stage import Stage
 
@@ -32,17 +32,17 @@ def make_proof(node: str, *, suffices: bool = True) -> Proof:
     return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), ())
 
 
-def cut_off(world: HaWorld) -> None:
+def cut_off(world: World) -> None:
     """Isolate pve03, which keeps running."""
     world["pve03"].partition = 2
 
 
-def silent(world: HaWorld) -> None:
+def silent(world: World) -> None:
     """Make pve03 unreachable over SSH while it stays a corosync member."""
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
-def mute(world: HaWorld) -> None:
+def mute(world: World) -> None:
     """Make the quorum query time out on pve02 while it stays a corosync member."""
     world["pve02"].overrides["quorum"] = (124, "", "")
 
@@ -65,9 +65,9 @@ def mute(world: HaWorld) -> None:
     ],
 )
 def test_arming_ha_is_safe_only_with_quorum_and_every_node_healthy_or_confirmed_down(
-    inject_fault: Callable[[HaWorld], object], proofs: tuple[Proof, ...], why: str
+    inject_fault: Callable[[World], object], proofs: tuple[Proof, ...], why: str
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     inject_fault(world)
 
@@ -91,7 +91,7 @@ def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
 @pytest.mark.slow
 def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that_node(tmp_path: Path) -> None:
     stage = stage_with_disarmed_ha(tmp_path / "stage")
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     stage.world.add("vm:101", "pve03", state="freeze")
     stage.world.die("pve03")
     refused = plan_arming(stage, ArmHa()).report.refusals

@@ -23,8 +23,9 @@ from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.status_command import ha_status, ha_status_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 
 SECTIONS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION, ROOM)
@@ -34,11 +35,11 @@ ZFS = "scsi0: local-zfs:vm-{}-disk-0,size=4G\n"
 THICK = "scsi0: local-lvm:vm-{}-disk-0,size=4G\n"
 
 
-class Cluster(ClusterWorld):
+class Cluster(World):
     """A cluster model with guest disks, replication jobs and HA resources. Every storage is active on every node."""
 
     def __init__(self, count: int = 3) -> None:
-        super().__init__(count)
+        super().__init__(count, storages=ALL_STORAGES)
         for name in self.nodes:
             self.storages(name)
 

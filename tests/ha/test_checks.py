@@ -8,9 +8,9 @@ import pytest
 
 from pvefleet.ha.checks import ha_report
 from tests.support.ha_reports import codes_and_subjects, make_ha_world
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
-Fault = Callable[[HaWorld], None]
+Fault = Callable[[World], None]
 
 
 def lrm_status_age(name: str, seconds: float) -> Fault:
@@ -46,7 +46,7 @@ def resource_rule(affinity: str, guests: str) -> Fault:
 
 
 def queued_command(seconds: float) -> Fault:
-    def queue(world: HaWorld) -> None:
+    def queue(world: World) -> None:
         world.ha.commands, world.ha.commands_age = "migrate vm:100 pve02\n", seconds
 
     return queue
@@ -60,30 +60,30 @@ def watchdog_released(name: str) -> Fault:
     return lambda world: world.armed.discard(name)
 
 
-def fence_cfg(world: HaWorld) -> None:
+def fence_cfg(world: World) -> None:
     world.ha.fence = True
 
 
-def diverging_resources_cfg(world: HaWorld) -> None:
+def diverging_resources_cfg(world: World) -> None:
     world.copy("pve03").resources += "vm: 999\n\tstate started\n"
 
 
-def old_node(world: HaWorld) -> None:
+def old_node(world: World) -> None:
     world["pve03"].version = "8.4.1"
     world.node_affinity("rule", "vm:100", "pve01")
 
 
-def old_groups(world: HaWorld) -> None:
+def old_groups(world: World) -> None:
     world.group("g", "pve01")
 
 
-def mixed(world: HaWorld) -> None:
+def mixed(world: World) -> None:
     world.group("g", "pve01")
     world.node_affinity("rule", "ct:101", "pve02")
 
 
 def migrating_for(minutes: int) -> Fault:
-    def move(world: HaWorld) -> None:
+    def move(world: World) -> None:
         world.add("vm:200", "pve01", state="migrate", service={"target": "pve02"})
         since = f"{1_795_000_000 - 60 * minutes:08X}"
         world["pve01"].overrides["ha-tasks"] = (

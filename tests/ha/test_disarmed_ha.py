@@ -12,7 +12,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs, kill_sweep
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.scenarios.disarmed_ha import (
     ARM,
     DISARM,
@@ -38,7 +38,7 @@ def start(process: Process) -> RunReport:
 
 
 def is_armed(stage: Stage) -> bool:
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     return "disarm" not in stage.world.ha.manager
 
 
@@ -60,7 +60,7 @@ def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path:
 
 @pytest.mark.slow
 def test_a_corosync_restart_does_not_disarm_ha_when_no_watchdog_is_armed(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", HaWorld(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
     start(stage.process("one"))
     assert native_commands(stage) == [RESTART] * 3
 

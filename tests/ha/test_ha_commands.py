@@ -20,7 +20,8 @@ from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import kill_sweep
 from tests.support.failover_stage import FailoverStage
-from tests.support.ha_world import HaWorld, put_in_error_state
+from tests.support.in_memory.state.ha import put_in_error_state
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios import failover as failing
 from tests.support.scenarios import snapshots_rollback_guest as returning
@@ -36,7 +37,7 @@ CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment
 ACCEPT = Accept(HA_NOT_RECOVERING, "100", "HA has given it up")
 
 
-def add_resource_in_error(world: HaWorld, node: str, *, managed: bool) -> None:
+def add_resource_in_error(world: World, node: str, *, managed: bool) -> None:
     """Add guest 100 as an HA resource in error state. With *managed*, an active CRM can clear the error."""
     world.add("vm:100", node, state="error", running=False, exists=False, **OPTIONS)
     world.ha.manager_age = 4 if managed else 4000

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.ha_report import Compliance, HaReport
 from pvefleet.ha.checks import ha_report
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 
 def verdicts(report: HaReport) -> dict[str, Compliance]:
@@ -36,7 +36,7 @@ def reason(report: HaReport, sid: str) -> str:
 def test_node_affinity_compliance_depends_on_node_priority_and_strictness(
     node: str, nodes: str, strict: bool, verdict: Compliance, why: str
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", node)
     world.node_affinity("rule", "vm:100", nodes, strict=strict)
 
@@ -47,7 +47,7 @@ def test_node_affinity_compliance_depends_on_node_priority_and_strictness(
 
 
 def test_node_affinity_is_best_effort_when_the_preferred_node_is_offline() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.node_affinity("rule", "vm:100", "pve03:2,pve02:1")
     world.die("pve03")
@@ -59,7 +59,7 @@ def test_node_affinity_is_best_effort_when_the_preferred_node_is_offline() -> No
 
 
 def test_the_placement_reason_says_that_failback_is_disabled_for_a_non_preferred_node() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", failback=0)
     world.node_affinity("rule", "vm:100", "pve03:2,pve02:1")
 
@@ -69,7 +69,7 @@ def test_the_placement_reason_says_that_failback_is_disabled_for_a_non_preferred
 
 
 def test_the_placement_reason_mentions_a_running_migration_to_the_preferred_node() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", state="migrate", service={"target": "pve03"})
     world.add("vm:101", "pve01", state="migrate", service={"target": "pve03"})
     world.node_affinity("prefer", "vm:100", "pve03:2,pve02:1")
@@ -86,7 +86,7 @@ def test_the_placement_reason_mentions_a_running_migration_to_the_preferred_node
 def test_a_guest_on_an_avoided_node_violates_negative_node_affinity_only_if_it_is_strict(
     strict: bool, verdict: Compliance
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.add("vm:101", "pve03")
     world.node_affinity("avoid", "vm:100,vm:101", "pve02", strict=strict, more="\taffinity negative\n")
@@ -99,7 +99,7 @@ def test_a_guest_on_an_avoided_node_violates_negative_node_affinity_only_if_it_i
 
 
 def test_a_strict_negative_node_affinity_rule_that_leaves_no_available_node_is_reported() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.node_affinity("avoid", "vm:100", "pve01,pve02", strict=True, more="\taffinity negative\n")
     assert {finding.code for finding in ha_report(world.ha_facts()).findings} == {"HAV-W-0016"}
@@ -111,7 +111,7 @@ def test_a_strict_negative_node_affinity_rule_that_leaves_no_available_node_is_r
 
 
 def test_the_recovery_finding_lists_the_nodes_that_a_negative_node_affinity_rule_allows() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01", state="recovery")
     world.node_affinity("avoid", "vm:100", "pve02", strict=True, more="\taffinity negative\n")
 
@@ -121,7 +121,7 @@ def test_the_recovery_finding_lists_the_nodes_that_a_negative_node_affinity_rule
 
 
 def test_a_node_affinity_rule_also_applies_to_guests_kept_together_with_its_resources() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:101", "pve03")
     world.add("vm:102", "pve03")
     world.node_affinity("db-on-pve2", "vm:102", "pve02", strict=True)
@@ -139,7 +139,7 @@ def test_a_node_affinity_rule_also_applies_to_guests_kept_together_with_its_reso
 
 
 def test_negative_resource_affinity_extends_to_guests_kept_together_with_its_resources() -> None:
-    world = HaWorld(3)
+    world = World(3)
     for sid, node in (("vm:101", "pve01"), ("vm:102", "pve01"), ("vm:103", "pve02")):
         world.add(sid, node)
     world.resource_affinity("together", "positive", "vm:101,vm:102")
@@ -155,7 +155,7 @@ def test_negative_resource_affinity_extends_to_guests_kept_together_with_its_res
 
 
 def test_positive_affinity_rules_that_share_a_guest_keep_all_their_guests_together() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:101", "pve01")
     world.add("vm:102", "pve01", state="stopped", wanted="stopped", running=False)
     world.add("vm:103", "pve02")
@@ -177,7 +177,7 @@ def test_positive_affinity_rules_that_share_a_guest_keep_all_their_guests_togeth
 def test_resource_affinity_is_always_strict_and_so_either_satisfied_or_violated(
     affinity: str, places: tuple[str, str], verdict: Compliance
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", places[0])
     world.add("vm:101", places[1])
     world.resource_affinity("rule", affinity, "vm:100,vm:101")
@@ -186,7 +186,7 @@ def test_resource_affinity_is_always_strict_and_so_either_satisfied_or_violated(
 
 
 def test_only_the_guests_that_share_a_node_violate_a_negative_resource_affinity_rule() -> None:
-    world = HaWorld(3)
+    world = World(3)
     for sid, node in (("vm:100", "pve01"), ("vm:101", "pve01"), ("vm:102", "pve02")):
         world.add(sid, node)
     world.resource_affinity("apart", "negative", "vm:100,vm:101,vm:102")
@@ -214,7 +214,7 @@ def test_only_the_guests_that_share_a_node_violate_a_negative_resource_affinity_
 def test_a_guest_that_is_not_running_does_not_violate_a_resource_affinity_rule(
     state: str | None, wanted: str, why: str
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world.add("vm:101", "pve01", state=state, wanted=wanted, running=False)
     world.resource_affinity("apart", "negative", "vm:100,vm:101")
@@ -226,7 +226,7 @@ def test_a_guest_that_is_not_running_does_not_violate_a_resource_affinity_rule(
 
 
 def test_an_ha_rule_without_any_running_guest_has_the_verdict_not_running() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", state="stopped", wanted="stopped", running=False)
     world.node_affinity("must", "vm:100", "pve01", strict=True)
 
@@ -234,7 +234,7 @@ def test_an_ha_rule_without_any_running_guest_has_the_verdict_not_running() -> N
 
 
 def test_an_ha_rule_whose_only_resource_is_ignored_has_the_verdict_ignored() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", state=None, wanted="ignored")
     world.node_affinity("must", "vm:100", "pve01", strict=True)
 
@@ -242,7 +242,7 @@ def test_an_ha_rule_whose_only_resource_is_ignored_has_the_verdict_ignored() -> 
 
 
 def test_a_disabled_ha_rule_is_shown_as_disabled_and_an_unknown_rule_type_as_unknown() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.node_affinity("off", "vm:100", "pve01", strict=True, more="\tdisable\n")
     world.ha.rules = (world.ha.rules or "") + "moon-phase: full\n\tresources vm:100\n\n"
@@ -251,7 +251,7 @@ def test_a_disabled_ha_rule_is_shown_as_disabled_and_an_unknown_rule_type_as_unk
 
 
 def test_rule_compliance_is_unknown_when_the_crm_status_cannot_be_parsed() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world.node_affinity("rule", "vm:100", "pve01")
     del world.ha.manager["node_status"]
@@ -262,7 +262,7 @@ def test_rule_compliance_is_unknown_when_the_crm_status_cannot_be_parsed() -> No
     assert report.services[0].state == "?"
 
 
-def on_version_8(world: HaWorld) -> HaWorld:
+def on_version_8(world: World) -> World:
     """Set every node to Proxmox VE 8."""
     for node in world.nodes.values():
         node.version = "8.4.1"
@@ -287,7 +287,7 @@ def on_version_8(world: HaWorld) -> HaWorld:
 def test_ha_group_compliance_on_version_8_follows_priority_nofailback_and_restricted(
     node: str, more: str, verdict: Compliance, why: str
 ) -> None:
-    world = on_version_8(HaWorld(3))
+    world = on_version_8(World(3))
     world.add("vm:104", node, group="database")
     world.group("database", "pve03:2,pve01:1", more=more)
 
@@ -299,7 +299,7 @@ def test_ha_group_compliance_on_version_8_follows_priority_nofailback_and_restri
 
 
 def test_a_crm_master_on_version_8_follows_ha_groups_and_ignores_ha_rules() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world["pve01"].version = "8.4.1"
     world.add("vm:100", "pve02", group="g")
     world.group("g", "pve02")
@@ -311,7 +311,7 @@ def test_a_crm_master_on_version_8_follows_ha_groups_and_ignores_ha_rules() -> N
 def test_the_ha_report_uses_the_node_names_of_the_inventory_throughout() -> None:
     from dataclasses import replace
 
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.add("vm:101", "pve01", state="migrate", service={"target": "pve02"})
     world.node_affinity("rule", "vm:100,vm:101", "pve02", strict=True)

@@ -10,7 +10,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.facts.ha import HA
 from pvefleet.ha.checks import ha_findings, ha_groups_report, ha_report, ha_rules_report, ha_summary
 from tests.support.ha_reports import codes_and_subjects, finding_with_code, make_ha_world, node_row, service_states
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 
 def test_ha_status_of_a_healthy_cluster_has_every_value_and_no_finding() -> None:
@@ -43,7 +43,7 @@ def test_ha_status_of_a_healthy_cluster_has_every_value_and_no_finding() -> None
 
 
 def test_ha_status_has_no_finding_when_ha_was_never_used() -> None:
-    report = ha_report(HaWorld(3).ha_facts())
+    report = ha_report(World(3).ha_facts())
 
     assert report.findings == ()
     assert (report.summary.state, report.manager.state) == (HaState.NEVER_USED, ManagerState.NONE)
@@ -64,7 +64,7 @@ def test_ha_without_resources_is_idle_and_its_stale_crm_status_is_no_finding() -
 
 
 def test_ha_status_labels_resource_states_as_ha_manager_status_does() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01", running=False)
     world.add("vm:101", "pve01", wanted="stopped")
     world.add("vm:102", "pve01", state="stopped", wanted="started", running=False)
@@ -161,7 +161,7 @@ def test_the_ha_error_finding_lists_each_failed_node_once_and_omits_exit_code_0(
 def test_a_vm_resource_whose_vmid_belongs_to_a_container_is_reported_as_not_found() -> None:
     world = make_ha_world()
     world.add("vm:200", "pve01", exists=False)
-    world["pve01"].containers[200] = "running"
+    world.ct(200, "pve01", status="running")
 
     report = ha_report(world.ha_facts())
 
@@ -388,7 +388,7 @@ def test_ha_rules_and_ha_groups_report_only_their_own_findings_and_resources() -
 
 @pytest.mark.parametrize(("version", "migrated"), [("8.4.1", False), ("9.2.11", True)])
 def test_ha_groups_count_as_migrated_to_rules_on_version_9_but_not_on_version_8(version: str, migrated: bool) -> None:
-    world = HaWorld(3)
+    world = World(3)
     for cluster_node in world.nodes.values():
         cluster_node.version = version
 

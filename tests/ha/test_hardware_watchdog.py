@@ -9,11 +9,11 @@ from pvefleet.cluster.membership import membership
 from pvefleet.facts.ha import HA
 from pvefleet.ha.best_practices import watchdog_findings
 from tests.support.fixes import fix_problem
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 
 def watchdog_messages(node: str, watchdog: str) -> list[str]:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(HA)

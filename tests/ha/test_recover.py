@@ -20,8 +20,8 @@ from pvefleet.ha.recover_methods import recovery_methods
 from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
 from tests.support import ha_stage, kill_sweep
 from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.replication_world import ReplicationWorld
 from tests.support.report_output import present
 from tests.support.scenarios.ha_recover import SHARED_DISK_CONFIG, stage_with_ha_error
 from tests.support.stage import Process, Stage
@@ -30,13 +30,13 @@ from tests.support.staged_fleet import fleet_for_stage
 RUN = "20261121-032104-0001"
 
 
-class Cluster(ReplicationWorld, HaCluster):
+class Cluster(HaCluster):
     """A cluster model with HA resources and replication jobs."""
 
 
 def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = False) -> Stage:
     """Return an in-memory cluster in which pve02 was fenced and a rule allows no other node for VM 100."""
-    world = Cluster(3)
+    world = Cluster(3, storages=ALL_STORAGES)
     world.vm(100, "pve02", f"name: web\nscsi0: {disk},size=4G\n", status="running")
     world.add("vm:100", "pve02", state="recovery", exists=False)
     if apart:

@@ -7,11 +7,11 @@ import pytest
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.ha.status_command import ha_status
 from tests.support.fleets import fleet_of
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 
 def test_an_ha_status_selector_limits_resources_rules_and_their_findings() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world.add("vm:101", "pve02", state="error", running=False)
     world.node_affinity("first", "vm:100", "pve01")

@@ -18,8 +18,8 @@ from pvefleet.ha.manage_resources import DisableGuests
 from pvefleet.migration.migrate_and_failback import Migrate
 from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
-from tests.support.world import NOW
 
 NODES = ("pve01", "pve02", "pve03")
 

@@ -12,7 +12,7 @@ from pvefleet.facts.cluster import assemble
 from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
 from pvefleet.ha.view import ha_summary_text
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 from tests.support.report_output import lines_that_must_fit, present, without_next_line
 
@@ -24,8 +24,8 @@ def render(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> 
     return out.getvalue()
 
 
-def world_with_problems() -> HaWorld:
-    world = HaWorld(3)
+def world_with_problems() -> World:
+    world = World(3)
     world.add("vm:100", "pve01", comment="Web server principal")
     world.add("vm:104", "pve01", max_restart=3, max_relocate=3)
     world.add("vm:105", "pve02")
@@ -127,7 +127,7 @@ def test_ha_rules_shows_why_a_resource_violates_its_rule(monkeypatch: pytest.Mon
 
 
 def test_ha_groups_prints_the_groups_and_placements_of_a_version_8_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = HaWorld(3)
+    world = World(3)
     for node in world.nodes.values():
         node.version = "8.4.1"
     world.add("vm:104", "pve02", group="database")
@@ -154,7 +154,7 @@ No problems found.
 def test_ha_groups_distinguishes_migrated_groups_no_groups_and_unreadable_groups(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    world = HaWorld(3)
+    world = World(3)
     assert "ha.rules" in render(ha_groups_report(world.ha_facts()), monkeypatch)
 
     for node in world.nodes.values():
@@ -184,13 +184,13 @@ def test_ha_status_shows_values_that_could_not_be_read_as_unknown(monkeypatch: p
     assert "Resources      unknown" in unreadable
 
 
-def summary_line(world: HaWorld) -> str:
+def summary_line(world: World) -> str:
     facts = world.facts(HA)
     return ha_summary_text(ha_summary(facts, membership(facts))).plain
 
 
 def test_the_one_line_ha_summary_shows_state_master_resource_counts_and_violations() -> None:
-    assert summary_line(HaWorld(3)) == "never used"
+    assert summary_line(World(3)) == "never used"
     assert (
         summary_line(world_with_problems())
         == "armed, master pve01 (active, 4s ago), 6 resources: 4 started, 1 error, 1 migrate"
@@ -224,9 +224,9 @@ def test_ha_status_json_has_placements_and_null_for_the_values_of_a_dead_node() 
     ]
 
 
-def large_world(guests: int) -> HaWorld:
+def large_world(guests: int) -> World:
     """Return a cluster model with many HA resources on sixteen nodes, each in one or two rules."""
-    world = HaWorld(16)
+    world = World(16)
     names = list(world.nodes)
     for index in range(guests):
         world.add(f"vm:{1000 + index}", names[index % 16], comment="one of many")

@@ -13,13 +13,13 @@ from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import WhatIfReport
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.operation_count import count_operations
 from tests.support.report_output import present
 from tests.support.scenarios.ha_what_if import SHARED_DISK, make_what_if_world, predicted_outcomes, what_if_facts
 
 
-def what_if(world: ClusterWorld, lost: str = "", drained: str = "", **rule_options: Any) -> WhatIfReport:
+def what_if(world: World, lost: str = "", drained: str = "", **rule_options: Any) -> WhatIfReport:
     request = rules_command.parse_rule_options(**rule_options)
     return simulate_scenario(
         what_if_facts(world),
@@ -169,7 +169,7 @@ def test_what_if_output_fits_80_columns_and_summarizes_unmoved_resources_in_one_
 @pytest.mark.slow
 def test_the_cost_of_what_if_grows_linearly_with_the_number_of_guests() -> None:
     def operations(guests: int) -> int:
-        world = ClusterWorld(4)
+        world = make_storage_world(4)
         names = list(world.nodes)
         for vmid in range(1000, 1000 + guests):
             world.vm(vmid, names[vmid % 4], SHARED_DISK.format(vmid), status="running")
@@ -190,7 +190,7 @@ def test_the_cost_of_what_if_grows_linearly_with_the_number_of_guests() -> None:
 def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced(
     other_runs: bool, outcome: OutcomeKind
 ) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", SHARED_DISK.format(100))
     world.add("vm:100", "pve01", state="stopped", wanted="stopped", running=False)
     if other_runs:

@@ -13,9 +13,9 @@ from tests.advice.memory_backend import MemoryBackend
 from tests.advice.model import QDEVICE, Answer, Disk, Model
 from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import DrainWorld
-from tests.support.pools import DATA
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.state.qdevice import QDeviceModel
 
 UEFI_VM, LINKED_CLONE, CONTAINER, TEMPLATE = 100, 101, 102, 900
 _BACKUP_TAKEN = int(NOW) - 3600
@@ -58,7 +58,7 @@ class Installation(Model):
         osds = {str(number): names[number // 2] for number in range(2 * len(names))}
         self.ceph = Ceph(names[:3], osds) if profile.storage_type == "rbd" else None
         self.device = QDeviceModel() if profile.has_qdevice else None
-        self.conf = self._conf(3) if self.nodelist else ""
+        self.conf = self.generate_conf(3) if self.nodelist else ""
         for host in self.hosts.values():
             host.local_conf = host.shared_conf = host.loaded_conf = self.conf
             host.enabled |= {QDEVICE} if self.device else set()

@@ -179,7 +179,7 @@ def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: Drain
 
     assert report.state is RunState.STUCK
     assert "Ceph OSDs are down: osd." in next(step.why for step in report.steps if step.phase == "stuck")
-    assert sorted(stage.world.boots.values()) == [1, 1, 2]  # type: ignore[attr-defined]
+    assert sorted(node.boot_number for node in stage.world.nodes.values()) == [1, 1, 2]
 
 
 @pytest.mark.slow

@@ -117,10 +117,10 @@ def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainSt
 
 def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host,flags=+aes\n", status="running")
-    stage.world.models = {"pve01": "Xeon 2"}  # type: ignore[attr-defined]
+    stage.world["pve01"].cpu_model, stage.world["pve03"].cpu_model = "Xeon 2", "Xeon 1"
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.guest == 105} == {"pve03"}
 
-    stage.world.models["pve03"] = "Xeon 2"  # type: ignore[attr-defined]
+    stage.world["pve03"].cpu_model = "Xeon 2"  # type: ignore[attr-defined]
     (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 105]
     assert row.why == "the VM has CPU type host, and pve01 has a different CPU: Xeon 2 instead of Xeon 1"
 

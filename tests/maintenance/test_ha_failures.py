@@ -27,8 +27,8 @@ from tests.support.drain_stage import (
     make_drain_world,
     with_storages,
 )
+from tests.support.in_memory.node import NOW
 from tests.support.scenarios.drain import run, running_guests
-from tests.support.world import NOW
 
 ERROR = "ERROR: storage migration for 'local-zfs:vm-103-disk-0' failed - checksum mismatch"
 

@@ -19,9 +19,9 @@ from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.maintenance.undrain_node import Undrain
 from tests.support import kill_sweep
 from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command, make_drain_stage, make_drain_world
-from tests.support.ha_world import HaState
+from tests.support.in_memory.state.ha import HaState
+from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.replication_stage import add_replicas
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts

@@ -46,7 +46,7 @@ def test_drain_refusal_suggests_the_matching_command_for_each_migration_obstacle
     lines: str, commands: list[str]
 ) -> None:
     world = make_drain_world()
-    world.models["pve02"] = "Xeon 2"
+    world["pve02"].cpu_model = "Xeon 2"
     world.vm(105, "pve02", "scsi0: nas:105/vm-105-disk-0.qcow2,size=4G\n" + lines, status="running")
 
     assert list(refusal(world).commands[:-1]) == commands
@@ -72,7 +72,7 @@ def test_drain_refusal_suggests_ha_recover_for_an_ha_guest_in_the_error_state() 
 
 def test_drain_refusal_suggests_ha_migrate_when_ha_would_choose_an_unsuitable_node() -> None:
     world = make_drain_world()
-    world.models["pve03"] = "Xeon 2"
+    world["pve03"].cpu_model = "Xeon 2"
     world.vm(103, "pve02", SHARED_DISK_CONF.format(103) + "cpu: host\n", status="running")
 
     assert refusal(world).commands[0] == "fab ha.migrate 103 pve01"

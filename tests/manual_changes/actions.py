@@ -24,10 +24,10 @@ from tests.manual_changes.model import (
     save_jobs,
     task_type,
 )
-from tests.support.pools import Volume
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.pools import Volume
 from tests.support.restore_stage import RestoreStage
 from tests.support.task_logs import add_task
-from tests.support.world import NOW
 
 HOUR, DAY = 3600, 86400
 _TASK_OF_LOCK = {"migrate": "migrate", "rollback": "rollback", "snapshot-delete": "delsnapshot"}

@@ -11,8 +11,8 @@ from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
 from lab.pve.replication import config as replication_config
 from lab.pve.replication.config import Job
-from tests.support.pools import DATA, Volume
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.pools import DATA, Volume
 
 EMERGENCY_JOB = "emergency-job"
 """This native command stands for the job of an emergency shutdown, which forces the node's guests off."""

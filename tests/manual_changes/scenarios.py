@@ -10,7 +10,7 @@ from typing import Any
 from tests.gates import scenarios
 from tests.gates.capture import Scenario
 from tests.manual_changes.model import EMERGENCY_JOB
-from tests.support.pools import DATA
+from tests.support.in_memory.state.pools import DATA
 from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
 from tests.support.site_stage import apply_command, make_site_stage
 from tests.support.snapshot_stage import make_snapshot_stage

@@ -14,9 +14,9 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.membership.delnode import LeavingNode, delnode_step
+from tests.support.in_memory.world import World
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 

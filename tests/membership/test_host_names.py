@@ -37,7 +37,8 @@ from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import status_report
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 
 
 @dataclass(frozen=True)
@@ -75,12 +76,12 @@ PLAIN = tuple(Name(f"pve{number:02d}", f"pve{number:02d}", None) for number in (
 NAMES = st.tuples(names(1), names(2), names(3))
 
 
-class NamedWorld(ClusterWorld):
+class NamedWorld(World):
     """A cluster model of three nodes with guests, which hosts.toml lists under the given names."""
 
     def __init__(self, called: tuple[Name, ...]) -> None:
         self._given = called
-        super().__init__(len(called))
+        super().__init__(len(called), storages=ALL_STORAGES)
         self.inventory = inventory(called)
         for node, name in zip(self.nodes.values(), called, strict=True):
             node.hostname = name.host
@@ -127,7 +128,7 @@ def one_was_removed(world: NamedWorld) -> None:
     """Simulate a removed node that has booted again with its old cluster configuration."""
     node = world[world.third]
     for source in ("conf-local", "conf-cluster"):
-        node.overrides[source] = (0, world._conf(2), "")
+        node.overrides[source] = (0, world.generate_conf(2), "")
     node.overrides["authkey"] = (0, "a" * 64 + "  /etc/corosync/authkey\n", "")
     node.corosync, node.pmxcfs = "stopped", "read-only"
     world.standalone_nodes.add(world.third)

@@ -238,7 +238,7 @@ def test_new_join_repairs_or_completes_a_node_left_by_an_interrupted_join(
     stage.advance_time(20.0)
     resume_open_run(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
     before = len(stage.commands_run)
-    stage.world["pve01"].vms[100] = "running"
+    stage.world.vm(100, "pve01", status="running")
 
     plan = plan_join(stage.process("three"), "pve03")
     report = runs.start(plan, stage.process("four").run_context(), "20261121-040000-0002")

@@ -18,6 +18,7 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster, Transport
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.join_stage import JoinStage, apply_join_command, make_join_stage
 from tests.support.joining import (
@@ -32,7 +33,6 @@ from tests.support.joining import (
 )
 from tests.support.network import Network
 from tests.support.stage import Killed, StageNode
-from tests.support.world import World
 
 
 def override_source(source: str, text: str, exit_: int = 0, *, on: str = "pve03") -> Callable[[JoinStage], None]:

@@ -15,7 +15,7 @@ from pvefleet.membership import membership_command as membership
 from pvefleet.membership.create import CreateCluster
 from pvefleet.membership.join import JoinCluster
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIours"
 

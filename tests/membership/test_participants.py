@@ -5,7 +5,7 @@ from __future__ import annotations
 from pvefleet.cluster.preflight_report import Candidate, LinkEnd, Participant
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def participants_of(world: World, *candidates: Candidate) -> tuple[Participant, ...]:

@@ -19,9 +19,9 @@ from pvefleet.membership import preflight
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.wizards import cluster_plan
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.network import Network
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
 
 NEW = "pve09"
 
@@ -150,7 +150,7 @@ CASES: tuple[tuple[str, str, Fault], ...] = (
     ("PFL-E-0007", NEW, away),
     ("PFL-E-0008", NEW, removed),
     ("PFL-E-0008", NEW, override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n")),
-    ("PFL-E-0009", NEW, lambda scenario: scenario.world[NEW].vms.update({100: "stopped"})),
+    ("PFL-E-0009", NEW, lambda scenario: scenario.world.vm(100, NEW)),
     ("PFL-E-0010", NEW, override_source("names", f"{NEW} 127.0.1.1\n")),
     ("PFL-E-0010", NEW, override_source("names", f"{NEW}\n")),
     ("PFL-E-0010", NEW, override_source("names", f"{NEW} 192.0.2.77\n")),
@@ -249,7 +249,7 @@ def test_preflight_exit_code_follows_the_most_severe_finding() -> None:
     scenario = JoinScenario()
     slow(scenario)
     assert scenario.report().exit_code is ExitCode.WARNING
-    scenario.world[NEW].vms[100] = "running"
+    scenario.world.vm(100, NEW, status="running")
     report = scenario.report()
     assert report.exit_code is ExitCode.CRITICAL
     assert report.findings[0].severity is Severity.CRITICAL
@@ -378,7 +378,7 @@ def test_preflight_refuses_a_joining_node_whose_votes_would_break_quorum() -> No
 
 def test_preflight_without_a_cluster_allows_guests_only_on_the_founding_node() -> None:
     scenario = JoinScenario(World(0), newcomers=(NEW, "pve10"))
-    scenario.world[NEW].vms[100] = "running"
+    scenario.world.vm(100, NEW, status="running")
     assert scenario.finding_keys() == [("PFL-I-0034", NEW)]
     assert scenario.report().founder == NEW
     assert scenario.finding_keys("pve10", NEW) == [("PFL-E-0009", NEW), ("PFL-I-0034", "pve10")]

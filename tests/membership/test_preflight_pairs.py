@@ -11,8 +11,8 @@ from pvefleet.core.node import CommandResult
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_network import network_findings
+from tests.support.in_memory.world import World
 from tests.support.network import Network
-from tests.support.world import World
 
 OTHERS = ("pve01", "pve02", "pve03")
 NEW = "pve09"

@@ -10,9 +10,9 @@ from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_report import preflight_report
+from tests.support.in_memory.world import World
 from tests.support.network import Network
 from tests.support.report_output import present
-from tests.support.world import World
 
 
 def render(count: int, network: Network, width: int = 80) -> str:

@@ -161,7 +161,7 @@ def stop_corosync_on_pve02(stage: QdeviceStage) -> None:
 
 
 def change_conf_on_pve02(stage: QdeviceStage) -> None:
-    stage.own("pve02").write_text(stage.world._conf(2))
+    stage.own("pve02").write_text(stage.world.generate_conf(2))
     stage.update_world(())
 
 

@@ -16,8 +16,8 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.membership.qdevice_status import QdeviceNodeRow, QnetdRow, qdevice_report
 from pvefleet.membership.qnetd_checks import configured_qnetd_host
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 HOST = "192.0.2.100"
 SERVER = QnetdServer("witness", installed=True, runs=True)
@@ -69,7 +69,7 @@ def no_link_0(world: World, qnetd: QnetdFacts) -> QnetdFacts:
     """Remove the link 0 address of pve02 from corosync.conf."""
     for node in world.nodes.values():
         for source in ("conf-local", "conf-cluster"):
-            text = world._conf(3).replace(f"    ring0_addr: 10.77.0.{2}\n", "")
+            text = world.generate_conf(3).replace(f"    ring0_addr: 10.77.0.{2}\n", "")
             node.overrides[source] = (0, text, "")
     return qnetd
 

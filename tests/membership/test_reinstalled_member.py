@@ -20,11 +20,11 @@ from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.command import cluster_status
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.join_stage import make_join_stage
 from tests.support.joining import RUN, WORKSTATION_KEY, make_manual_join_stage, plan_join
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
 from tests.support.replication_stage import add_replicas
 
@@ -33,18 +33,18 @@ PREFLIGHT = f"{PROGRAM} -H pve02 cluster.preflight"
 
 
 @pytest.fixture
-def world() -> ClusterWorld:
+def world() -> World:
     world = with_guests_on_pve02()
     reinstall(world)
     return world
 
 
-def preflight(world: ClusterWorld) -> dict[str, Finding]:
+def preflight(world: World) -> dict[str, Finding]:
     report = preflight_report(world.facts(*JoinCluster.reads), [PVE02], Pairs(()))
     return {finding.code: finding for finding in report.findings}
 
 
-def plan_advised_join(world: ClusterWorld) -> planning.Planned:
+def plan_advised_join(world: World) -> planning.Planned:
     """Plan the last command of the preflight's first finding."""
     arguments = shlex.split(next(iter(preflight(world).values())).commands[-1])
     assert arguments[1:4] == ["-H", "pve02", "cluster.join"]
@@ -54,7 +54,7 @@ def plan_advised_join(world: ClusterWorld) -> planning.Planned:
     return planning.plan(join, world.facts(*join.reads), [Accept(code, subject, reason)])
 
 
-def test_status_lists_the_guests_and_disks_of_a_reinstalled_member_in_one_finding(world: ClusterWorld) -> None:
+def test_status_lists_the_guests_and_disks_of_a_reinstalled_member_in_one_finding(world: World) -> None:
     world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0,size=4G\n")
 
     (finding,) = cluster_status(fleet_of(world)).findings
@@ -68,7 +68,7 @@ def test_status_lists_the_guests_and_disks_of_a_reinstalled_member_in_one_findin
 
 
 def test_a_replication_job_identifies_a_reinstalled_member_without_guests() -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     reinstall(world)
     before = [finding.code for finding in cluster_status(fleet_of(world)).findings]
     world.job("100-0", "pve02")
@@ -77,7 +77,7 @@ def test_a_replication_job_identifies_a_reinstalled_member_without_guests() -> N
     assert [finding.code for finding in cluster_status(fleet_of(world)).findings] == ["CLU-E-0002"]
 
 
-def test_check_advises_preflight_instead_of_removal_for_a_reinstalled_member(world: ClusterWorld) -> None:
+def test_check_advises_preflight_instead_of_removal_for_a_reinstalled_member(world: World) -> None:
     findings = check_report(world.facts(*checked_sections())).findings
 
     assert [finding.commands[0] for finding in findings if finding.code == "GST-W-0010"] == [PREFLIGHT]
@@ -96,13 +96,13 @@ def test_status_advises_a_rejoin_when_a_reinstalled_member_has_cost_the_quorum()
 
 
 @pytest.mark.slow
-def test_runbook_list_offers_only_restore_node_for_a_reinstalled_member(world: ClusterWorld) -> None:
+def test_runbook_list_offers_only_restore_node_for_a_reinstalled_member(world: World) -> None:
     offered = {row.name: row.command for row in list_runbooks(fleet_of(world), "en").runbooks if row.command}
 
     assert offered == {"restore-node": f"{PROGRAM} runbook.run restore-node --set node=pve02"}
 
 
-def test_preflight_of_a_reinstalled_member_confirms_its_disks_and_advises_a_valid_join(world: ClusterWorld) -> None:
+def test_preflight_of_a_reinstalled_member_confirms_its_disks_and_advises_a_valid_join(world: World) -> None:
     findings = preflight(world)
 
     assert "was reinstalled" in findings["PFL-E-0006"].message
@@ -118,7 +118,7 @@ def test_join_advised_for_a_reinstalled_member_is_not_blocked_by_a_qdevice() -> 
     assert plan_advised_join(world).report.refusals == ()
 
 
-def test_preflight_of_a_reinstalled_member_reports_one_missing_disk_of_several(world: ClusterWorld) -> None:
+def test_preflight_of_a_reinstalled_member_reports_one_missing_disk_of_several(world: World) -> None:
     world.vm(106, "pve02", "scsi0: local-zfs:vm-106-disk-0\nscsi1: local-zfs:vm-106-disk-1\nonboot: 1\n")
     world.pools.volume("pve02", "vm-106-disk-0")
 
@@ -128,13 +128,13 @@ def test_preflight_of_a_reinstalled_member_reports_one_missing_disk_of_several(w
     assert finding.evidence[0] == "guest 106: rpool/data/vm-106-disk-1 not found on pve02"
 
 
-def test_preflight_advises_importing_a_pool_before_the_join(world: ClusterWorld) -> None:
+def test_preflight_advises_importing_a_pool_before_the_join(world: World) -> None:
     world.pools.unavailable["pve02", "rpool"] = ""
 
     assert preflight(world)["PFL-E-0006"].commands[:2] == ("zpool import rpool", PREFLIGHT)
 
 
-def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_guest(world: ClusterWorld) -> None:
+def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_guest(world: World) -> None:
     before = preflight(world)
     world.job("105-0", "pve02", synced=None)
     add_replicas(world, 105, "pve01", "pve02")
@@ -147,7 +147,7 @@ def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_
     ]
 
 
-def test_rejoin_offers_to_start_only_non_ha_guests_with_verified_disks(world: ClusterWorld) -> None:
+def test_rejoin_offers_to_start_only_non_ha_guests_with_verified_disks(world: World) -> None:
     world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0\nonboot: 1\n")
     world.vm(107, "pve02", "scsi0: local-zfs:vm-107-disk-0\nonboot: 1\n")
     world.vm(108, "pve02", "scsi0: ceph:vm-108-disk-0\nonboot: 1\n")

@@ -20,10 +20,10 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.findings import removal
 from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.membership.remove_findings import removal_findings
-from tests.support.guest_world import archive
-from tests.support.ha_world import HaWorld
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.replication_world import STORAGES
+from tests.support.in_memory.state.guests import archive
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 
 SECTIONS = (
     HA,
@@ -36,10 +36,10 @@ SECTIONS = (
 ALWAYS = {"REM-W-0006"}
 """These findings appear for every removal of a node that has the cluster's configuration."""
 
-Fault = Callable[[HaWorld], object]
+Fault = Callable[[World], object]
 
 
-def findings_for(world: HaWorld, *names: str, dead: bool = False, provable: bool = True) -> list[Finding]:
+def findings_for(world: World, *names: str, dead: bool = False, provable: bool = True) -> list[Finding]:
     unreachable = [name for name, node in world.nodes.items() if node.unreachable]
     proofs = tuple(Proof(name, False, Level.E4, Level.E4, True, (), ()) for name in unreachable)
     facts = replace(world.facts(*SECTIONS), proofs=proofs)
@@ -50,25 +50,25 @@ def codes(findings: list[Finding]) -> set[str]:
     return {finding.code for finding in findings} - ALWAYS
 
 
-def remove_by_hand(world: HaWorld) -> None:
+def remove_by_hand(world: World) -> None:
     """Simulate a manual ``pvecm delnode`` after which everything was cleaned up."""
     world.kill("pve04")
     world.standalone_nodes.add("pve04")
 
 
-def replicate_to_pve04(world: HaWorld) -> None:
+def replicate_to_pve04(world: World) -> None:
     world.node_mentions.append(("replication.cfg", "local: 100-0", "target pve04"))
 
 
-def add_storage_for_pve04(world: HaWorld) -> None:
+def add_storage_for_pve04(world: World) -> None:
     world.node_mentions.append(("storage.cfg", "nfs: backup", "nodes pve01,pve04"))
 
 
-def add_ceph(world: HaWorld) -> None:
+def add_ceph(world: World) -> None:
     world["pve01"].overrides["ceph-services"] = (0, "mon/ceph-pve01\nosd/ceph-1\n", "")
 
 
-def lose_last_replica(world: HaWorld) -> None:
+def lose_last_replica(world: World) -> None:
     """Remove the disk of guest 100 from its own node, and kill the node that has its replica."""
     conf = "name: web\nscsi0: local-zfs:vm-100-disk-0,size=4G\n"
     for name in ("pve01", "pve02"):
@@ -78,13 +78,13 @@ def lose_last_replica(world: HaWorld) -> None:
             "",
         )
     for node in world.nodes.values():
-        node.overrides["replication-storages"] = (0, STORAGES, "")
+        node.overrides["replication-storages"] = (0, ALL_STORAGES, "")
         node.overrides["replication-cfg"] = (0, "1795000000\nlocal: 100-0\n\ttarget pve04\n\tsource pve01\n\n", "")
-    world["pve01"].vms |= {100: "stopped"}
+    world.vm(100, "pve01")
     world.kill("pve04")
 
 
-def endanger_quorum_with_ha(world: HaWorld) -> None:
+def endanger_quorum_with_ha(world: World) -> None:
     """Add an HA resource, and kill two of the five nodes, so that the removal loses quorum."""
     world.kill("pve05")
     world.kill("pve03")
@@ -93,17 +93,17 @@ def endanger_quorum_with_ha(world: HaWorld) -> None:
 
 CASES: list[tuple[str, Fault, dict[str, Any]]] = [
     ("REM-E-0001", remove_by_hand, {"dead": True}),
-    ("REM-E-0002", lambda world: world["pve04"].vms.update({104: "running"}), {}),
+    ("REM-E-0002", lambda world: world.vm(104, "pve04", status="running"), {}),
     ("REM-E-0003", replicate_to_pve04, {}),
     ("REM-E-0004", lambda world: world["pve04"].overrides.update({"ceph-services": (0, "osd/ceph-3\n", "")}), {}),
     ("REM-W-0005", add_storage_for_pve04, {}),
     ("REM-E-0007", lambda _world: None, {"provable": False}),
     ("REM-E-0008", lambda world: world.kill("pve04"), {}),
     ("REM-E-0009", lambda _world: None, {"dead": True}),
-    ("REM-W-0010", lambda world: world["pve04"].vms.update({104: "running"}) or world.kill("pve04"), {"dead": True}),
+    ("REM-W-0010", lambda world: world.vm(104, "pve04", status="running") or world.kill("pve04"), {"dead": True}),
     ("REM-W-0011", lambda world: setattr(world, "device", QDeviceModel()), {}),
     ("REM-W-0012", lambda world: world.kill("pve03"), {}),
-    ("REM-E-0013", lambda _world: None, {"names": tuple(HaWorld(5).nodes), "dead": True}),
+    ("REM-E-0013", lambda _world: None, {"names": tuple(World(5).nodes), "dead": True}),
     ("REM-E-0014", endanger_quorum_with_ha, {}),
     ("REM-W-0015", lambda world: add_ceph(world) or world.kill("pve04"), {"dead": True}),
     ("REM-W-0016", lose_last_replica, {"dead": True}),
@@ -115,7 +115,7 @@ def test_every_node_removal_finding_code_has_a_test_case() -> None:
 
 
 def test_removal_from_a_healthy_cluster_only_warns_against_booting_the_node_again() -> None:
-    world = HaWorld(4)
+    world = World(4)
     assert codes(findings_for(world)) == set()
     assert {finding.code for finding in findings_for(world)} == ALWAYS
     world.kill("pve04")
@@ -124,14 +124,14 @@ def test_removal_from_a_healthy_cluster_only_warns_against_booting_the_node_agai
 
 @pytest.mark.parametrize(("code", "fault", "options"), CASES, ids=[code for code, _, _ in CASES])
 def test_removal_prechecks_report_one_finding_for_each_fault(code: str, fault: Fault, options: dict[str, Any]) -> None:
-    world = HaWorld(5)
+    world = World(5)
     fault(world)
     keywords = {name: value for name, value in options.items() if name != "names"}
     assert codes(findings_for(world, *options.get("names", ()), **keywords)) == {code}
 
 
 def test_removal_does_not_advise_the_dead_option_for_a_node_that_still_responds() -> None:
-    world = HaWorld(5)
+    world = World(5)
     world["pve04"].corosync = "stopped"
 
     (finding,) = (finding for finding in findings_for(world) if finding.code == "REM-E-0008")
@@ -140,10 +140,12 @@ def test_removal_does_not_advise_the_dead_option_for_a_node_that_still_responds(
 
 
 def test_removal_finding_for_remaining_guests_lists_the_migration_commands() -> None:
-    world = HaWorld(4)
+    world = World(4)
     world.add("vm:100", "pve04")
-    world["pve04"].vms |= {104: "running", 105: "running", 106: "stopped"}
-    world["pve04"].containers = {204: "running"}
+    world.vm(104, "pve04", status="running")
+    world.vm(105, "pve04", status="running")
+    world.vm(106, "pve04")
+    world.ct(204, "pve04", status="running")
 
     (finding,) = [finding for finding in findings_for(world) if finding.code == "REM-E-0002"]
 
@@ -156,7 +158,7 @@ def test_removal_finding_for_remaining_guests_lists_the_migration_commands() -> 
 
 
 def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_change_it() -> None:
-    world = HaWorld(4)
+    world = World(4)
     world.node_mentions += [
         ("storage.cfg", "nfs: backup", "nodes pve01,pve04"),
         ("storage.cfg", "dir: scratch", "nodes pve04"),
@@ -184,7 +186,7 @@ def test_removal_lists_each_setting_that_refers_to_the_node_with_a_command_to_ch
 
 
 def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
-    world = HaWorld(4)
+    world = World(4)
     world.node_mentions.append(("replication.cfg", "local: 104-0", "source pve04"))
 
     (finding,) = [finding for finding in findings_for(world) if finding.code == "REM-W-0005"]
@@ -196,11 +198,11 @@ def test_removal_of_a_live_node_lists_its_outgoing_replication_jobs() -> None:
 
 
 def test_removal_of_a_dead_node_separates_ha_guests_from_those_needing_manual_recovery() -> None:
-    world = HaWorld(4)
+    world = World(4)
     world.add("vm:100", "pve04")
     world.add("vm:101", "pve04", wanted="ignored")
-    world["pve04"].vms |= {104: "running"}
-    world["pve04"].containers = {204: "running"}
+    world.vm(104, "pve04", status="running")
+    world.ct(204, "pve04", status="running")
     world.kill("pve04")
 
     (finding,) = [finding for finding in findings_for(world, dead=True) if finding.code == "REM-W-0010"]
@@ -209,7 +211,7 @@ def test_removal_of_a_dead_node_separates_ha_guests_from_those_needing_manual_re
 
 
 def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons() -> None:
-    world = HaWorld(4)
+    world = World(4)
     add_ceph(world)
     world.node_mentions.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
     world.kill("pve04")
@@ -225,7 +227,7 @@ def test_removal_of_a_dead_ceph_node_lists_the_commands_that_remove_its_daemons(
 
 
 def test_removal_of_a_dead_node_reports_evidence_that_the_node_is_still_running() -> None:
-    world = HaWorld(4)
+    world = World(4)
     world.kill("pve04")
     alive = kind_by_code("EVD-E-0001").finding("pve04", "pve04 is not down")
     facts = replace(world.facts(*SECTIONS), proofs=(Proof("pve04", True, Level.E0, Level.E4, False, (), (alive,)),))

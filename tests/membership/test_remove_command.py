@@ -13,7 +13,7 @@ from pvefleet.fleet.skipped_node import unlisted_node
 from pvefleet.membership.membership_command import remove
 from pvefleet.membership.remove_findings import removal_findings
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def fleet_targeting(world: World, name: str) -> Fleet:

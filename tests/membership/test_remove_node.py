@@ -12,6 +12,7 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.remove import RemoveNode
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.member_stage import MemberStage
@@ -26,7 +27,6 @@ from tests.support.scenarios.joining_remove_node import (
     run_removal,
 )
 from tests.support.stage import Killed
-from tests.support.world import World
 
 
 def native_commands(stage: MemberStage) -> list[str]:
@@ -108,7 +108,8 @@ def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path)
 
 def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) -> None:
     world = World(3)
-    world["pve03"].vms, world["pve03"].containers = {103: "running"}, {203: "stopped"}
+    world.vm(103, "pve03", status="running")
+    world.ct(203, "pve03")
     stage = MemberStage(tmp_path / "stage", world, apply_poweroff)
     world.kill("pve03")
     stage.proofs = (make_bmc_proof("pve03"),)
@@ -319,7 +320,7 @@ def test_remove_deletes_the_known_hosts_entries_of_the_removed_node(tmp_path: Pa
 def test_remove_impact_names_the_removed_nodes_and_the_guests_left_on_them(tmp_path: Path) -> None:
     alive = plan_removal(make_removal_stage(tmp_path / "alive").process("one")).report
     stage = make_removal_stage(tmp_path / "dead", 3, dead=("pve02", "pve03"))
-    stage.world["pve03"].vms = {103: "running"}
+    stage.world.vm(103, "pve03", status="running")
 
     assert alive.impact == ("powered off and permanently removed from the cluster: pve04",)
     assert plan_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES).report.impact == (

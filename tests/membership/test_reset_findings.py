@@ -14,47 +14,47 @@ from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings import separation as catalogue
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.membership.reset_checks import deletable_guests, reset_findings
-from tests.support.guest_world import GuestWorld, archive
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.state.guests import archive
+from tests.support.in_memory.world import World
 
 SECTIONS = (GUESTS, HA, PREFLIGHT, TASKS)
 NODE = "pve03"
 
-Fault = Callable[[HaWorld], object]
+Fault = Callable[[World], object]
 
 
-def with_removed_node(count: int = 3, world: HaWorld | None = None) -> HaWorld:
+def with_removed_node(count: int = 3, world: World | None = None) -> World:
     """Return a cluster whose node pve03 was removed and has booted again with its old configuration."""
-    world = world or HaWorld(count)
+    world = world or World(count)
     node = world[NODE]
     for source in ("conf-local", "conf-cluster"):
-        node.overrides[source] = (0, world._conf(2), "")
+        node.overrides[source] = (0, world.generate_conf(2), "")
     node.overrides["authkey"] = (0, "a" * 64 + "  /etc/corosync/authkey\n", "")
     node.corosync, node.pmxcfs = "stopped", "read-only"
     world.standalone_nodes.add(NODE)
     return world
 
 
-def codes(world: HaWorld, name: str = NODE) -> set[str]:
+def codes(world: World, name: str = NODE) -> set[str]:
     return {finding.code for finding in reset_findings(world.facts(*SECTIONS), name)}
 
 
-def make_member(world: HaWorld) -> None:
+def make_member(world: World) -> None:
     world.standalone_nodes.clear()
     world[NODE].overrides.clear()
     world[NODE].corosync = "running"
 
 
-def make_standalone(world: HaWorld) -> None:
+def make_standalone(world: World) -> None:
     world[NODE].overrides.clear()
     world[NODE].corosync = "absent"
 
 
-def add_to_nodelist(world: HaWorld) -> None:
+def add_to_nodelist(world: World) -> None:
     world.standalone_nodes.clear()
 
 
-def add_shared_storages(world: HaWorld) -> None:
+def add_shared_storages(world: World) -> None:
     text = "dir: local\n\tpath /var/lib/vz\n\nnfs: backup\n\tserver 10.0.0.9\n\nnfs: old\n\tdisable\n"
     world[NODE].overrides["replication-storages"] = (0, text, "")
 
@@ -64,7 +64,7 @@ CASES: list[tuple[str, Fault]] = [
     ("SEP-E-0002", lambda world: world.kill(NODE)),
     ("SEP-E-0003", make_standalone),
     ("SEP-E-0004", lambda world: setattr(world[NODE], "unconfigured_vms", {104})),
-    ("SEP-W-0005", lambda world: world[NODE].vms.update({104: "stopped"})),
+    ("SEP-W-0005", lambda world: world.vm(104, NODE)),
     ("SEP-W-0006", add_shared_storages),
     ("SEP-E-0007", lambda world: world.armed.add(NODE)),
     ("SEP-W-0008", add_to_nodelist),
@@ -107,8 +107,8 @@ def test_reset_finding_lists_the_files_to_delete_and_the_storages_to_disable() -
 
 def test_reset_of_the_only_node_of_a_cluster_is_allowed_with_running_guests() -> None:
     """No other node can own the guests."""
-    world = HaWorld(1)
-    world["pve01"].vms = {100: "running"}
+    world = World(1)
+    world.vm(100, "pve01", status="running")
     storage_cfg = "nfs: backup\n\tserver 10.0.0.9\n"
     world["pve01"].overrides["replication-storages"] = (0, storage_cfg, "")
 
@@ -117,8 +117,8 @@ def test_reset_of_the_only_node_of_a_cluster_is_allowed_with_running_guests() ->
 
 def test_reset_of_the_last_node_reports_guest_configs_that_former_members_left() -> None:
     """The reset deletes the directories of former members, which hold the only copies of these configurations."""
-    world = HaWorld(1)
-    world["pve01"].vms = {100: "running"}
+    world = World(1)
+    world.vm(100, "pve01", status="running")
     listing = """{"version": 2, "ids": {
 "100": {"node": "pve01", "type": "qemu", "version": 1},
 "105": {"node": "pve02", "type": "lxc", "version": 1}}}"""
@@ -131,13 +131,13 @@ def test_reset_of_the_last_node_reports_guest_configs_that_former_members_left()
 
 
 def test_reset_is_refused_when_the_guest_list_cannot_be_read() -> None:
-    world = HaWorld(1)
+    world = World(1)
     world["pve01"].overrides["vmlist"] = (1, "", "Input/output error")
 
     assert codes(world, "pve01") == {"SEP-E-0002"}
 
 
-class WorldWithGuestConfigs(GuestWorld, HaWorld):
+class WorldWithGuestConfigs(World):
     """A cluster model with HA and guest configurations."""
 
 

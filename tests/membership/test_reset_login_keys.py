@@ -11,7 +11,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
 from pvefleet.membership.membership_command import reset
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @pytest.fixture

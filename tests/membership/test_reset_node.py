@@ -14,6 +14,7 @@ from pvefleet.engine.procedure import Lane
 from pvefleet.membership.reset import ResetNode, ResetPremise
 from tests.support import kill_sweep
 from tests.support.gates import check_name
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.joining_reset_node import (
     NODE,
@@ -24,7 +25,6 @@ from tests.support.scenarios.joining_reset_node import (
     run_reset,
 )
 from tests.support.stage import Process
-from tests.support.world import NOW
 
 
 def native_commands(stage: ResetStage) -> list[str]:

@@ -15,7 +15,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership.trust_qnetd_command import trust_qnetd
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 SERVER = "192.0.2.9"
 KEY, OTHER = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIone", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAItwo"

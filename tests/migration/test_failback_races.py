@@ -17,8 +17,8 @@ from pvefleet.guests.guest_lanes import TASK_SECONDS
 from pvefleet.migration.migrate_and_failback import Failback
 from tests.support import interrupted_runs
 from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
+from tests.support.in_memory.node import NOW
 from tests.support.stage import Killed, Stage
-from tests.support.world import NOW
 
 pytestmark = pytest.mark.slow
 

@@ -261,7 +261,6 @@ def test_salvage_suggests_a_failback_only_if_a_non_ha_guest_can_fail_back(
     stage: FailoverStage, ha_guests: tuple[int, ...], command: str
 ) -> None:
     stage.world.ha.resources = "".join(f"vm: {vmid}\n\tstate started\n\n" for vmid in ha_guests)
-    stage.world.ha_cfg = stage.world.ha.resources
 
     assert start(stage, Salvage("pve02")).next_command == command
     assert planned(stage, Salvage("pve02")).next_command == command

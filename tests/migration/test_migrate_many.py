@@ -108,7 +108,7 @@ def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: D
 def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model(stage: DrainStage) -> None:
     stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host\n", status="running")
     stage.cluster.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}cpu: host\n")
-    stage.world.models = {"pve03": "Xeon 2"}  # type: ignore[attr-defined]
+    stage.world["pve03"].cpu_model = "Xeon 2"
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("pve03", "105,106")).guests}
 

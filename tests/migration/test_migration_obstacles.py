@@ -9,12 +9,12 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.migration_volumes import cloned_from, fully_copied_disks
 from pvefleet.guests.node_fit import can_migrate
 from tests.support.drain_stage import DrainWorld
-from tests.support.replication_world import STORAGES
+from tests.support.in_memory.state.storages import ALL_STORAGES
 
 EXTRA_STORAGES = (
     "dir: gone\n\tpath /g\n\ndir: chains\n\tpath /c\n\tsnapshot-as-volume-chain 1\n\nlvm: thick\n\tvgname thick\n"
 )
-STORAGE = {storage.id: storage for storage in storage_cfg.read(f"{STORAGES}{EXTRA_STORAGES}")}
+STORAGE = {storage.id: storage for storage in storage_cfg.read(f"{ALL_STORAGES}{EXTRA_STORAGES}")}
 ACTIVE_STORAGES = frozenset(STORAGE) - {"gone"}
 MAPPINGS = (
     "pci gpu\npci \tmap node=pve03\npci vgpu\npci \tlive-migration-capable 1\npci \tmap node=pve03\n"
@@ -30,7 +30,7 @@ def migration_blockers(
     world = DrainWorld()
     rows = "".join(f"{name} dir active 9 1 8 1%\n" for name in sorted(ACTIVE_STORAGES))
     for node in world.nodes.values():
-        node.overrides["replication-storages"] = (0, f"{STORAGES}{EXTRA_STORAGES}", "")
+        node.overrides["replication-storages"] = (0, f"{ALL_STORAGES}{EXTRA_STORAGES}", "")
         node.overrides["room-storages"] = (0, f"Name Type Status Total Used Available %\n{rows}", "")
         node.overrides["room-mappings"] = (0, MAPPINGS, "")
     (world.vm if kind == "qemu" else world.ct)(100, "pve02", text, status="running" if running else "stopped")

@@ -17,7 +17,7 @@ from pvefleet.ha import crm_commands
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import kill_sweep
 from tests.support.drain_stage import SHARED_DISK_CONF
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage, node_of_ha_resource
 from tests.support.stage import Process, Stage
@@ -82,7 +82,7 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
     tmp_path: Path, waiting: str, age: int
 ) -> None:
     world = make_ha_migration_stage(tmp_path).world
-    assert isinstance(world, HaWorld)
+    assert isinstance(world, World)
 
     def verdict() -> Verdict:
         return crm_commands.is_resource_on_node(world.facts(HA), sid="vm:100", node="pve03")
@@ -95,7 +95,7 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
 @pytest.mark.slow
 def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     service = stage.world.ha.manager["service_status"]["vm:100"]
     service["state"] = "request_start"
     stage.call_later(30.0, lambda: service.update(state="started"))
@@ -114,7 +114,7 @@ def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(
 
 def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
     (finding,) = plan(stage, MigrateGuest("100", "pve03")).findings
@@ -126,7 +126,7 @@ def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp
 
 def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     stage.world.add("vm:110", "pve03")
     stage.world.resource_affinity("apart", "negative", "vm:100,vm:110")
 
@@ -137,7 +137,7 @@ def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity
 
 def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     stage.world.node_affinity("home", "vm:100", "pve02:2,pve03:1")
 
     assert plan(stage, MigrateGuest("100", "pve03")).refusals == ("DRN-W-0008:vm:100",)
@@ -147,7 +147,7 @@ def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tm
 def test_ha_migrate_suggests_ha_relocate_for_a_vm_that_cannot_migrate_live(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
     stage.world.vm(100, "pve02", f"cpu: host\n{SHARED_DISK_CONF.format(100)}", status="running")
-    stage.world.models["pve03"] = "EPYC 2"
+    stage.world["pve03"].cpu_model = "EPYC 2"
 
     refused = plan(stage, MigrateGuest("100", "pve03"))
 
@@ -180,7 +180,7 @@ def test_ha_migrate_rejects_a_guest_that_is_not_an_ha_resource(tmp_path: Path, g
 
 def test_ha_migrate_refuses_a_target_node_in_maintenance_mode(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     stage.world.maintenance("pve03")
 
     assert plan(stage, MigrateGuest("100", "pve03")).refusals == (

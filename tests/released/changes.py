@@ -72,6 +72,7 @@ from tests.support.database_stage import REPAIR_ID
 from tests.support.database_stage import make_database_stage as with_damaged_database
 from tests.support.drain_stage import make_drain_stage as inhabited
 from tests.support.failover_stage import make_failback_stage
+from tests.support.in_memory.node import NOW
 from tests.support.node_restore_stage import stage_with_held_guest
 from tests.support.qdevice_stage import HOST
 from tests.support.scenarios import corosync_change_links as linking
@@ -86,7 +87,6 @@ from tests.support.scenarios.joining_reset_node import make_reset_stage as remov
 from tests.support.site_stage import make_site_stage, site_after_power_on
 from tests.support.stage import Stage
 from tests.support.update_stage import make_update_stage as with_upgrades
-from tests.support.world import NOW
 
 
 @dataclass(frozen=True)

@@ -17,14 +17,14 @@ from tests.support.conf_stage import ConfStage
 from tests.support.failover_stage import FailoverStage, make_proof
 from tests.support.failover_world import FailoverWorld
 from tests.support.ha_stage import HaCluster
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.member_stage import MemberStage
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import ReplicationWorld
 from tests.support.scenarios.evidence_expected_votes import apply_votequorum_command
 from tests.support.scenarios.joining_remove_node import apply_poweroff
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import NOW, World
 
 _SYSTEMD_RUN = """\
 #!/bin/sh
@@ -104,7 +104,7 @@ def replicated(directory: Path) -> Stage:
 
     Job 101-0 is disabled, and guest 102 has no replication job.
     """
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", disable=True)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")

@@ -31,8 +31,8 @@ from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.command import read_answers
 from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASES = ROOT / "tests/fixtures/released"

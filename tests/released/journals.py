@@ -16,8 +16,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header
 from tests.released.changes import CHANGES, Change
+from tests.support.in_memory.node import NOW
 from tests.support.stage import Killed, Process, Stage
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
 

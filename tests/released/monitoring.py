@@ -19,17 +19,17 @@ from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
 from pvefleet.status.metrics_command import alert_rules
 from tests.support.backup_world import make_backed_up_world
-from tests.support.cluster_world import ClusterWorld
-from tests.support.qdevice_model import QDeviceModel
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import NOW, World
 
 _PROSE = ("title", "message", "text", "content", "fix")
 
 
 def metrics() -> Iterator[str]:
     """Yield each metric with its type and its exact label names, and the name of each alert rule."""
-    cluster = ClusterWorld(3)
+    cluster = make_storage_world(3)
     cluster.add("vm:100", "pve01")
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
     cluster.job("100-0", "pve02", synced=60)

@@ -10,7 +10,7 @@ from typing import Any
 
 from pvefleet import api, parsers
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def python_names() -> Iterator[str]:

@@ -8,20 +8,20 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.ha.status_command import ha_status
 from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.status.command import cluster_status
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_stage import add_replicas
 
 DISABLE = f"{PROGRAM} replication.disable 105-0"
 LOST_NODE = f"{PROGRAM} runbook.run lost-node --set node=pve03"
 
 
-def cluster_after_recovery(*, jobs_reversed: bool) -> ClusterWorld:
+def cluster_after_recovery(*, jobs_reversed: bool) -> World:
     """Return a cluster in which HA has recovered VM 105 from the dead pve03 on pve01.
 
     The VM was replicated from pve03 to both other nodes.
     """
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.vm(105, "pve01", "scsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
     add_replicas(world, 105, "pve01", "pve02", "pve03")
     source, target = ("pve01", "pve03") if jobs_reversed else ("pve03", "pve01")

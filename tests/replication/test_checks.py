@@ -7,13 +7,14 @@ import pytest
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
 from pvefleet.replication.status_list_and_log import replication_report
+from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE, SSH_ERROR_PREFIX
+from tests.support.in_memory.world import make_storage_world
 from tests.support.operation_count import count_operations
 from tests.support.replication_reports import codes_and_subjects, make_replication_report, rows_by_job
-from tests.support.replication_world import DAY, HOUR, MINUTE, SSH_ERROR_PREFIX, ReplicationWorld
 
 
 def test_healthy_replication_jobs_report_all_fields_and_no_findings() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", rate=50, comment="base de donn%C3%A9es")
     world.job("100-1", "pve03", schedule="mon..fri 22:30", synced=12 * HOUR)
     world.job("104-0", "pve01", on="pve02", schedule=None, synced=400, took=0.5)
@@ -39,14 +40,14 @@ def test_healthy_replication_jobs_report_all_fields_and_no_findings() -> None:
 
 
 def test_replication_status_reports_no_jobs_without_replication_cfg() -> None:
-    report = make_replication_report(ReplicationWorld(3))
+    report = make_replication_report(make_storage_world(3))
 
     assert (report.jobs, report.findings, report.exit_code) == ((), (), ExitCode.OK)
     assert (report.summary.jobs, report.summary.seen_by) == (0, "pve01")
 
 
 def test_replica_age_and_run_times_use_the_clock_and_time_zone_of_the_source_node() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world["pve02"].clock = 7200
     world.zones["pve02"] = "Asia/Tokyo"
     world.job("100-0", "pve01", on="pve02", synced=60, schedule="22:00")
@@ -59,14 +60,14 @@ def test_replica_age_and_run_times_use_the_clock_and_time_zone_of_the_source_nod
 
 
 def test_a_utc_schedule_is_evaluated_in_utc_and_reported_in_the_source_time_zone() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="22:00 UTC", synced=60)
 
     assert make_replication_report(world).jobs[0].next_run == "2026-11-18T23:00:00+01:00"
 
 
 def test_next_run_and_lateness_are_unknown_when_the_source_time_zone_is_unreadable() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world["pve01"].overrides["replication-zone"] = (1, "", "base64: /etc/localtime: Input/output error")
     world.job("100-0", "pve02", synced=9 * DAY)
 
@@ -78,7 +79,7 @@ def test_next_run_and_lateness_are_unknown_when_the_source_time_zone_is_unreadab
 
 
 def test_a_replication_job_just_past_its_scheduled_time_is_due_but_still_ok() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=20 * MINUTE)
 
     row = make_replication_report(world).jobs[0]
@@ -87,7 +88,7 @@ def test_a_replication_job_just_past_its_scheduled_time_is_due_but_still_ok() ->
 
 
 def test_a_replication_job_counts_as_running_only_if_pid_and_start_time_match() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", pid=4711)
     world.job("101-0", "pve02", pid=4712)
     world.processes["pve01"] = [(4711, 47110), (4712, 999)]
@@ -99,7 +100,7 @@ def test_a_replication_job_counts_as_running_only_if_pid_and_start_time_match() 
 
 
 def test_a_replication_job_is_late_when_overdue_by_more_than_a_period_plus_run_time() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=20 * MINUTE)
     world.job("101-0", "pve02", synced=60 * MINUTE)
     world.job("102-0", "pve02", schedule="mon..fri 22:30", synced=13 * HOUR)
@@ -114,7 +115,7 @@ def test_a_replication_job_is_late_when_overdue_by_more_than_a_period_plus_run_t
 
 
 def test_a_nightly_replication_job_is_late_when_overdue_by_more_than_half_a_day() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="1:00", synced=DAY + HOUR)
     world.job("101-0", "pve02", schedule="20:00", synced=DAY + 16 * HOUR)
     world.job("102-0", "pve02", schedule="sat 22:00", synced=3 * DAY)
@@ -125,7 +126,7 @@ def test_a_nightly_replication_job_is_late_when_overdue_by_more_than_half_a_day(
 
 
 def test_one_finding_covers_a_node_whose_replication_jobs_are_all_late() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     for n in range(4):
         world.job(f"10{n}-0", "pve02", synced=2 * HOUR)
     world.job("110-0", "pve01", on="pve02")
@@ -143,7 +144,7 @@ def test_one_finding_covers_a_node_whose_replication_jobs_are_all_late() -> None
 def test_the_retry_delay_of_a_failed_replication_job_grows_with_its_failure_count(
     fails: int, minutes: int, code: str
 ) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=2 * HOUR, tried=60, fails=fails, error="No common base snapshot on volume(s) x")
 
     report = make_replication_report(world)
@@ -156,7 +157,7 @@ def test_the_retry_delay_of_a_failed_replication_job_grows_with_its_failure_coun
 
 
 def test_the_failure_reason_comes_from_the_job_log_if_the_error_only_names_a_command() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     error = f"{SSH_ERROR_PREFIX} 100-0 local-zfs:vm-100-disk-0 --last_sync 0' failed: exit code 255"
     ssh_error = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
     log = (
@@ -176,7 +177,7 @@ def test_the_failure_reason_comes_from_the_job_log_if_the_error_only_names_a_com
 
 
 def test_the_log_of_a_successful_replication_run_is_not_used_as_a_failure_reason() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     error = f"{SSH_ERROR_PREFIX} 100-0' failed: exit code 255"
     log = "start replication job\nsome warning\nend replication job"
     world.job("100-0", "pve02", tried=60, synced=HOUR, fails=1, error=error, log=log)
@@ -187,7 +188,7 @@ def test_the_log_of_a_successful_replication_run_is_not_used_as_a_failure_reason
 
 
 def test_a_multiline_job_error_is_kept_in_full_and_its_first_line_is_the_reason() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     error = "No common base snapshot on volume(s) a,b\nPlease remove the problematic volume(s) from the target"
     world.job("100-0", "pve02", tried=60, synced=HOUR, fails=3, error=error)
 
@@ -199,7 +200,7 @@ def test_a_multiline_job_error_is_kept_in_full_and_its_first_line_is_the_reason(
 
 
 def test_jobs_to_a_dead_node_wait_for_the_target_and_share_one_info_finding() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.kill("pve02")
     for n in range(3):
         world.job(f"10{n}-0", "pve02", synced=HOUR, tried=50 * MINUTE, fails=1, error="ssh failed")
@@ -215,7 +216,7 @@ def test_jobs_to_a_dead_node_wait_for_the_target_and_share_one_info_finding() ->
 
 
 def test_replication_jobs_of_a_dead_source_node_are_reported_as_not_seen() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve03")
     world.job("101-0", "pve02", on="pve01")
     world.kill("pve03")
@@ -236,7 +237,7 @@ def test_replication_jobs_of_a_dead_source_node_are_reported_as_not_seen() -> No
 
 
 def test_replication_status_warns_about_a_source_node_missing_from_hosts_toml() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve03")
     world.listed = ["pve01", "pve02"]
 
@@ -247,7 +248,7 @@ def test_replication_status_warns_about_a_source_node_missing_from_hosts_toml() 
 
 
 def test_replication_status_run_on_one_node_does_not_warn_about_jobs_of_other_nodes() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve03")
 
     report = replication_report(world.replication(here="pve01"))
@@ -268,7 +269,7 @@ def test_replication_status_run_on_one_node_does_not_warn_about_jobs_of_other_no
 def test_an_unreadable_replication_state_is_reported_as_not_seen_instead_of_empty(
     answer: tuple[int, str, str], code: str, exit_code: ExitCode
 ) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world["pve01"].overrides["replication-state"] = answer
 
@@ -283,7 +284,7 @@ def test_an_unreadable_replication_state_is_reported_as_not_seen_instead_of_empt
 
 
 def test_a_replication_job_that_never_succeeded_has_no_replica_age_and_is_a_warning() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=None)
 
     report = make_replication_report(world)
@@ -294,7 +295,7 @@ def test_a_replication_job_that_never_succeeded_has_no_replica_age_and_is_a_warn
 
 
 def test_a_disabled_replication_job_reports_its_replica_age_and_no_next_run() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=2 * DAY, disable=True)
 
     report = make_replication_report(world)
@@ -305,7 +306,7 @@ def test_a_disabled_replication_job_reports_its_replica_age_and_no_next_run() ->
 
 
 def test_a_pending_job_removal_is_info_at_first_and_a_warning_after_twenty_minutes() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", remove_job="full", disable=True)
     world.cfg_age = 2 * MINUTE
     assert codes_and_subjects(make_replication_report(world)) == [("REP-I-0017", "100-0")]
@@ -324,7 +325,7 @@ def test_the_cost_of_the_replication_report_grows_linearly_with_the_job_count() 
     log = "\n".join(f"line {n}" for n in range(30)) + "\nend replication job"
 
     def operations(jobs: int) -> int:
-        world = ReplicationWorld(16)
+        world = make_storage_world(16)
         names = list(world.nodes)
         for n in range(jobs):
             source, target = names[n % 16], names[(n + 1 + n // 16) % 16]

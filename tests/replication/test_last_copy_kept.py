@@ -28,7 +28,7 @@ from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob
 from tests.support.failover_world import FailoverWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
 
 DAY = 86400
 AGES = (10 * DAY, 2 * DAY, 3600, 300)

@@ -21,9 +21,9 @@ from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
 from pvefleet.replication.update import EnableJob
-from tests.support.pools import GIB
+from tests.support.in_memory.state.pools import GIB
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import ReplicationWorld
 
 SETTINGS = JobSettings("*/15")
 CHANGES = (
@@ -33,9 +33,9 @@ CHANGES = (
 )
 
 
-def cluster(free_gib: float) -> ReplicationWorld:
+def cluster(free_gib: float) -> World:
     """Return a cluster in which VM 100 has a disk of 4 GiB on pve01, and pve03 has a pool of 100 GiB."""
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n")
     add_replicas(world, 100, "pve01")
     free = world.pools.free["pve03"] = int(free_gib * GIB)

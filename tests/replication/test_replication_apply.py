@@ -14,11 +14,11 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.declared_jobs import Declaration
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
 from tests.support.replication_stage import add_replicas, configured_jobs, make_replication_stage, native_commands
-from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
 
 RUN = "20261121-032104-0001"
@@ -37,7 +37,7 @@ def make_stage(directory: Path) -> Stage:
     VMs 100 and 102 are replicated between these two nodes, and job 102-0 has a comment. VM 102 is also replicated to
     pve03.
     """
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.job("102-0", "pve01", on="pve02", comment="shop")
     world.job("102-1", "pve03", on="pve02")
@@ -114,7 +114,7 @@ def test_pruning_a_job_announces_the_unreplicated_data_on_its_target(stage: Stag
 @pytest.mark.slow
 def test_prune_deletes_undeclared_jobs_and_forces_deletion_of_jobs_without_a_guest(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     world.job("900-0", "pve02", exists=False, synced=None)
     process = stage.process("one")
 
@@ -146,7 +146,7 @@ def test_replication_apply_rejects_duplicate_replicas_and_unknown_nodes_or_tags(
 
 def test_replication_apply_refuses_to_enable_a_job_whose_target_has_unreplicated_data(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     world.cfg = (world.cfg or "").replace("local: 100-0\n", "local: 100-0\n\tdisable\n")
     assert step_ids(plan(stage, entry("100", *BOTH))) == ["update/100-0"]
 
@@ -158,7 +158,7 @@ def test_replication_apply_refuses_to_enable_a_job_whose_target_has_unreplicated
 def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(stage: Stage) -> None:
     """After planning, data is written to the replica of job 100-0, for which no finding was accepted."""
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     for job in ("100-0", "102-0"):
         world.cfg = (world.cfg or "").replace(f"local: {job}\n", f"local: {job}\n\tdisable\n")
     world.pools.volume("pve01", "vm-102-disk-0", written=1)
@@ -181,7 +181,7 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
 
 def test_replication_apply_refuses_a_tag_selector_when_a_guest_config_is_unreadable(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     world.shared.confs[("pve01", "qemu", 100)] = "a line that is none\n"
 
     with pytest.raises(
@@ -213,7 +213,7 @@ def test_replication_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -
 @pytest.mark.slow
 def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries() -> None:
     def operations(count: int) -> int:
-        world = ReplicationWorld(3)
+        world = make_storage_world(3)
         for vmid in range(100, 100 + count):
             world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n")
             add_replicas(world, vmid, "pve01", "pve02")

@@ -7,9 +7,10 @@ import pytest
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
 from pvefleet.replication.status_list_and_log import replication_report
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
-from tests.support.replication_world import HOUR, ReplicationWorld
-from tests.support.world import NOW
 
 
 @pytest.mark.parametrize(
@@ -22,7 +23,7 @@ from tests.support.world import NOW
     ],
 )
 def test_a_replication_job_with_an_invalid_target_or_schedule_is_critical(options: dict[str, str], why: str) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", options.pop("target", "pve02"), **options)  # type: ignore[arg-type]
 
     report = make_replication_report(world)
@@ -34,7 +35,7 @@ def test_a_replication_job_with_an_invalid_target_or_schedule_is_critical(option
 
 
 def test_a_replication_job_whose_guest_does_not_exist_is_reported_as_an_orphan() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", exists=False)
 
     report = make_replication_report(world)
@@ -45,7 +46,7 @@ def test_a_replication_job_whose_guest_does_not_exist_is_reported_as_an_orphan()
 
 
 def test_replication_status_warns_when_a_guest_was_moved_manually_to_its_target() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve02", source="pve01", synced=None)
 
     report = make_replication_report(world)
@@ -57,14 +58,14 @@ def test_replication_status_warns_when_a_guest_was_moved_manually_to_its_target(
 
 
 def test_replication_status_warns_about_a_job_without_a_source_property() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", source=None)
 
     assert codes_and_subjects(make_replication_report(world)) == [("REP-W-0010", "100-0")]
 
 
 def test_jobs_with_the_same_misleading_schedule_share_one_info_finding() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="mon..fri 22")
     world.job("101-0", "pve02", schedule="mon..fri 22")
 
@@ -79,7 +80,7 @@ def test_jobs_with_the_same_misleading_schedule_share_one_info_finding() -> None
 
 
 def test_replication_status_warns_when_the_last_sync_time_is_in_the_future() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=-HOUR)
 
     report = make_replication_report(world)
@@ -89,7 +90,7 @@ def test_replication_status_warns_when_the_last_sync_time_is_in_the_future() -> 
 
 
 def test_replication_status_shows_an_out_of_range_sync_time_as_a_raw_timestamp() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=-(10**15))
 
     row = make_replication_report(world).jobs[0]
@@ -103,7 +104,7 @@ def test_the_severity_of_an_old_replica_depends_on_how_far_it_exceeds_the_rpo(
     hours: float, found: list[str], code: int
 ) -> None:
     """The replica is two hours old, which is normal for its schedule."""
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
     facts = world.replication()
 
@@ -114,7 +115,7 @@ def test_the_severity_of_an_old_replica_depends_on_how_far_it_exceeds_the_rpo(
 
 
 def test_the_rpo_finding_states_the_replica_age_and_the_rpo() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
 
     (finding,) = replication_report(world.replication(), rpo_seconds=HOUR).findings

@@ -10,13 +10,13 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_coverage import replicated_volumes
 from pvefleet.replication.status_list_and_log import replication_report
-from tests.support.cluster_world import ClusterWorld
-from tests.support.replication_world import STORAGES, ReplicationWorld
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World, make_storage_world
 
-STORAGE = {storage.id: storage for storage in storage_cfg.read(STORAGES)}
+STORAGE = {storage.id: storage for storage in storage_cfg.read(ALL_STORAGES)}
 
 
-def codes(world: ReplicationWorld, *sections: Section) -> list[tuple[str, str]]:
+def codes(world: World, *sections: Section) -> list[tuple[str, str]]:
     return [(finding.code, finding.subject) for finding in replication_report(world.replication(*sections)).findings]
 
 
@@ -101,7 +101,7 @@ def test_replicated_volumes_ignores_the_pending_mount_points_of_a_container() ->
 def test_replication_coverage_considers_the_current_config_and_all_snapshot_sections(
     now: str, then: str, found: list[str]
 ) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", f"{now}parent: before\n\n[before]\n{then}snaptime: 1795232569\n")
     world.job("100-0", "pve02")
 
@@ -109,7 +109,7 @@ def test_replication_coverage_considers_the_current_config_and_all_snapshot_sect
 
 
 def test_a_non_replicable_volume_of_a_replicated_guest_is_an_error() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-lvm:vm-100-disk-0\n")
     world.job("100-0", "pve02")
 
@@ -121,7 +121,7 @@ def test_a_non_replicable_volume_of_a_replicated_guest_is_an_error() -> None:
 
 
 def test_replication_status_warns_about_a_volume_excluded_from_replication() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1,replicate=0\n")
     world.job("100-0", "pve02")
 
@@ -129,7 +129,7 @@ def test_replication_status_warns_about_a_volume_excluded_from_replication() -> 
 
 
 def test_replicable_guests_without_a_job_share_one_info_finding() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n", name="db")
     world.ct(102, "pve03", "rootfs: local-zfs:subvol-102-disk-0\n")
@@ -144,22 +144,22 @@ def test_replicable_guests_without_a_job_share_one_info_finding() -> None:
 
 
 def test_guests_without_a_job_are_not_reported_if_the_cluster_has_no_replication_jobs() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(101, "pve02", "scsi0: local-zfs:vm-101-disk-0\n")
 
     assert codes(world) == []
 
 
 def test_replication_coverage_is_not_checked_without_the_guest_configs() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
     world.job("100-0", "pve02")
 
     assert replication_report(world.facts(REPLICATION)).findings == ()
 
 
-def ha_world() -> ClusterWorld:
-    world = ClusterWorld(3)
+def ha_world() -> World:
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.add("vm:100", "pve01")
     return world
@@ -224,7 +224,7 @@ def test_an_ha_guest_with_replicas_on_all_nodes_needs_no_affinity_rule() -> None
 
 
 def test_the_ha_replica_check_skips_an_ha_guest_without_a_replication_job() -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
     world.add("vm:100", "pve01")
     world.job("101-0", "pve02")

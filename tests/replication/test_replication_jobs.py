@@ -23,10 +23,11 @@ from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.steps import RemovalMode
 from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
+from tests.support.in_memory.state.pools import GIB
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
-from tests.support.pools import GIB
 from tests.support.replication_stage import (
     add_replicas,
     configured_jobs,
@@ -34,7 +35,6 @@ from tests.support.replication_stage import (
     make_replication_stage,
     native_commands,
 )
-from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Killed, Process, Stage
 
 RUN = "20261121-032104-0001"
@@ -61,8 +61,8 @@ def start(process: Process, procedure: Procedure[Any], *accepts: Accept) -> RunR
     return runs.start(planned, process.run_context(), RUN)
 
 
-def world_of(stage: Stage) -> ReplicationWorld:
-    assert isinstance(stage.world, ReplicationWorld)
+def world_of(stage: Stage) -> World:
+    assert isinstance(stage.world, World)
     return stage.world
 
 

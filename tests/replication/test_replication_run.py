@@ -12,6 +12,7 @@ from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.engine import planning, runs
 from pvefleet.replication.run import RunJob
+from tests.support.in_memory.world import World
 from tests.support.replication_stage import (
     REPLICATION_SECONDS,
     SCHEDULER_INTERVAL_SECONDS,
@@ -19,7 +20,6 @@ from tests.support.replication_stage import (
     make_replication_stage,
     run_replication_job,
 )
-from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Process, Stage
 
 SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
@@ -123,7 +123,7 @@ def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(sta
 
 def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     world.pools.volume("pve02", "vm-100-disk-0", written=1)
 
     assert plan(stage).refusals == ("JOB-E-0005:100-0",)
@@ -131,7 +131,7 @@ def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: S
 
 def test_replication_run_refuses_a_job_that_the_scheduler_would_skip_and_says_why(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, ReplicationWorld)
+    assert isinstance(world, World)
     text = world.cfg or ""
     reasons = []
     for config in (text.replace("\ttarget", "\tdisable\n\ttarget"), f"{text.rstrip()}\n\tremove_job full\n"):

@@ -16,12 +16,13 @@ from pvefleet.replication.status_list_and_log import (
     replication_report,
     replication_summary,
 )
+from tests.support.in_memory.state.replication import ABSENT, HOUR
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
-from tests.support.replication_world import ABSENT, HOUR, ReplicationWorld
 
 
 def test_without_quorum_replica_ages_are_reported_and_the_next_run_waits_for_quorum() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=2 * HOUR)
     world.job("101-0", "pve02", synced=2 * HOUR)
     world.kill("pve02")
@@ -37,7 +38,7 @@ def test_without_quorum_replica_ages_are_reported_and_the_next_run_waits_for_quo
 
 
 def test_replication_status_uses_the_job_config_of_a_quorate_node_in_a_split_cluster() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world["pve01"].partition = 1
     world.job("100-0", "pve03", on="pve02")
     world.cfgs["pve01"] = ""
@@ -49,7 +50,7 @@ def test_replication_status_uses_the_job_config_of_a_quorate_node_in_a_split_clu
 
 
 def test_replication_status_warns_if_replication_cfg_differs_within_one_partition() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.cfgs["pve03"] = ""
 
@@ -63,7 +64,7 @@ def test_replication_status_warns_if_replication_cfg_differs_within_one_partitio
 
 
 def test_replica_ages_come_from_the_state_files_when_pmxcfs_is_stopped_on_all_nodes() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=HOUR)
     world.job("101-0", "pve01", on="pve02", synced=HOUR, tried=60, fails=3, error="disk full")
     for name in world.nodes:
@@ -80,7 +81,7 @@ def test_replica_ages_come_from_the_state_files_when_pmxcfs_is_stopped_on_all_no
 
 
 def test_replication_status_exits_with_no_node_read_when_all_nodes_are_dead() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     for name in world.nodes:
         world.kill(name)
@@ -92,7 +93,7 @@ def test_replication_status_exits_with_no_node_read_when_all_nodes_are_dead() ->
 
 
 def test_replication_status_run_on_one_node_knows_only_that_nodes_job_states() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve01")
     world.job("101-0", "pve01", on="pve02")
 
@@ -103,7 +104,7 @@ def test_replication_status_run_on_one_node_knows_only_that_nodes_job_states() -
 
 
 def test_the_problems_option_hides_healthy_jobs_but_keeps_findings_and_summary() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", synced=2 * HOUR)
     facts = world.replication()
@@ -119,9 +120,9 @@ def test_the_problems_option_hides_healthy_jobs_but_keeps_findings_and_summary()
 
 
 @pytest.fixture
-def three_jobs() -> ReplicationWorld:
+def three_jobs() -> World:
     """Return a cluster in which job 100-0 on pve01 fails, while 101-0 on pve01 and 104-0 on pve02 are healthy."""
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", fails=3, error="no space left on device")
     world.job("101-0", "pve02")
     world.job("104-0", "pve01", on="pve02")
@@ -139,7 +140,7 @@ def three_jobs() -> ReplicationWorld:
     ],
 )
 def test_filtering_replication_status_by_guest_or_node_also_filters_the_findings(
-    three_jobs: ReplicationWorld, selector: str, on: tuple[str, ...], jobs: list[str], code: ExitCode
+    three_jobs: World, selector: str, on: tuple[str, ...], jobs: list[str], code: ExitCode
 ) -> None:
     report = replication_report(three_jobs.replication(), parse(selector), on)
 
@@ -147,13 +148,13 @@ def test_filtering_replication_status_by_guest_or_node_also_filters_the_findings
     assert (report.summary.jobs, report.exit_code) == (len(jobs), code)
 
 
-def test_replication_status_rejects_a_selector_for_a_nonexistent_guest(three_jobs: ReplicationWorld) -> None:
+def test_replication_status_rejects_a_selector_for_a_nonexistent_guest(three_jobs: World) -> None:
     with pytest.raises(SelectorError):
         replication_report(three_jobs.replication(), parse("999"))
 
 
 def test_replication_status_ignores_the_selector_when_the_guest_list_is_unreadable(
-    three_jobs: ReplicationWorld,
+    three_jobs: World,
 ) -> None:
     for node in three_jobs.nodes.values():
         node.pmxcfs = "stopped"
@@ -164,7 +165,7 @@ def test_replication_status_ignores_the_selector_when_the_guest_list_is_unreadab
 
 
 def test_replication_status_shows_nodes_by_their_names_in_hosts_toml() -> None:
-    world = ReplicationWorld(2)
+    world = make_storage_world(2)
     world.job("100-0", "pve02")
     facts = world.replication()
     renamed = type(facts)(
@@ -183,7 +184,7 @@ def test_replication_status_shows_nodes_by_their_names_in_hosts_toml() -> None:
 
 
 def test_the_replication_summary_counts_jobs_by_state_and_names_the_oldest_replica() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02", synced=2 * HOUR)
     world.job("102-0", "pve02", disable=True)
@@ -201,7 +202,7 @@ def test_the_replication_summary_counts_jobs_by_state_and_names_the_oldest_repli
 
 
 def test_replication_findings_for_cluster_status_omit_problems_caused_by_a_dead_node() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=2 * HOUR)
     world.job("101-0", "pve03", synced=2 * HOUR, tried=60, fails=1, error="ssh failed")
     world.job("102-0", "pve01", on="pve03")
@@ -212,7 +213,7 @@ def test_replication_findings_for_cluster_status_omit_problems_caused_by_a_dead_
 
 
 def test_hung_pmxcfs_on_all_nodes_adds_no_replication_findings_to_cluster_status() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     for name in world.nodes:
         world[name].pmxcfs = "hung"
@@ -223,7 +224,7 @@ def test_hung_pmxcfs_on_all_nodes_adds_no_replication_findings_to_cluster_status
 
 
 def test_replication_list_reports_the_job_configuration_and_ignores_the_job_state() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", synced=2 * HOUR, rate=10, comment="x")
     world.job("101-0", "pve02", schedule="mon..fri 22", disable=True)
     world.job("102-0", "pve03", remove_job="local", exists=False)
@@ -242,7 +243,7 @@ def test_replication_list_reports_the_job_configuration_and_ignores_the_job_stat
 
 
 def test_replication_log_shows_the_log_tail_and_outcome_from_each_jobs_source_node() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     progress_lines = "\n".join(f"line {n}" for n in range(20))
     world.job("100-0", "pve02", log=f"{progress_lines}\nend replication job")
     world.job("101-0", "pve02", log="start replication job\nend replication job with error: no space left", fails=1)
@@ -267,7 +268,7 @@ def test_replication_log_shows_the_log_tail_and_outcome_from_each_jobs_source_no
 
 
 def test_replication_log_of_one_job_is_complete_only_if_the_full_log_was_read() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     facts = world.replication()
 
@@ -280,7 +281,7 @@ def test_replication_log_of_one_job_is_complete_only_if_the_full_log_was_read() 
 
 
 def test_replication_log_points_to_an_older_log_when_the_source_node_is_dead() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve03")
     world.logs["pve01"] = {"100-0": "2026-11-18 12:00:01 100-0: end replication job\n"}
     world.kill("pve03")
@@ -292,7 +293,7 @@ def test_replication_log_points_to_an_older_log_when_the_source_node_is_dead() -
 
 
 def test_replication_log_rejects_an_unknown_job_and_lists_the_existing_jobs() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
 
     with pytest.raises(UsageError) as refused:
@@ -301,7 +302,7 @@ def test_replication_log_rejects_an_unknown_job_and_lists_the_existing_jobs() ->
 
 
 def test_a_read_error_on_replication_cfg_is_not_treated_as_an_empty_configuration() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     for name in world.nodes:
         world[name].overrides["replication-cfg"] = (1, "", "ls: cannot open directory '/etc/pve': Input/output error")
 
@@ -313,7 +314,7 @@ def test_a_read_error_on_replication_cfg_is_not_treated_as_an_empty_configuratio
 
 
 def test_jobs_of_a_cluster_member_unreachable_over_ssh_are_reported_as_not_seen() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", on="pve03")
     world["pve03"].unreachable = UnreachableReason.TIMEOUT
 

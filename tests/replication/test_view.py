@@ -26,8 +26,9 @@ from pvefleet.replication.status_list_and_log import (
     replication_summary,
 )
 from pvefleet.replication.view import summary_line
+from tests.support.in_memory.state.replication import DAY, HOUR, SSH_ERROR_PREFIX
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.operation_count import count_operations
-from tests.support.replication_world import DAY, HOUR, SSH_ERROR_PREFIX, ReplicationWorld
 from tests.support.report_output import lines_that_must_fit, present
 
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs" / "schemas"
@@ -41,8 +42,8 @@ def render(report: Any, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str
     return out.getvalue()
 
 
-def cluster_with_every_job_state() -> ReplicationWorld:
-    world = ReplicationWorld(4)
+def cluster_with_every_job_state() -> World:
+    world = make_storage_world(4)
     error = f"{SSH_ERROR_PREFIX} 101-0 local-zfs:vm-101-disk-0 --last_sync 0' failed: exit code 255"
     ssh_error = "(remote_prepare_local_job) ssh: connect to host 10.77.0.2 port 22: Connection timed out"
     log = f"start replication job\n{ssh_error}\nend replication job with error: {error}"
@@ -113,7 +114,7 @@ def test_replication_output_fits_the_terminal_without_trailing_blanks_or_escape_
 
 def test_replication_log_does_not_wrap_long_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     long = "full send of rpool/data/vm-100-disk-0@" + "x" * 100
-    world = ReplicationWorld(2)
+    world = make_storage_world(2)
     world.job("100-0", "pve02", log=long)
 
     assert [line for line in render(replication_log(world.replication()), monkeypatch, 80).splitlines() if long in line]
@@ -152,12 +153,12 @@ def test_unknown_job_fields_are_null_in_the_replication_status_json(monkeypatch:
 
 
 def test_the_replication_summary_line_shows_job_counts_and_the_oldest_replica() -> None:
-    def line(world: ReplicationWorld) -> str:
+    def line(world: World) -> str:
         facts = world.replication()
         return summary_line(replication_summary(facts, membership(facts))).plain
 
-    assert line(ReplicationWorld(3)) == "no jobs"
-    world = ReplicationWorld(3)
+    assert line(make_storage_world(3)) == "no jobs"
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     assert line(world) == "1 job: 1 ok; oldest replica 5m (100-0)"
     world.job("101-0", "pve02", synced=3 * HOUR)
@@ -170,7 +171,7 @@ def test_the_replication_summary_line_shows_job_counts_and_the_oldest_replica() 
 def test_replication_status_run_on_one_node_states_that_other_nodes_were_not_checked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
 
     printed = render(replication_report(world.replication(here="pve01")), monkeypatch)
@@ -180,7 +181,7 @@ def test_replication_status_run_on_one_node_states_that_other_nodes_were_not_che
 
 
 def test_replication_reports_state_that_there_are_no_jobs_or_no_problems(monkeypatch: pytest.MonkeyPatch) -> None:
-    facts = ReplicationWorld(3).replication()
+    facts = make_storage_world(3).replication()
 
     assert "\nThere are no replication jobs.\n" in render(replication_list(facts), monkeypatch)
     assert render(replication_log(facts), monkeypatch) == "There are no replication jobs.\n"
@@ -234,7 +235,7 @@ def test_the_cost_of_printing_replication_status_grows_linearly_with_the_job_cou
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def operations(jobs: int) -> int:
-        world = ReplicationWorld(4)
+        world = make_storage_world(4)
         for n in range(jobs):
             world.job(f"{1000 + n}-0", "pve02")
         report = replication_report(world.replication())

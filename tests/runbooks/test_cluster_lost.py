@@ -14,9 +14,9 @@ from pvefleet.engine.logbook import Logbook
 from pvefleet.runbooks.list_show_print_command import printable_runbook
 from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbook_shell import Shell
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import World
 
 NODES = ("pve01", "pve02", "pve03")
 FRESH = ClusterFingerprint("", ("f" * 64,))

@@ -14,7 +14,7 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 Holds = Callable[..., bool]
 VM_ARCHIVE = "nas:backup/vzdump-qemu-200-2026_01_02-03_04_05.vma.zst"

@@ -16,8 +16,8 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.runbooks.runbook import Piece, RunbookError
 from pvefleet.runbooks.templates import Templates
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import FRONT_MATTER, fill_test_runbook, parse_test_runbook, with_a_dead_node
-from tests.support.world import World
 
 NESTED, OPERATIONS, SIZE = "nested too deeply", "template operations", "1,000,000 characters"
 

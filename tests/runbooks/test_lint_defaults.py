@@ -6,8 +6,8 @@ import pytest
 
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import parse_test_runbook
-from tests.support.world import World
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,9 @@ from pvefleet.runbooks.list_show_print_command import show_runbook
 from pvefleet.status.command import cluster_status
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
-from tests.support.pools import DATA
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.pools import DATA
 from tests.support.runbooks import with_a_recovered_guest
-from tests.support.world import NOW
 
 
 def steps(world: FailoverWorld, *settings: str) -> tuple[FilledStep, ...]:

@@ -13,8 +13,8 @@ from pvefleet.runbooks.list_show_print_command import printable_runbook, show_ru
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 
 def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:

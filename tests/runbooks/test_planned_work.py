@@ -13,11 +13,11 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook
 from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.paper_runbook import output_matches
 from tests.support.recorded_ceph import ok_to_stop
 from tests.support.rehearsals import printed
 from tests.support.runbook_shell import Shell, steps
-from tests.support.world import World
 
 REBOOTING = ("rolling-reboot", "upgrade-8-to-9")
 CLEAN = "32 pgs: 32 active+clean; 0 B data"

@@ -11,8 +11,8 @@ from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
 from tests.support.drain_stage import SHARED_DISK_CONF, make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.power_loss import boot, lose_power
-from tests.support.world import World
 
 
 def suggested_runbooks(world: World) -> list[str]:

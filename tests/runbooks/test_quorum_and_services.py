@@ -14,8 +14,8 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 LOST_QUORUM = ["lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice"]
 NEW_ADDRESSES = "addresses=10.9.0.1,10.9.0.2,10.9.0.3"

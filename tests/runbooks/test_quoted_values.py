@@ -10,8 +10,8 @@ import pytest
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from pvefleet.runbooks.runbook import RunbookError
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import fill_test_runbook, parse_test_runbook
-from tests.support.world import World
 
 WORD = '[parameters.word]\nabout = "anything"\n'
 VALUES = [

@@ -16,7 +16,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbook_context
 from pvefleet.runbooks.run_command import start_run
 from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 
 class AgreeingNode(NetworkedNode):
@@ -29,16 +29,16 @@ class AgreeingNode(NetworkedNode):
 
 
 @pytest.fixture
-def world() -> GuestWorld:
+def world() -> World:
     """Return a cluster in which pve02 runs a guest, and pve01 and pve03 do not respond to polls."""
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "memory: 64\n", status="running")
     world["pve01"].unreachable = world["pve03"].unreachable = UnreachableReason.TIMEOUT
     return world
 
 
 @pytest.fixture
-def fleet(world: GuestWorld, tmp_path: Path) -> Fleet:
+def fleet(world: World, tmp_path: Path) -> Fleet:
     variables = {"PVEFLEET_HOSTS": str(tmp_path / "hosts.toml"), "PVEFLEET_STATE": str(tmp_path / "state")}
     nodes = tuple(AgreeingNode(world, name) for name in world.listed)
     return replace(fleet_of(world), environment=WorldEnvironment(variables, False), nodes=nodes)

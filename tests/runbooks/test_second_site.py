@@ -30,7 +30,8 @@ from pvefleet.runbooks.list_show_print_command import (
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.rehearse_command import rehearse_runbook
 from tests.support.fleets import fleet_of
-from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.in_memory.state.backups import vm_config
+from tests.support.restore_stage import RestoreWorld
 from tests.support.runbook_shell import Shell
 
 TABLE = Standby("prod", "nas", (("local-zfs", "tank"),), (("vmbr0", "vmbr1"),))

@@ -11,8 +11,8 @@ import pytest
 from pvefleet.runbooks.lint import lint_errors, sample_values
 from pvefleet.runbooks.lint_command import ShellCheck
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import parse_test_runbook
-from tests.support.world import World
 
 needs_shellcheck = pytest.mark.skipif(not shutil.which("shellcheck"), reason="ShellCheck is not installed")
 VARIABLE_OF_ANOTHER_LINE = '```console\npve01# export disk=/srv\npve01# ls "$disk"\n{}```\n'

@@ -16,11 +16,10 @@ from pvefleet.runbooks.values import ImportsValue
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.forked import ProcessResult, pvefleet
-from tests.support.qdevice_model import QDeviceModel
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.rehearsals import SHIPPED_RUNBOOKS
-from tests.support.replication_world import ReplicationWorld
 from tests.support.runbooks import FRONT_MATTER, with_a_dead_node
-from tests.support.world import World
 
 Command = Callable[..., ProcessResult]
 
@@ -78,7 +77,7 @@ def test_rejected_ssh_key_suggests_the_disk_full_runbook_starting_with_the_login
 def test_disk_full_runbook_is_suggested_before_the_replication_runbook_if_the_job_source_or_target_is_full(
     full: str, order: list[str], fails: int
 ) -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", tried=60, fails=fails, error="out of space")
     pool = "Name Type Status Total Used Available %\ntank zfspool active 1000 990 10 99.00%\n"
     world[full].overrides["room-storages"] = (0, pool, "")

@@ -13,9 +13,9 @@ from pvefleet.runbooks.print_view import paper_markdown as printed
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.rehearsals import SHIPPED_RUNBOOKS
 from tests.support.runbook_shell import Shell, steps
-from tests.support.world import World
 
 DESTRUCTIVE = re.compile(r"\b(zfs (rename|destroy|rollback)|(qm|pct|osd) destroy|pvecm delnode|rm|mv|umount -f) ")
 TEST = re.compile(r"(\btest |\[ |grep -q|is-active|safe-to-destroy|corosync -t|-checkend|stat -f).*(&&|\|\|)")

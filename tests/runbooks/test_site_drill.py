@@ -19,11 +19,12 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill,
 from pvefleet.runbooks.drill_view import drill_page
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.report_output import lines_that_must_fit, present
 from tests.support.restore_plans import GIB, free_space
-from tests.support.restore_stage import HOUR, RestoreWorld, vm_config
+from tests.support.restore_stage import RestoreWorld
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
-from tests.support.world import WorldNode
 
 TABLE = Standby("prod", "nas", (("fast", "local-zfs"),), (("vmbr9", "vmbr0"),))
 TIMED_OUT = (124, "", "")
@@ -122,7 +123,7 @@ def test_site_drill_reports_no_findings_for_a_prepared_standby_while_production_
 def test_standalone_standby_host_supports_a_site_drill_but_refuses_a_node_drill() -> None:
     sites = Sites()
     sites.standby.add_standalone_node("solo")
-    sites.standby.listed[:], sites.standby.boots["solo"] = ["solo"], 1
+    sites.standby.listed[:], sites.standby["solo"].boot_number = ["solo"], 1
     sites.guest(100)
 
     report = sites.drill()

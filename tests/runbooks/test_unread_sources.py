@@ -10,8 +10,8 @@ import pytest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.runbooks.list_show_print_command import load_runbook_context, printable_runbook, show_runbook
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.runbooks import with_a_dead_node
-from tests.support.world import World
 
 NODE = ("node=pve02",)
 

@@ -12,6 +12,7 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.apply import ApplySnapshots
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.apply_snapshots import (
@@ -24,7 +25,6 @@ from tests.support.scenarios.apply_snapshots import (
 )
 from tests.support.snapshot_stage import make_snapshot_stage
 from tests.support.stage import Killed, Process
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
 

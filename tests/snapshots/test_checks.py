@@ -14,14 +14,14 @@ from pvefleet.facts.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.listing import snapshot_list, walk_snapshot_tree
 from pvefleet.snapshots.report import GuestSnapshots, SnapshotListReport, SnapshotOrigin, SnapshotState
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "pve-9.2"
 NOW = 1_795_231_264
 """The time at which the cluster model's facts are collected: 2026-11-21T03:21:04Z."""
 
 
-def list_snapshots(world: GuestWorld, selector: str = "@all") -> SnapshotListReport:
+def list_snapshots(world: World, selector: str = "@all") -> SnapshotListReport:
     return snapshot_list(world.guest_facts(states=False), parse(selector))
 
 
@@ -39,7 +39,7 @@ def snapshot(name: str, at: int = NOW - 3600, parent: str = "", more: str = "", 
 
 
 def test_snapshot_size_sums_the_owners_disks_and_ram_state_and_is_unknown_without_zfs() -> None:
-    world = GuestWorld(2)
+    world = World(2)
     world.vm(100, "pve01", snapshot("one") + snapshot("two", NOW - 60, "one"))
     for disk in (0, 1):
         world.pools.snapshot(f"vm-100-disk-{disk}", "one", 3, "pve01", "pve02")
@@ -62,7 +62,7 @@ def test_snapshot_size_sums_the_owners_disks_and_ram_state_and_is_unknown_withou
 
 
 def test_snapshot_list_reports_all_fields_of_a_guests_snapshots() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(
         100,
         "pve01",
@@ -106,7 +106,7 @@ def test_the_snapshot_tree_matches_the_output_of_qm_listsnapshot() -> None:
 
 
 def test_snapshot_list_reads_the_snapshots_of_a_dead_nodes_guest_from_another_node() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "parent: s1\n" + snapshot("s1"))
     world.kill("pve02")
 
@@ -118,7 +118,7 @@ def test_snapshot_list_reads_the_snapshots_of_a_dead_nodes_guest_from_another_no
 
 
 def test_snapshot_list_is_complete_on_the_last_surviving_node_without_quorum() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     for number, node in enumerate(world.nodes):
         world.vm(100 + number, node, snapshot("s1"))
     world.kill("pve01")
@@ -128,7 +128,7 @@ def test_snapshot_list_is_complete_on_the_last_surviving_node_without_quorum() -
 
 
 def test_snapshots_of_a_guest_with_an_unparsable_config_are_unknown_instead_of_empty() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", "broken\n", name="")
 
     guest = list_snapshots(world).guests[0]
@@ -152,7 +152,7 @@ def test_snapshots_of_a_guest_with_an_unparsable_config_are_unknown_instead_of_e
     ],
 )
 def test_the_origin_of_a_snapshot_is_derived_from_its_name(kind: str, name: str, origin: SnapshotOrigin) -> None:
-    world = GuestWorld(1)
+    world = World(1)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", snapshot(name))
 
     snapshots = list_snapshots(world).guests[0].snapshots
@@ -168,7 +168,7 @@ def test_the_origin_of_a_snapshot_is_derived_from_its_name(kind: str, name: str,
 def test_an_incomplete_snapshot_is_a_warning_unless_a_task_is_working_on_it(
     snapstate: str, state: SnapshotState
 ) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "lock: snapshot\n" + snapshot("s1", more=f"snapstate: {snapstate}\n"))
 
     report = list_snapshots(world)
@@ -186,7 +186,7 @@ def test_an_incomplete_snapshot_is_a_warning_unless_a_task_is_working_on_it(
 
 
 def test_an_incomplete_snapshot_on_a_dead_node_is_a_warning() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", snapshot("s1", more="snapstate: delete\n"))
     world.kill("pve02")
 
@@ -197,7 +197,7 @@ def test_an_incomplete_snapshot_on_a_dead_node_is_a_warning() -> None:
 
 
 def test_an_incomplete_snapshot_on_a_node_that_rejects_the_login_is_only_info() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve02", snapshot("s1", more="snapstate: delete\n"))
     world["pve02"].unreachable = UnreachableReason.AUTH_REJECTED
 
@@ -205,7 +205,7 @@ def test_an_incomplete_snapshot_on_a_node_that_rejects_the_login_is_only_info() 
 
 
 def test_a_vzdump_snapshot_is_reported_as_leftover_unless_a_backup_is_running() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.ct(100, "pve01", snapshot("vzdump"))
     assert codes(list_snapshots(world)) == [("SNP-W-0004", "100")]
 
@@ -215,7 +215,7 @@ def test_a_vzdump_snapshot_is_reported_as_leftover_unless_a_backup_is_running() 
 
 
 def test_a_snapshot_with_a_future_time_is_an_info_finding_and_has_a_negative_age() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", snapshot("s1", NOW + 3600) + snapshot("s2", NOW + 20))
 
     report = list_snapshots(world)
@@ -229,7 +229,7 @@ def test_a_snapshot_with_a_future_time_is_an_info_finding_and_has_a_negative_age
 
 @pytest.mark.parametrize("text", ["\n[s1]\ncores: 1\n", "\n[s1]\nsnaptime: 99999999999999\n"])
 def test_a_snapshot_with_a_missing_or_out_of_range_time_has_no_age(text: str) -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", text)
 
     snapshots = list_snapshots(world).guests[0].snapshots
@@ -239,7 +239,7 @@ def test_a_snapshot_with_a_missing_or_out_of_range_time_has_no_age(text: str) ->
 
 
 def test_snapshot_list_reports_cycles_and_missing_parents_and_shows_each_snapshot_once() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(
         100,
         "pve01",
@@ -266,7 +266,7 @@ def test_snapshot_list_reports_cycles_and_missing_parents_and_shows_each_snapsho
 
 
 def test_snapshot_list_reports_findings_only_for_the_selected_guests() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", "parent: lost\n")
     world.vm(101, "pve01")
 

@@ -17,7 +17,7 @@ from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.naming import check_name, generate_name, label_of, unique_name
 from pvefleet.snapshots.retention import Keep
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @pytest.mark.parametrize(

@@ -29,13 +29,13 @@ from pvefleet.snapshots.external_tools import tool_of_snapshot
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from pvefleet.snapshots.view import print_orphans
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 FIXTURES = Path(__file__).parent / "fixtures"
 DATA = "rpool/snapshots/data"
 
 
-def orphans(cluster: ReplicationWorld) -> OrphansReport:
+def orphans(cluster: World) -> OrphansReport:
     return find_orphans(cluster.guest_facts(REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES), parse("@all"))
 
 
@@ -45,7 +45,7 @@ def references(output: bytes, status: int = 0) -> Seen[ZfsReferences]:
 
 @pytest.mark.parametrize("vmid_in_use", [False, True])
 def test_snapshot_orphans_never_suggests_destroying_another_tools_restore_point(vmid_in_use: bool) -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", "scsi0: tank:vm-100-disk-0\n")
     if vmid_in_use:
         cluster.vm(900, "pve01")
@@ -80,7 +80,7 @@ def test_snapshot_orphans_never_suggests_destroying_another_tools_restore_point(
     ],
 )
 def test_snapshots_of_external_tools_on_a_standby_node_are_not_orphans(name: str, owner: str) -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     cluster.pools.snapshot("vm-900-disk-0", name, 60, "pve03")
 
     report = orphans(cluster)

@@ -13,14 +13,14 @@ from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 DISK = "rpool/data/vm-100-disk-0"
 
 
-def world() -> ReplicationWorld:
+def world() -> World:
     """Return a cluster with a replicated VM on pve01 whose only snapshot exists on its disk and on the replica."""
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     cluster.job("100-0", "pve02")
     place = ("pve01", "qemu", 100)
     cluster.shared.confs[place] += "parent: one\n\n[one]\nscsi0: local-zfs:vm-100-disk-0\nsnaptime: 1000\n"
@@ -29,7 +29,7 @@ def world() -> ReplicationWorld:
     return cluster
 
 
-def orphans_report(cluster: ReplicationWorld, selector: str = "@all") -> OrphansReport:
+def orphans_report(cluster: World, selector: str = "@all") -> OrphansReport:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     return find_orphans(cluster.guest_facts(*sections), parse(selector))
 
@@ -133,7 +133,7 @@ STORAGE_FORMATS = (
 def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
     storage: str, kind: str, disk: str, snapshot: str, removal: str
 ) -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     volume = f"scsi0: {storage}:{disk.format(300)}\n"
     cluster.vm(
         300, "pve01", f"{volume}parent: kept_1\n\n[kept_1]\n{volume}snaptime: 1\n\n[torn]\n{volume}snaptime: 2\n"
@@ -158,7 +158,7 @@ def test_orphan_snapshots_are_found_on_lvm_rbd_btrfs_and_qcow2_storages(
 
 
 def test_an_orphan_snapshot_on_shared_storage_is_reported_only_once() -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     for node in cluster.nodes:
         cluster.storage_contents[node] = {("nas", "nfs"): ("9/vm-9-disk-0.qcow2:old",)}
     assert [(orphan.node, orphan.snapshot) for orphan in orphans_report(cluster).orphans] == [("pve01", "old")]
@@ -195,7 +195,7 @@ def test_snapshot_orphans_reports_an_unlisted_zfs_pool_as_unread(node: str, sele
 
 
 def test_snapshot_orphans_reports_a_directory_that_lacks_the_guests_disk_as_unread() -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     cluster.vm(300, "pve02", "scsi0: files:300/vm-300-disk-0.qcow2\n")
     cluster.storage_contents["pve02"] = {("files", "dir"): ()}
 
@@ -205,7 +205,7 @@ def test_snapshot_orphans_reports_a_directory_that_lacks_the_guests_disk_as_unre
 
 
 def test_replication_snapshots_are_kept_if_an_unlisted_pool_may_have_another_disk() -> None:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     for age in (600, 300):
         cluster.pools.snapshot("vm-555-disk-0", f"__replicate_555-0_{1795000000 - age}__", age, "pve03")
     assert [bool(orphan.command) for orphan in orphans_report(cluster).orphans] == [True, False]

@@ -10,9 +10,9 @@ import pytest
 from pvefleet.engine import planning
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
+from tests.support.in_memory.node import NOW
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
 from tests.support.snapshot_stage import SnapshotWorld, make_snapshot_stage
-from tests.support.world import NOW
 
 YEAR = 365 * DAY
 

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.core.errors import UsageError
 from pvefleet.snapshots.config import snapshot_config
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 CONF = """\
 cores: 4
@@ -26,14 +26,14 @@ snaptime: 1795000000
 
 
 @pytest.fixture
-def world() -> GuestWorld:
-    cluster = GuestWorld()
+def world() -> World:
+    cluster = World()
     cluster.vm(100, "pve02", CONF)
     cluster.kill("pve02")
     return cluster
 
 
-def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: GuestWorld) -> None:
+def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: World) -> None:
     report = snapshot_config(world.guest_facts(), "vm100", "before", diff=False)
 
     assert (report.vmid, report.node, report.diff) == (100, "pve02", None)
@@ -45,7 +45,7 @@ def test_snapshot_config_is_shown_for_a_guest_on_a_dead_node(world: GuestWorld) 
     }
 
 
-def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: GuestWorld) -> None:
+def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: World) -> None:
     assert snapshot_config(world.guest_facts(), "100", "before", diff=True).diff == (
         "-cores: 4",
         "+cores: 2",
@@ -54,6 +54,6 @@ def test_the_snapshot_config_diff_shows_what_a_rollback_would_change(world: Gues
     )
 
 
-def test_snapshot_config_raises_a_usage_error_for_an_unknown_snapshot(world: GuestWorld) -> None:
+def test_snapshot_config_raises_a_usage_error_for_an_unknown_snapshot(world: World) -> None:
     with pytest.raises(UsageError, match="guest 100: there is no snapshot named after"):
         snapshot_config(world.guest_facts(), "100", "after", diff=False)

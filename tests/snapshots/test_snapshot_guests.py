@@ -8,11 +8,11 @@ from __future__ import annotations
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.zfs import ZFS
 from pvefleet.snapshots.snapshot_guests import time_spread_note
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import make_storage_world
 
 
 def spread_note(storage: str, *with_ram: int) -> str:
-    cluster = ReplicationWorld()
+    cluster = make_storage_world()
     for vmid in (100, 101):
         disk = f"scsi0: {storage}:vm-{vmid}-disk-0\n"
         cluster.vm(vmid, "pve01", f"{disk}parent: live\n\n[live]\n{disk}snaptime: {1_794_999_000 + vmid}\n")

@@ -7,11 +7,11 @@ import pytest
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.snapshots.create_checks import snapshot_blockers
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import make_storage_world
 
 
 def blocker_for(kind: str, line: str, *, ram: bool = False) -> str:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", f"{line}\n", status="running")
     facts = world.guest_facts(REPLICATION_CONFIG)
     return snapshot_blockers(facts, guest_inventory(facts).guests, ram=ram).get(100, "")

@@ -16,11 +16,11 @@ from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 from tests.support.stage import Killed, Process
-from tests.support.world import NOW
 
 
 def stage_with_lock(directory: Path, lock: str = "") -> SnapshotStage:

@@ -9,7 +9,8 @@ import pytest
 from pvefleet.facts.alerts import ALERT_STATUS
 from pvefleet.status.check import check_report
 from tests.support.fixes import fix_problem
-from tests.support.world import NOW, World, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.world import World
 
 DELIVERED = {"delivered_at": int(NOW) - 60}
 FAILED = {"delivered_at": int(NOW) - 900, "failed_at": int(NOW) - 300, "failures": 2, "error": "HTTP 500"}

@@ -14,8 +14,8 @@ from pvefleet.facts.health import HEALTH
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
 from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output
-from tests.support.ha_world import HaWorld
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 SECTIONS = (GUESTS, HEALTH, CERTIFICATES)
 
@@ -101,14 +101,14 @@ def test_cluster_check_reports_each_node_fault_as_exactly_one_finding(
     assert codes(world) == [expected]
 
 
-def service_findings(world: HaWorld) -> list[tuple[str, str]]:
+def service_findings(world: World) -> list[tuple[str, str]]:
     facts = world.facts(*SECTIONS, HA)
     return [(finding.code, finding.subject) for finding in check_report(facts, only=["SVC"]).findings]
 
 
 @pytest.mark.parametrize("state", ["inactive", "failed"])
 def test_inactive_ha_services_are_one_info_finding_while_there_are_no_ha_resources(state: str) -> None:
-    world = HaWorld(3)
+    world = World(3)
     for node in world.nodes.values():
         node.overrides["units"] = (0, f"active\nactive\n{state}\n{state}\nactive\nactive\nactive\n", "")
     warnings = [("SVC-W-0001", name) for name in world.nodes for _ in range(2)]

@@ -11,23 +11,23 @@ from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
 from pvefleet.status.link_checks import shared_bridge_findings
 from tests.support.fixes import fix_problem
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.interfaces import set_link_interfaces
 
 GUEST_NIC = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
 
 
-def architecture_findings(world: GuestWorld, *more: Section) -> list[Finding]:
+def architecture_findings(world: World, *more: Section) -> list[Finding]:
     facts = world.facts(GUESTS, GUEST_CONFIGS, *more)
     return [finding for finding in check_report(facts).findings if finding.code.startswith("ARC")]
 
 
 def test_corosync_links_on_separate_interfaces_cause_no_finding() -> None:
-    assert architecture_findings(GuestWorld(3), PREFLIGHT) == []
+    assert architecture_findings(World(3), PREFLIGHT) == []
 
 
 def test_cluster_check_reports_two_corosync_links_on_the_same_interface() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", GUEST_NIC, status="running")
     set_link_interfaces(world, "vmbr0", "vmbr0")
 
@@ -43,7 +43,7 @@ def test_cluster_check_reports_two_corosync_links_on_the_same_interface() -> Non
 
 
 def test_the_single_link_finding_counts_the_guests_that_share_the_interface() -> None:
-    world = GuestWorld(3, links=1)
+    world = World(3, links=1)
     world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr0\n")
     set_link_interfaces(world, "vmbr0")
 
@@ -54,7 +54,7 @@ def test_the_single_link_finding_counts_the_guests_that_share_the_interface() ->
 
 
 def test_shared_link_interfaces_are_not_reported_if_the_interfaces_were_not_read() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     set_link_interfaces(world, "vmbr0", "vmbr0")
     assert architecture_findings(world) == []
 
@@ -64,7 +64,7 @@ def test_shared_link_interfaces_are_not_reported_if_the_interfaces_were_not_read
 
 
 def test_a_node_whose_corosync_links_all_use_guest_bridges_is_reported() -> None:
-    world = GuestWorld(3)
+    world = World(3)
     world.vm(100, "pve01", GUEST_NIC + "net1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
     world.vm(101, "pve02", GUEST_NIC)
     set_link_interfaces(world, "vmbr0", "vmbr1")

@@ -21,7 +21,7 @@ from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.check_sources import AREAS
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 SECTIONS = (
     *(REACH, HEALTH, CERTIFICATES, RUNS, NEXT_BOOT, CEPH),

@@ -25,10 +25,10 @@ from pvefleet.status import check_command
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.metrics import metrics_text
 from pvefleet.status.metrics_command import alert_rules
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import present
-from tests.support.world import NOW, World
 
 Capture = pytest.CaptureFixture[str]
 
@@ -96,7 +96,7 @@ def test_conflicting_output_options_of_cluster_check_are_a_usage_error(
 
 
 def test_check_quiet_prints_nothing_if_all_findings_are_informational(tmp_path: Path, capsys: Capture) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\n")
     world.job("100-0", "pve02")
     fleet = replayed(world, tmp_path)

@@ -9,7 +9,7 @@ import pytest
 from pvefleet.cluster.status_report import GuestState, LinkState, NodeState, StatusReport
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def codes(report: StatusReport) -> list[tuple[str, str]]:
@@ -22,8 +22,9 @@ def states(report: StatusReport) -> dict[str, NodeState]:
 
 def test_status_reports_all_fields_and_no_findings_for_a_healthy_cluster() -> None:
     world = World(3)
-    world["pve01"].vms = {100: "running", 101: "stopped"}
-    world["pve02"].containers = {110: "running"}
+    world.vm(100, "pve01", status="running")
+    world.vm(101, "pve01")
+    world.ct(110, "pve02", status="running")
 
     report = status_report(world.facts())
 
@@ -49,7 +50,7 @@ def test_status_reports_all_fields_and_no_findings_for_a_healthy_cluster() -> No
 
 def test_a_dead_node_is_one_critical_finding_that_names_its_guests() -> None:
     world = World(3)
-    world["pve02"].vms = {100: "running"}
+    world.vm(100, "pve02", status="running")
     world.kill("pve02")
 
     report = status_report(world.facts())
@@ -228,7 +229,7 @@ def test_status_distinguishes_frozen_corosync_from_stopped_corosync() -> None:
 )
 def test_a_stopped_hung_or_read_only_pmxcfs_is_one_finding(pmxcfs: str, code: str) -> None:
     world = World(3)
-    world["pve02"].vms = {100: "running"}
+    world.vm(100, "pve02", status="running")
     world["pve02"].pmxcfs = pmxcfs
 
     report = status_report(world.facts())
@@ -428,7 +429,7 @@ def test_status_exits_with_11_and_shows_nothing_as_healthy_if_no_node_is_reachab
 
 def test_status_run_on_one_node_marks_every_other_node_as_not_seen() -> None:
     world = World(3)
-    world["pve02"].vms = {100: "running"}
+    world.vm(100, "pve02", status="running")
     world.kill("pve03")
 
     report = status_report(world.facts(here="pve01"))

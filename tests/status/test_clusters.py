@@ -12,7 +12,7 @@ from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.status.command import list_clusters
 from tests.support.fleets import NetworkedNode, fleet_of
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import make_storage_world
 from tests.support.report_output import present
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -26,7 +26,7 @@ def test_cluster_list_polls_all_clusters_concurrently_and_prints_one_row_for_eac
             barrier.wait()
             return NetworkedNode.run(self, argv, timeout=timeout, stdin=stdin)
 
-    healthy, degraded = ReplicationWorld(3), ReplicationWorld(3)
+    healthy, degraded = make_storage_world(3), make_storage_world(3)
     for node in healthy.nodes.values():
         # The network storages of the cluster model are not mounted, which would cause a second poll.
         node.overrides["replication-storages"] = (0, "dir: local\n\tpath /var/lib/vz\n", "")

@@ -6,8 +6,9 @@ import io
 
 from pvefleet.facts.database import DATABASE
 from pvefleet.status.compare import CompareReport, Undone, compare_report
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
-from tests.support.world import NOW, World
 
 HOUR = 3600
 BEFORE_PARTITION, LATER, LAST = int(NOW) - 3 * HOUR, int(NOW) - 2 * HOUR, int(NOW) - HOUR

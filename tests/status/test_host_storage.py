@@ -16,10 +16,10 @@ from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.html_view import status_page
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
-from tests.support.default_usage import GIB, root_disk, statistics
 from tests.support.host_storage import mount_share, with_share
+from tests.support.in_memory.state.default_usage import GIB, root_disk, statistics
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
-from tests.support.world import World
 
 
 def status(world: World) -> StatusReport:

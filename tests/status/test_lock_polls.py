@@ -13,31 +13,31 @@ from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of
-from tests.support.guest_world import GuestWorld
-from tests.support.machine_states import machine_states_answer
+from tests.support.in_memory.state.machine_states import machine_states_answer
+from tests.support.in_memory.world import World
 
 
-def backup_runs(world: GuestWorld) -> None:
+def backup_runs(world: World) -> None:
     world.vm(104, "pve02", "onboot: 1\nlock: backup\n")
     world.task("pve02", "vzdump", "")
 
 
-def snapshot_ends(world: GuestWorld) -> None:
+def snapshot_ends(world: World) -> None:
     world.vm(104, "pve02")
 
 
-def next_snapshot_starts(world: GuestWorld) -> None:
+def next_snapshot_starts(world: World) -> None:
     world.vm(104, "pve02")
     world.vm(105, "pve02", "lock: snapshot\n")
 
 
-def snapshot_has_run(world: GuestWorld) -> None:
+def snapshot_has_run(world: World) -> None:
     report = json.loads(machine_states_answer({})[1]) | {"latest_tasks": {"104": 4242}}
     world["pve02"].overrides["machine-states"] = (0, json.dumps(report), "")
 
 
 def status(
-    world: GuestWorld, monkeypatch: pytest.MonkeyPatch, after_poll: Callable[[GuestWorld], None] = lambda _: None
+    world: World, monkeypatch: pytest.MonkeyPatch, after_poll: Callable[[World], None] = lambda _: None
 ) -> tuple[list[str], int]:
     """Return the codes of the findings and the number of polls."""
     poll, polls = Fleet.facts, list[ClusterFacts]()
@@ -55,7 +55,7 @@ def status(
 def test_status_needs_no_second_poll_for_a_running_backup_or_a_stopped_onboot_guest(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    world = GuestWorld()
+    world = World()
     world.vm(100, "pve01", "onboot: 1\n")
     backup_runs(world)
 
@@ -63,7 +63,7 @@ def test_status_needs_no_second_poll_for_a_running_backup_or_a_stopped_onboot_gu
 
 
 def test_a_lock_without_a_task_in_both_polls_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = GuestWorld()
+    world = World()
     world.vm(104, "pve02", "lock: snapshot\n")
 
     assert status(world, monkeypatch) == (["GST-W-0004"], 2)
@@ -71,9 +71,9 @@ def test_a_lock_without_a_task_in_both_polls_is_stale(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("change", [backup_runs, snapshot_ends, next_snapshot_starts, snapshot_has_run])
 def test_a_lock_whose_task_the_first_poll_missed_is_not_reported_as_stale(
-    monkeypatch: pytest.MonkeyPatch, change: Callable[[GuestWorld], None]
+    monkeypatch: pytest.MonkeyPatch, change: Callable[[World], None]
 ) -> None:
-    world = GuestWorld()
+    world = World()
     world.vm(104, "pve02", "lock: snapshot\n")
 
     assert status(world, monkeypatch, change) == ([], 2)

@@ -24,9 +24,9 @@ from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
 from pvefleet.status.metrics_command import alert_rules, write_metrics
 from tests.support.backup_world import POLLED_AT, make_backed_up_world
-from tests.support.cluster_world import ClusterWorld
-from tests.support.replication_world import HOUR
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import World, make_storage_world
 
 
 def facts_of(world: World, here: str = "") -> ClusterFacts:
@@ -116,7 +116,7 @@ def test_metrics_count_waived_findings_separately() -> None:
 
 
 def test_metrics_include_ha_and_replication_but_no_timestamp_for_a_missing_replica() -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
     world.job("100-0", "pve02", synced=2 * HOUR)
@@ -133,7 +133,7 @@ def test_metrics_include_ha_and_replication_but_no_timestamp_for_a_missing_repli
 
 
 def test_unread_ha_files_are_exported_as_unknown() -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.add("vm:100", "pve01")
     for node in world.nodes.values():
         node.pmxcfs = "hung"

@@ -15,12 +15,12 @@ from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.fixes import fix_problem
-from tests.support.machine_states import failed_start, machine_states_answer
-from tests.support.pools import DATA
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.world import make_storage_world
 from tests.support.power_stage import PowerWorld
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import NOW
 
 
 def rejoined(*vmids: int) -> PowerWorld:
@@ -74,7 +74,7 @@ def test_an_onboot_guest_that_must_not_be_started_now_is_not_reported_as_missed(
 
 
 def test_no_start_is_advised_for_a_guest_of_which_only_a_replica_remains() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     add_replicas(world, 100, "pve01", "pve02")
     del world.pools.volumes["pve01"][f"{DATA}/vm-100-disk-0"]

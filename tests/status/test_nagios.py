@@ -9,7 +9,7 @@ from pvefleet.findings.links import LINK_DOWN
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.nagios import NagiosCode, nagios_report, nagios_unknown
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def check(world: World, *dead: str) -> CheckReport:

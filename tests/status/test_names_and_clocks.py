@@ -16,8 +16,8 @@ from pvefleet.facts.room import ROOM
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
+from tests.support.in_memory.world import World
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02 as cluster_with_guests
-from tests.support.world import World
 
 
 def codes(report: ClusterReport) -> list[tuple[str, str]]:

@@ -23,8 +23,8 @@ from pvefleet.status import host_health_checks
 from pvefleet.status.check import all_checks, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.health_check import HealthCheck
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World, make_storage_world
 
 
 def pools(answers: Answers) -> Seen[list[list[str]]]:
@@ -54,8 +54,8 @@ def add(check: HealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(host_health_checks, "STORAGE_CHECKS", (*host_health_checks.STORAGE_CHECKS, check))
 
 
-def cluster(*, exit_status: int = 0) -> ClusterWorld:
-    world = ClusterWorld(3)
+def cluster(*, exit_status: int = 0) -> World:
+    world = make_storage_world(3)
     for node in world.nodes.values():
         node.overrides["example-pools"] = (0, "rpool\tONLINE\n", "")
     world["pve02"].overrides["example-pools"] = (exit_status, "rpool\tDEGRADED\n", "")
@@ -122,7 +122,7 @@ def test_a_recording_without_the_new_section_replays_it_as_unknown(
 
 @pytest.mark.slow
 def test_every_health_check_runs_with_only_the_sections_that_it_declares() -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     everything = world.facts(*checked_sections())
 
     for check in all_checks():

@@ -29,8 +29,8 @@ from pvefleet.fleet.waiting import WaitSnapshot
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.fleets import NetworkedNode, fleet_of
+from tests.support.in_memory.world import World
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02 as cluster_with_guests
-from tests.support.world import World
 
 SECTIONS = (GUESTS, HEALTH, CERTIFICATES, HA, REPLICATION, ROOM)
 OVERLOADED = "2 37.77 36 99.10 0.00"

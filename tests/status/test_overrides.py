@@ -7,18 +7,16 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.status.reports import status_report
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import World
+from tests.support.in_memory.world import World, make_storage_world
 
 
-def status_with_ha(world: HaWorld) -> StatusReport:
+def status_with_ha(world: World) -> StatusReport:
     return status_report(world.facts(GUESTS, HA))
 
 
 def test_status_lists_no_overrides_for_a_cluster_with_normal_settings() -> None:
     assert status_report(World(3).facts()).overrides == ()
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     assert status_with_ha(world).overrides == ()
 
@@ -43,7 +41,7 @@ def test_status_lists_expected_votes_that_remain_lowered_after_a_node_returns() 
 
 
 def test_status_lists_disarmed_ha_and_node_maintenance_as_overrides() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world.maintenance("pve02")
     world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
@@ -55,7 +53,7 @@ def test_status_lists_disarmed_ha_and_node_maintenance_as_overrides() -> None:
 
 
 def test_status_lists_all_disabled_replication_jobs_as_one_override() -> None:
-    world = ReplicationWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", disable=True)
     only = status_report(world.facts(GUESTS, REPLICATION)).overrides
     world.job("101-0", "pve03", disable=True)

@@ -22,16 +22,16 @@ from pvefleet.guests.selector import parse
 from pvefleet.replication.report_command import read_log, replication_status
 from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.status.reports import status_report
-from tests.support.cluster_world import ClusterWorld
-from tests.support.replication_world import HOUR
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.scenarios.status_reports import REPORTS, render_text_and_json
 
 EVERYTHING = frozenset(all_sections().values())
 
 
-def faulty_cluster() -> ClusterWorld:
+def faulty_cluster() -> World:
     """Return a cluster with findings for every report, including dead, hung, unparsable and untrusted nodes."""
-    world = ClusterWorld(5)
+    world = make_storage_world(5)
     world.add("vm:100", "pve01")
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n\n[s1]\ncores: 1\nsnaptime: 1794990000\n", status="running")
     world.ct(101, "pve02", "lock: backup\nmemory: 64\n")
@@ -74,7 +74,7 @@ def test_a_replay_keeps_the_node_selection_of_the_recorded_command(tmp_path: Pat
 
 
 def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     world.job("101-0", "pve02")
     recording.save(world.poll(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
@@ -85,7 +85,7 @@ def test_a_replayed_replication_status_applies_the_guest_selector(tmp_path: Path
 
 
 def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", schedule="0/4:00", synced=2 * HOUR)
     recording.save(world.poll(REPLICATION), tmp_path / "rec", rpo_seconds=HOUR)
 
@@ -96,7 +96,7 @@ def test_a_replay_uses_the_rpo_policy_stored_in_the_recording(tmp_path: Path) ->
 
 
 def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path: Path) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     recording.save(world.poll(REPLICATION), tmp_path / "rec")
     full_log = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
@@ -108,7 +108,7 @@ def test_the_full_log_of_a_replication_job_is_replayed_from_a_recording(tmp_path
 
 
 def test_replaying_an_older_recording_warns_about_a_missing_source(tmp_path: Path) -> None:
-    poll = ClusterWorld(2).poll(GUESTS)
+    poll = make_storage_world(2).poll(GUESTS)
     for outcome in poll.outcomes:
         assert outcome.value is not None
         outcome.value.answers.by_name.pop("members")  # type: ignore[attr-defined]

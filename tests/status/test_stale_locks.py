@@ -16,7 +16,7 @@ from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import suspected_locks
 from tests.support.fixes import fix_problem
-from tests.support.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
 from tests.support.pasting import refusals_for_command
 from tests.support.snapshot_stage import SnapshotWorld
 

@@ -12,9 +12,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.sources import Source, compose_script, decode_answers
 from pvefleet.facts.stalls import parse_stalls
 from pvefleet.status.reports import status_report
+from tests.support.in_memory.world import World
 from tests.support.local_sources import NONCE, PASSING_PROBE
 from tests.support.waiting import HANG_TIMEOUT_SECONDS, wait_until
-from tests.support.world import World
 
 STOPPED, BLOCKED = "T (stopped)", "D (disk sleep)"
 

@@ -12,15 +12,16 @@ from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
-from tests.support.default_usage import GIB, statistics
 from tests.support.disk_faults import host_with_disks, set_thin_pool_usage
 from tests.support.fleets import fleet_of
 from tests.support.host_storage import mount_share, with_share
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.default_usage import GIB, statistics
+from tests.support.in_memory.state.machine_states import machine_states_answer
+from tests.support.in_memory.world import World
 from tests.support.kernel_faults import add_silent_task
-from tests.support.machine_states import machine_states_answer
 from tests.support.sweep_sampling import SAMPLING
 from tests.support.timeouts import Timeouts
-from tests.support.world import NOW, World
 
 TIMEOUT = (124, "", "")
 OFFLINE = (0, "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0.00%\n", "")

@@ -9,9 +9,9 @@ import re
 import pytest
 
 from pvefleet.status.reports import links_report, nodes_report, status_report
-from tests.support.qdevice_model import QDeviceModel
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.report_output import lines_that_must_fit, present, without_next_line
-from tests.support.world import World
 
 
 def text(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> str:
@@ -23,8 +23,9 @@ def text(report: object, monkeypatch: pytest.MonkeyPatch, width: int = 80) -> st
 
 def faulty_cluster() -> World:
     world = World(3)
-    world["pve01"].vms = {100: "running", 101: "stopped"}
-    world["pve02"].containers = {110: "running"}
+    world.vm(100, "pve01", status="running")
+    world.vm(101, "pve01")
+    world.ct(110, "pve02", status="running")
     world.kill("pve02")
     world.cut.add(("pve03", 1))
     return world

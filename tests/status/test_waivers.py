@@ -13,7 +13,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.status.check import check_report
 from pvefleet.status.check_report import CheckReport, Waiver
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import make_storage_world
 from tests.support.report_output import present
 
 BOUND = "HAV-W-0034"
@@ -21,7 +21,7 @@ BOUND = "HAV-W-0034"
 
 def check(vmids: list[int], *subjects: str, code: str = BOUND, expires: str = "2027-06-30") -> CheckReport:
     """Check a cluster whose HA guests have unreplicated local disks, with one waiver for each subject."""
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     for vmid in vmids:
         world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
         world.add(f"vm:{vmid}", "pve01")

@@ -14,8 +14,9 @@ from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.finding import Finding
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.stage import facts_of
-from tests.support.world import NOW, World
 
 Summary = tuple[str, str, str]
 

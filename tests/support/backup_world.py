@@ -13,15 +13,15 @@ from pvefleet.facts.backup_keys import BACKUP_KEYS
 from pvefleet.facts.backups import BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.status.check import check_report
-from tests.support.guest_world import GuestWorld
-from tests.support.world import WorldNode
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.world import World
 
 POLLED_AT = int(datetime.fromisoformat("2026-11-21T03:21:04Z").timestamp())
 """The time at which the cluster model is polled."""
 HOUR, DAY = 3600, 86400
 
 
-class BackupWorld(GuestWorld):
+class BackupWorld(World):
     """A cluster model with backups. All ages are seconds before the poll."""
 
     def __init__(self, count: int = 3) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.boot_check.report import SECTIONS, BootCheckReport, boot_check_report
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/boot/captured"
 NODE, OLD_KERNEL, NEW_KERNEL = "pve02", "6.8.12-9-pve", "6.14.8-2-pve"

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from pvefleet.core.node import CommandResult
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
-from tests.support.world import World
 
 _PVENODE = """\
 node=$STAGE_NODE

@@ -11,7 +11,7 @@ from pathlib import Path
 from parsers import corosync_conf
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import fallback
-from tests.support.corosync_world import cmap_text, read_conf
+from tests.support.corosync_texts import cmap_text, read_conf
 from tests.support.stage import Stage
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -57,7 +57,7 @@ class ConfStage(Stage):
         (shims / "corosync").chmod(0o755)
         self.record.parent.mkdir()
         first = next(iter(self.world.nodes.values()))
-        text = self.world._conf(first.record_version)
+        text = self.world.generate_conf(first.record_version)
         self.record.write_text(text)
         self._running_conf = self._previous_conf = text
         for name in self.world.nodes:

@@ -21,8 +21,9 @@ from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
 from pvefleet.facts.database_check_program import DATABASE_FILE, HOST_COROSYNC_CONF, REPAIRS, node_report
 from pvefleet.recovery.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
-from tests.support.world import NOW, World
 
 NODE, REPAIR_ID = "pve02", "20261121-032100-0001"
 WRITTEN_AT = int(NOW) - 1000
@@ -238,8 +239,8 @@ def make_database_stage(directory: Path, fault: str = "duplicate-file", *, clust
     """Return a cluster of three, or a standalone node, in which pmxcfs on pve02 is stopped and has this fault."""
     world = World(3)
     for vmid in range(100, 130):
-        world[f"pve0{vmid % 3 + 1}"].vms[vmid] = "stopped"
-    world[NODE].containers[200] = "stopped"
+        world.vm(vmid, f"pve0{vmid % 3 + 1}")
+    world.ct(200, NODE)
     for node in world.nodes.values():
         node.authority = hashlib.sha256(FILES["pve-root-ca.pem"]).hexdigest()
     if not clustered:

@@ -13,8 +13,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
 from pvefleet.status.host_health_checks import DISK_CHECKS
-from tests.support.guest_world import GuestWorld
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 TARGET = "iqn.2003-01.org.example:san"
 _STORAGES = f"""\
@@ -41,9 +40,9 @@ def _device(name: str, type_: str, *children: object, **columns: str) -> dict[st
     return {"name": name, "kname": name, "type": type_, "children": children, **columns}
 
 
-def host_with_disks() -> GuestWorld:
+def host_with_disks() -> World:
     """Return a healthy cluster. pve01 has guests on ZFS (100), a thin pool (101), md RAID (102) and a SAN (103)."""
-    world = GuestWorld()
+    world = World()
     for vmid, storage in enumerate(("local-zfs", "thin", "mirrored", "san"), 100):
         world.vm(vmid, "pve01", f"scsi0: {storage}:vm-{vmid}-disk-0\n")
     for node in world.nodes.values():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,9 +14,8 @@ from tests.support import failover_stage
 from tests.support.ceph_model import Ceph
 from tests.support.failover_stage import FailoverStage
 from tests.support.failover_world import FailoverWorld
-from tests.support.guest_world import Place
+from tests.support.in_memory.state.guests import Place
 from tests.support.stage import Stage
-from tests.support.world import WorldNode
 
 CRM_ROUND_SECONDS = 10.0
 """The time between two rounds of the CRM."""
@@ -42,61 +40,8 @@ class DrainWorld(FailoverWorld):
         super().__init__(count)
         self.nodes["pve02"].unreachable, self.nodes["pve02"].corosync = None, "running"
         self.ha.lrm_ages.clear()
-        self.boots = dict.fromkeys(self.nodes, 1)
-        self.models: dict[str, str] = {}
-        self.ceph: Ceph | None = None
-
-    def _machine(self, node: WorldNode) -> tuple[int, str, str]:
-        boot_id = f"{self.boots[node.name]:08d}-2222-3333-4444-555555555555"
-        return 0, f"{node.hostname or node.name}\n{boot_id}\n{node.uptime} 1000.00\n", ""
-
-    def _room_machinery(self, node: WorldNode) -> tuple[int, str, str]:
-        model = self.models.get(node.name, "Xeon 1")
-        return 0, f"{super()._room_machinery(node)[1]}model {model}\n", ""
-
-    def run_ceph(self, node: str, argv: list[str]) -> tuple[int, str, str]:
-        """Run ``ceph`` on a node that has Ceph daemons. The command times out if the monitors have no quorum."""
-        alive = {member.name for member in self.nodes.values() if member.unreachable is None}
-        answer = self.ceph.run(argv, alive) if self.ceph else None
-        return (answer.code, answer.out, answer.err) if answer else (124, "", "")
-
-    def _osds(self, node: WorldNode) -> list[str]:
-        return sorted(number for number, host in self.ceph.osds.items() if host == node.name) if self.ceph else []
-
-    def _monitor(self, node: WorldNode, *argv: str) -> tuple[int, str, str]:
-        has_monitor = self.ceph is not None and node.name in self.ceph.mons
-        return self.run_ceph(node.name, list(argv)) if has_monitor else (0, "", "")
-
-    def _ceph_daemons(self, node: WorldNode) -> tuple[int, str, str]:
-        monitor = f"mon {node.name}\n" if self.ceph and node.name in self.ceph.mons else ""
-        return 0, "".join(f"osd {number}\n" for number in self._osds(node)) + monitor, ""
-
-    def _ceph_status(self, node: WorldNode) -> tuple[int, str, str]:
-        return self._monitor(node, "status", "--format", "json")
-
-    def _ceph_osds(self, node: WorldNode) -> tuple[int, str, str]:
-        return self._monitor(node, "osd", "dump", "--format", "json")
-
-    def _ceph_tree(self, node: WorldNode) -> tuple[int, str, str]:
-        code, out, err = self._ceph_status(node)
-        if code or not out:
-            return code, out, err
-        hosts = (
-            {"name": host.name, "type": "host", "children": list(map(int, self._osds(host)))}
-            for host in self.nodes.values()
-        )
-        return 0, json.dumps({"nodes": [host for host in hosts if host["children"]], "stray": []}), ""
-
-    def _ceph_noout(self, node: WorldNode) -> tuple[int, str, str]:
-        return self._monitor(node, "config-key", "get", "pvefleet/noout")
-
-    def _ceph_stop_osds(self, node: WorldNode) -> tuple[int, str, str]:
-        osds = self._osds(node)
-        return self.run_ceph(node.name, ["osd", "ok-to-stop", *osds]) if osds else (0, "", "")
-
-    def _ceph_stop_monitors(self, node: WorldNode) -> tuple[int, str, str]:
-        code, out, err = self._monitor(node, "mon", "ok-to-stop", node.name)
-        return code, out + err, ""
+        for node in self.nodes.values():
+            node.boot_number, node.cpu_model = 1, "Xeon 1"
 
 
 @dataclass
@@ -314,7 +259,7 @@ class DrainStage(FailoverStage):
         world_node = self.world[node]
         world_node.unreachable, world_node.corosync = None, "running"
         assert isinstance(self.world, DrainWorld)
-        self.world.boots[node] += 1
+        self.world[node].boot_number += 1
         self.world.ring += 4
 
 

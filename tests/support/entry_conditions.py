@@ -13,8 +13,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pvefleet.core.node import CommandResult
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World
 
 
 def evaluate_condition(world: World, name: str, line: str) -> CommandResult:

@@ -19,8 +19,8 @@ from pvefleet.core.node import CommandResult
 from pvefleet.facts import detached
 from pvefleet.findings.catalogue import kind_by_code
 from tests.support.failover_world import FailoverWorld
-from tests.support.guest_world import Place
-from tests.support.ha_world import HA_MANAGER
+from tests.support.in_memory.state.guests import Place
+from tests.support.in_memory.state.ha import HA_MANAGER
 from tests.support.replication_stage import add_replicas, apply_pvesr
 from tests.support.stage import Stage
 from tests.support.task_queue_shim import python3_shim

@@ -14,8 +14,9 @@ from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import ZFS
-from tests.support.cluster_world import ClusterWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 
 SECTIONS = frozenset(
     {
@@ -35,11 +36,11 @@ SECONDS_SINCE_FAILURE = 600
 """The time since pve02 was last a member."""
 
 
-class FailoverWorld(ClusterWorld):
+class FailoverWorld(World):
     """A cluster model in which pve02 failed ten minutes ago. :meth:`guest` adds guests to that node."""
 
     def __init__(self, count: int = 3, **options: object) -> None:
-        super().__init__(count, **options)
+        super().__init__(count, storages=ALL_STORAGES, **options)
         self.changed_at = int(NOW) - SECONDS_SINCE_FAILURE
         self.kill("pve02")
         self.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE

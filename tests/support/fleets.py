@@ -12,8 +12,9 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, WorldConnection
 from tests.support.network import Network
-from tests.support.world import NOW, World, WorldConnection
 
 
 class WorldEnvironment(Environment):

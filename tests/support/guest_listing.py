@@ -5,12 +5,10 @@ from __future__ import annotations
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.guests.selector import parse
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 
-def list_guests(
-    world: GuestWorld, selector: str = "@all", *, on: tuple[str, ...] = (), here: str = ""
-) -> GuestListReport:
+def list_guests(world: World, selector: str = "@all", *, on: tuple[str, ...] = (), here: str = "") -> GuestListReport:
     return guest_list(world.guest_facts(here=here), parse(selector), on)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.ha_report import HaNodeRow, HaReport
 from pvefleet.core.finding import Finding
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 
 
 def codes_and_subjects(report: HaReport) -> list[tuple[str, str]]:
@@ -23,9 +23,9 @@ def finding_with_code(report: HaReport, code: str) -> Finding:
     return next(candidate for candidate in report.findings if candidate.code == code)
 
 
-def make_ha_world() -> HaWorld:
+def make_ha_world() -> World:
     """Return three nodes with one HA resource each on pve01 and pve02, and the CRM master on pve01."""
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve01")
     world.add("ct:101", "pve02")
     return world

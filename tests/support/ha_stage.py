@@ -11,12 +11,11 @@ from lab.pve.ha import cli, section
 from lab.pve.ha.cli_context import Context
 from lab.pve.ha.files import Files
 from lab.pve.layout import NodeSettings
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
 
 
-class HaCluster(GuestWorld, HaWorld):
+class HaCluster(World):
     """A cluster model with guest configurations and HA."""
 
     def ha_manager(self, *argv: str) -> str:

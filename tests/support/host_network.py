@@ -12,7 +12,8 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.network import NETWORK
 from pvefleet.status.check import check_report
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 UP = ("BROADCAST", "MULTICAST", "UP", "LOWER_UP")
 DOWN = ("BROADCAST", "MULTICAST")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.default_usage import ROOT_MOUNT
-from tests.support.guest_world import GuestWorld
-from tests.support.world import WorldNode
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.state.default_usage import ROOT_MOUNT
+from tests.support.in_memory.world import World
 
 STORAGE_CFG = (
     "dir: local\n\tpath /var/lib/vz\n\nzfspool: local-zfs\n\tpool rpool/data\n\n"
@@ -12,9 +12,9 @@ STORAGE_CFG = (
 )
 
 
-def with_share() -> GuestWorld:
+def with_share() -> World:
     """Return a cluster with the NFS storage nas, on which VM 101 of pve02 runs."""
-    world = GuestWorld()
+    world = World()
     for node in world.nodes.values():
         node.overrides["replication-storages"] = (0, STORAGE_CFG, "")
     world.vm(101, "pve02", "scsi0: nas:101/vm-101-disk-0.qcow2\n", status="running")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def set_link_interfaces(world: World, *interfaces: str) -> None:

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from pvefleet.core.node import CommandResult
-from tests.support.corosync_world import read_conf
+from tests.support.corosync_texts import read_conf
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.member_stage import MemberStage
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Stage
-from tests.support.world import World
 
 UPID = "UPID:{}:000001D2:0009FD5B:6B01211B:clusterjoin::root@pam:"
 
@@ -173,7 +173,7 @@ class JoinStage(MemberStage):
     def rewrite(self, *, but: str = "") -> None:
         """Write a new version of corosync.conf from the cluster model, and give it to every member except *but*."""
         version = read_conf(self.record.read_text()).config_version + 1
-        text = self.world._conf(version)
+        text = self.world.generate_conf(version)
         self.record.write_text(text)
         for member in self.world.nodelist:
             if member.name != but and self.own(member.name).exists():

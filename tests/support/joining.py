@@ -68,7 +68,7 @@ def is_fully_joined(stage: JoinStage) -> bool:
 
 
 def add_guest_to_pve03(stage: JoinStage) -> None:
-    stage.world["pve03"].vms[100] = "stopped"
+    stage.world.vm(100, "pve03")
 
 
 def make_manual_join_stage(directory: Path, interruption: str, *others: str) -> JoinStage:

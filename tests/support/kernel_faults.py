@@ -22,8 +22,8 @@ from pvefleet.facts.pressure import PRESSURE
 from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.status.check import check_report
 from tests.support import local_sources
-from tests.support.replication_world import ReplicationWorld
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 
 Message = tuple[float, str]
 """The age of a kernel message in seconds, and its text."""
@@ -45,9 +45,9 @@ _DISKS = [
 _STORAGES = "zfspool: local-zfs\n\tpool rpool/data\n\nlvmthin: thin\n\tvgname data\n\tthinpool data\n"
 
 
-def busy_host() -> ReplicationWorld:
+def busy_host() -> World:
     """Return a cluster in which pve01 runs VM 100 on the pool on sda, and CT 101 on the volume group on sdb."""
-    world = ReplicationWorld()
+    world = make_storage_world()
     world.vm(
         100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n", status="running"
     )

@@ -208,8 +208,7 @@ class NativeFault:
         world, node = self.stage.world, self.stage.world[name]
         node.unreachable, node.corosync = None, "running"
         world.ring += 4
-        if hasattr(world, "boots"):
-            world.boots[name] += 1
+        world[name].boot_number += 1
         services = world.ha.manager.get("service_status", {}) if hasattr(world, "ha") else {}
         started_by_ha = {int(sid[3:]) for sid, service in services.items() if service["state"] == "started"}
         for (owner, kind, vmid), text in world.shared.confs.items():

@@ -13,8 +13,8 @@ from typing import Any
 
 from lab.pve import guest_config
 from lab.pve.replication import config as replication_config
-from tests.support.pools import Volume
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.pools import Volume
 
 
 class Ending(StrEnum):

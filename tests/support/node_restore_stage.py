@@ -19,9 +19,10 @@ from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, Ho
 from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.recovery.node_restore.situation import Inputs
-from tests.support.replication_world import STORAGES, ReplicationWorld
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
-from tests.support.world import NOW, WorldNode
 
 NODE = "pve02"
 FINGERPRINT = ClusterFingerprint("a" * 64, ("c" * 64,))
@@ -45,11 +46,11 @@ def mac(nodeid: int, link: int) -> str:
     return f"02:00:00:00:0{nodeid}:0{link}"
 
 
-class RebuildWorld(ReplicationWorld):
+class RebuildWorld(World):
     """A cluster model in which pve02 has VM 100 on shared storage and VM 101 on its local pool."""
 
     def __init__(self, count: int = 3, **options: Any) -> None:
-        super().__init__(count, **options)
+        super().__init__(count, storages=ALL_STORAGES, **options)
         self.record = ""
         self.nas = ["nas:100/vm-100-disk-0.raw"]
         self.vm(100, NODE, "onboot: 1\nscsi0: nas:100/vm-100-disk-0.raw,size=4G\n")
@@ -101,7 +102,7 @@ def host_files(files: Mapping[str, str], *, nodeid: int = 2) -> HostFiles:
 def make_backup(world: RebuildWorld, files: Mapping[str, str] | None = None, **changes: Any) -> Backup:
     """Return a backup with secrets, with further *files* in /etc/pve."""
     pve = {f"nodes/{node}/qemu-server/{vmid}.conf": text for (node, _, vmid), text in world.shared.confs.items()}
-    pve |= {"corosync.conf": world._conf(3), "storage.cfg": STORAGES, "priv/pve-root-ca.key": "old CA key"}
+    pve |= {"corosync.conf": world.generate_conf(3), "storage.cfg": ALL_STORAGES, "priv/pve-root-ca.key": "old CA key"}
     content = {path: text.encode() for path, text in {**pve, **(files or {})}.items()}
     host = host_files({"etc/corosync/authkey": "old key", "etc/fstab": "UUID=1 /srv ext4 defaults 0 2\n"})
     digest = hashlib.sha256(repr(content).encode()).hexdigest()

@@ -19,8 +19,8 @@ from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport, Verdict
 from pvefleet.facts.kernel_messages import KEYWORDS
 from pvefleet.fleet.environment import Environment
 from tests.support.fleets import fleet_of
-from tests.support.guest_world import GuestWorld
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 END = NOW - 3600
 """The time at which the previous boot of pve02 ends."""
@@ -51,7 +51,7 @@ def journal(lines: Sequence[Line], shift: float = 0.0) -> str:
     return "".join(f"{json.dumps(row)}\n" for row in rows)
 
 
-class OutageWorld(GuestWorld):
+class OutageWorld(World):
     """Three nodes that have been up for a month."""
 
     def __init__(self) -> None:

@@ -46,7 +46,8 @@ from pvefleet.runbooks.report import RunbookReport
 from tests.support.entry_conditions import evaluate_condition
 from tests.support.failover_stage import make_proof
 from tests.support.fleets import NetworkedNode, WorldEnvironment, fleet_of
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 WORKSTATION = "office"
 _OPERATOR_VALUES = {"IP": "192.0.2.100", "MAIL": "ops@example.com"}

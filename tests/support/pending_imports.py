@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from pvefleet.facts.pending_imports import PROC_ASSIGNMENT
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
 
 _FAKE_KILL = 'kill() { [ "$1" = -STOP ] || rm -r "$proc/$2" && echo "kill $*" >>"$STAGE_ASKED"; }\n'
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 
 def boot(world: World, name: str, earlier_tasks: Sequence[str], uptime: int = 600) -> None:

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tests.support import drain_stage
 from tests.support.drain_stage import CRM_ROUND_SECONDS, SHARED_DISK_CONF, DrainStage, DrainWorld
-from tests.support.machine_states import machine_states_answer
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.state.machine_states import machine_states_answer
 from tests.support.stage import Stage
-from tests.support.world import WorldNode
 
 
 class PowerWorld(DrainWorld):

@@ -11,9 +11,9 @@ from pathlib import Path
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from tests.support import site_stage
 from tests.support.drain_stage import DrainWorld
+from tests.support.in_memory.node import WorldNode
 from tests.support.site_stage import SiteStage
 from tests.support.stage import Stage
-from tests.support.world import WorldNode
 
 LRM_UNIT = "pve-ha-lrm"
 _ROUND = 10.0

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from pvefleet.core.node import CommandResult
 from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.join_stage import JoinStage, Task
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import RECORD_COMMAND, Stage
-from tests.support.world import World
 
 HOST = "192.0.2.100"
 TOOL = "corosync-qdevice-net-certutil"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.cluster.replication_report import JobRow, ReplicationReport
 from pvefleet.replication.status_list_and_log import replication_report
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.world import World
 
 
 def codes_and_subjects(report: ReplicationReport) -> list[tuple[str, str]]:
@@ -15,5 +15,5 @@ def rows_by_job(report: ReplicationReport) -> dict[str, JobRow]:
     return {row.job: row for row in report.jobs}
 
 
-def make_replication_report(world: ReplicationWorld) -> ReplicationReport:
+def make_replication_report(world: World) -> ReplicationReport:
     return replication_report(world.replication())

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from lab.pve.replication import config
 from lab.pve.replication.config import Job
-from tests.support.replication_world import ReplicationWorld
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.stage import Stage
-from tests.support.world import NOW
 
 SCHEDULER_INTERVAL_SECONDS = 60.0
 """The seconds until the scheduler's next pass."""
@@ -20,16 +20,16 @@ REPLICATION_SECONDS = 20.0
 """The duration of one replication run."""
 
 
-def make_replication_stage(directory: Path, world: ReplicationWorld | None = None) -> Stage:
+def make_replication_stage(directory: Path, world: World | None = None) -> Stage:
     """Return an in-memory cluster. By default, VM 100 on pve01 has a healthy replication job to pve02."""
     if world is None:
-        world = ReplicationWorld(3)
+        world = make_storage_world(3)
         world.job("100-0", "pve02")
         add_replicas(world, 100, "pve01", "pve02")
     return Stage(directory, world, apply_pvesr)
 
 
-def add_replicas(world: ReplicationWorld, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
+def add_replicas(world: World, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
     """Give *nodes* a volume of the guest with a common replication snapshot."""
     world.pools.snapshot(f"vm-{vmid}-disk-{disk}", f"__replicate_{vmid}-0_{int(NOW - age)}__", age, *nodes)
 
@@ -123,6 +123,6 @@ def _owner(stage: Stage, job: str) -> str:
     return next(node for node, _, number in _world(stage).shared.confs if number == vmid)
 
 
-def _world(stage: Stage) -> ReplicationWorld:
-    assert isinstance(stage.world, ReplicationWorld)
+def _world(stage: Stage) -> World:
+    assert isinstance(stage.world, World)
     return stage.world

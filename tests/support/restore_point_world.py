@@ -11,14 +11,14 @@ from pvefleet.core.finding import Finding
 from pvefleet.recovery.guest_restore.listing_command import list_backups
 from tests.support.backup_world import HOUR, POLLED_AT
 from tests.support.fleets import fleet_of
-from tests.support.guest_world import GuestWorld
-from tests.support.world import WorldNode
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.world import World
 
 KEY, OTHER_KEY = (":".join([byte] * 32) for byte in ("a1", "b2"))
 FAILED = {"state": "failed"}
 
 
-class RestorePointWorld(GuestWorld):
+class RestorePointWorld(World):
     """A cluster model with backups. A *place* is either ``pbs``, or a node name for that node's storage ``local``."""
 
     def __init__(self, count: int = 3) -> None:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,13 +21,13 @@ from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings
 from tests.support import drain_stage
 from tests.support.drain_stage import CRM_ROUND_SECONDS, DrainStage, DrainWorld
-from tests.support.pools import DATA, Volume
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.state.pools import DATA, Volume
 from tests.support.stage import Stage
 from tests.support.task_queue_shim import python3_shim
-from tests.support.world import NOW, WorldNode
 
 KEY = "20261121032104"
-HOUR = 3600
 
 _ZFS = """\
 #!/bin/sh
@@ -97,11 +95,6 @@ fi
 """
 
 
-def vm_config(vmid: int, more: str = "") -> str:
-    """Return the configuration of a VM with one disk on ZFS, without its name."""
-    return f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n{more}"
-
-
 class RestoreWorld(DrainWorld):
     """Three healthy nodes with backup storages.
 
@@ -109,30 +102,6 @@ class RestoreWorld(DrainWorld):
         archives: the content of each backup by volume ID; None if it cannot be extracted.
         listings: the backups that each node lists, by node and storage.
     """
-
-    def __init__(self, count: int = 3) -> None:
-        super().__init__(count)
-        self.archives: dict[str, str | None] = {}
-        self.listings: dict[tuple[str, str], list[dict[str, Any]]] = {}
-
-    @property
-    def fingerprint(self) -> str:
-        """The cache key, extended by the backups."""
-        return f"{super().fingerprint} {self.listings}"
-
-    def backup(self, vmid: int, text: str = "", *, age: int = HOUR, node: str = "", **listed: Any) -> str:
-        """Add a backup to the shared storage, or to the local storage of *node*, and return its volume ID."""
-        text = text or f"name: vm{vmid}\n{vm_config(vmid)}"
-        kind, extension = ("lxc", "tar.zst") if "rootfs:" in text else ("qemu", "vma.zst")
-        storage, taken = "local" if node else "nas", int(NOW) - age
-        volid = f"{storage}:backup/vzdump-{kind}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.gmtime(taken))}"
-        volid += f".{extension}"
-        keys = re.findall(r"^(scsi\d+): (?!.*backup=0)", text, re.MULTILINE)
-        self.archives[volid] = text + "".join(f"#qmdump#map:{key}:drive-{key}:local-zfs:raw:\n" for key in keys)
-        item = {"volid": volid, "vmid": vmid, "subtype": kind, "format": extension, "ctime": taken, "size": 2**30}
-        for name in [node] if node else self.nodes:
-            self.listings.setdefault((name, storage), []).append(item | listed)
-        return volid
 
     def restore(self, guests: str, **options: Any) -> RestoreGuests:
         """Return the procedure as the command builds it."""
@@ -148,19 +117,6 @@ class RestoreWorld(DrainWorld):
         chosen = choice.choose_backups(facts, parsed, vmids, configs)
         remarks = (*chosen.remarks, *source_findings(facts, parsed, vmids, None))
         return RestoreGuests(parsed, replace(chosen, remarks=remarks), KEY, down)
-
-    def _restore_points(self, node: WorldNode) -> tuple[int, str, str]:
-        blocks = (
-            f"storage {name} {kind}\ncontent {json.dumps(self.listings.get((node.name, name), []))}\n"
-            for name, kind in (("local", "dir 0"), ("nas", "nfs 1"))
-        )
-        return 0, "".join(blocks), ""
-
-    def _archive_configs(self, _node: WorldNode) -> tuple[int, str, str]:
-        return 0, "".join(f"@config {volid}\n{text}" for volid, text in self.archives.items()), ""
-
-    def _guest_ha(self, _node: WorldNode) -> tuple[int, str, str]:
-        return 0, self.ha.resources, ""
 
 
 @dataclass

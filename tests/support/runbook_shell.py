@@ -10,7 +10,7 @@ from pathlib import Path
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 @dataclass

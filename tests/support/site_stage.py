@@ -12,8 +12,8 @@ from pathlib import Path
 from pvefleet.core.node import CommandResult
 from tests.support import drain_stage
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, DrainWorld, make_drain_world
+from tests.support.in_memory.node import NOW
 from tests.support.stage import Stage
-from tests.support.world import NOW
 
 _DISARM_SECONDS, _ARM_SECONDS = 18.0, 6.0
 """The seconds that the CRM needs to disarm HA, and to arm it."""

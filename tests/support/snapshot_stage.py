@@ -16,13 +16,14 @@ from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
 from pvefleet.core.node import CommandResult
 from tests.support import replication_stage
-from tests.support.cluster_world import ClusterWorld
-from tests.support.guest_world import Place
-from tests.support.ha_world import HA_MANAGER
-from tests.support.pools import Volume
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.guests import Place
+from tests.support.in_memory.state.ha import HA_MANAGER
+from tests.support.in_memory.state.pools import Volume
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
 from tests.support.task_queue_shim import python3_shim
-from tests.support.world import NOW
 
 # Record the command line in the format of queued tasks. The limit 0 means that the task is not queued.
 _SYSTEMD_RUN = """\
@@ -66,11 +67,11 @@ class SnapshotTask:
         return f"task {self.task}\nunit {'inactive' if ended else 'active'}\n{code}said {output}\n"
 
 
-class SnapshotWorld(ClusterWorld):
+class SnapshotWorld(World):
     """A cluster model with guests and their snapshot tasks."""
 
     def __init__(self, count: int = 3) -> None:
-        super().__init__(count)
+        super().__init__(count, storages=ALL_STORAGES)
         self.jobs: dict[str, dict[str, SnapshotTask]] = {name: {} for name in self.nodes}
 
     @property

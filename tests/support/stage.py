@@ -27,9 +27,10 @@ from pvefleet.facts.guest_configs import LIVE_TASKS
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World, WorldConnection
 from tests.support.pending_imports import with_fake_proc
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import NOW, World, WorldConnection
 
 T = TypeVar("T")
 

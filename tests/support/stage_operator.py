@@ -31,11 +31,11 @@ from pvefleet.facts import held_run
 from pvefleet.failover import command as failover_command
 from pvefleet.maintenance import command as drain_command
 from pvefleet.views.headline import headline
+from tests.support.in_memory.node import NOW
 from tests.support.stage import Killed, Process, Stage
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.standby import SiteWorld, with_other_cluster
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import NOW
 
 _NATIVE = re.compile(r"on (\w+): (.*)")
 

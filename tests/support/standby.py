@@ -25,9 +25,10 @@ from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.takeovers import Takeover
 from pvefleet.fleet.fleet import Fleet
 from tests.support import drain_stage, pasting
-from tests.support.restore_stage import HOUR, KEY, RestoreStage, RestoreWorld, vm_config
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.restore_stage import KEY, RestoreStage, RestoreWorld
 from tests.support.stage import Process
-from tests.support.world import NOW, WorldNode
 
 STANDBY_OF_PROD = Standby("prod", "nas", bridges=(("vmbr1", "vmbr0"),))
 PROD_IS_OFF = "--off @prod=fire"

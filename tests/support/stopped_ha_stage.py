@@ -13,15 +13,15 @@ from pathlib import Path
 
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.core.node import CommandResult
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.node import WorldNode
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import WorldNode
 
 LRM_UNIT, CRM_UNIT = "pve-ha-lrm", "pve-ha-crm"
 ROUND = 10.0
 
 
-class StoppableHaWorld(HaWorld):
+class StoppableHaWorld(World):
     """Three nodes. The HA resource vm:100 runs on pve02, and the master CRM runs on pve01.
 
     Attributes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, WorldNode
 
 _SOURCE = "guest-task-logs"
 

@@ -15,7 +15,8 @@ from typing import Any
 from pvefleet.core.node import CommandResult
 from pvefleet.recovery.guest_restore.trial import RunRestoreTests
 from pvefleet.recovery.guest_restore.trial_decide import TrialRequest
-from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.in_memory.state.backups import vm_config
+from tests.support.restore_stage import RestoreWorld
 from tests.support.stage import Stage
 
 TOKEN = "abc123"

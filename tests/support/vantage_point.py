@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 
 from pvefleet.core.node import CommandResult
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
 
 
 @dataclass

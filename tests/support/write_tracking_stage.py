@@ -11,9 +11,9 @@ from lab.pve.replication.config import Job
 from tests.support import failover_stage
 from tests.support.failover_stage import FailoverStage, make_proof
 from tests.support.failover_world import FailoverWorld
-from tests.support.pools import DATA
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.pools import DATA
 from tests.support.stage import Stage
-from tests.support.world import NOW
 
 Writes = tuple[int, ...]
 """The sequence numbers of all writes that a disk contains, in order."""

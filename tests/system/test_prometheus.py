@@ -14,7 +14,7 @@ import pytest
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.metrics import metrics_text
 from pvefleet.status.metrics_command import alert_rules
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import make_storage_world
 from tests.system.conftest import Operator
 
 # Only the last test starts a lab. The mark keeps the others, which need promtool, out of `make test` as well.
@@ -41,7 +41,7 @@ def assert_passes(*argv: str | Path, stdin: str = "") -> None:
 
 @pytest.mark.parametrize("dead", [(), ("pve01",), ("pve01", "pve02"), ("pve01", "pve02", "pve03")])
 def test_promtool_accepts_the_metrics_with_any_number_of_dead_nodes(promtool: str, dead: tuple[str, ...]) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     world.add("vm:100", "pve01")
     world.job("100-0", "pve02")
     for name in dead:

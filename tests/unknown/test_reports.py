@@ -21,8 +21,8 @@ from pvefleet.runbooks.runbook import ParameterKind
 from pvefleet.views.json_output import document
 from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import WorldEnvironment, fleet_of
+from tests.support.in_memory.node import NOW
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
-from tests.support.world import NOW
 
 OTHER_SOURCES = {"cluster.logs"}
 """Reports that do not read facts."""

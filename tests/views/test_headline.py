@@ -17,8 +17,8 @@ from pvefleet.status.reports import links_report, status_report
 from pvefleet.views.console import console
 from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline, next_step
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
-from tests.support.world import World
 
 HEALTHY = ClusterReport(
     cluster="lab", taken_at="now", here="", nodes_total=3, nodes_read=3, findings=(), exit_code=ExitCode.OK

@@ -20,8 +20,8 @@ from pvefleet.wizards.command import confirm_and_run
 from pvefleet.wizards.questions_view import Prompter
 from pvefleet.wizards.report import StageOutcome
 from tests.support.fleets import WorldEnvironment, fleet_of
+from tests.support.in_memory.world import World
 from tests.support.network import Network
-from tests.support.world import World
 
 RISK = "PFL-W-0028:pve02/link0"
 """The finding that full-size packets do not pass between the two nodes. cluster.join refuses until it is accepted."""

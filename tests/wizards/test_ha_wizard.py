@@ -17,10 +17,9 @@ from pvefleet.wizards.ha_command import wizard
 from pvefleet.wizards.ha_report import HaWizardReport
 from pvefleet.wizards.report import StageOutcome
 from tests.support import ha_stage
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.ha_stage import HaCluster, ha_manager_commands
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import present
 from tests.support.staged_fleet import fleet_for_stage
 
@@ -28,22 +27,22 @@ SHARED = "memory: 2048\nscsi0: ceph:vm-{}-disk-0,size=4G\n"
 LOCAL = "memory: 2048\nscsi0: local:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
 
 
-def add_guests(world: HaWorld) -> None:
+def add_guests(world: World) -> None:
     """Add the non-HA VMs 104 and 105 (running) and 106 (stopped), and the HA resource vm:107."""
-    assert isinstance(world, ClusterWorld | HaCluster)
+    assert isinstance(world, World | HaCluster)
     for vmid, node, status in ((104, "pve01", "running"), (105, "pve02", "running"), (106, "pve03", "stopped")):
         world.vm(vmid, node, SHARED.format(vmid), status=status)
     world.vm(107, "pve03", SHARED.format(107), status="running")
     world.add("vm:107", "pve03")
 
 
-def cluster() -> ClusterWorld:
-    world = ClusterWorld(3)
+def cluster() -> World:
+    world = make_storage_world(3)
     add_guests(world)
     return world
 
 
-def planned(world: ClusterWorld, directory: Path, text: str, language: str = "en") -> HaWizardReport:
+def planned(world: World, directory: Path, text: str, language: str = "en") -> HaWizardReport:
     answers = directory / "answers.toml"
     answers.write_text(text)
     return wizard(fleet_of(world), answers=str(answers), language=language, options=ChangeOptions(plan=True))

@@ -13,8 +13,8 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.wizards.ha_command import wizard
 from pvefleet.wizards.ha_plan import stage_procedure
 from pvefleet.wizards.ha_report import HaWizardReport, Practice
-from tests.support.cluster_world import ClusterWorld
 from tests.support.fleets import WorldEnvironment, fleet_of
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import present
 
 ZFS = "memory: 512\nscsi0: local-zfs:vm-{}-disk-0,size=4G\n"
@@ -22,26 +22,26 @@ ADD_101 = 'guests = "101"\n'
 RESTRICT_101 = f'{ADD_101}restrict_to_replicas = "101"\n'
 
 
-def add_vm(world: ClusterWorld, vmid: int, node: str, *replicas: str) -> None:
+def add_vm(world: World, vmid: int, node: str, *replicas: str) -> None:
     world.vm(vmid, node, ZFS.format(vmid), status="running")
     for number, target in enumerate(replicas):
         world.job(f"{vmid}-{number}", target, on=node)
 
 
-def cluster() -> ClusterWorld:
+def cluster() -> World:
     """VM 101 runs on pve01 and is replicated to pve03. HA would recover it on pve02, which sorts first."""
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     add_vm(world, 101, "pve01", "pve03")
     return world
 
 
-def planned(world: ClusterWorld, directory: Path, answers: str) -> HaWizardReport:
+def planned(world: World, directory: Path, answers: str) -> HaWizardReport:
     file = directory / "answers.toml"
     file.write_text(answers)
     return wizard(fleet_of(world), answers=str(file), language="en", options=ChangeOptions(plan=True))
 
 
-def answered(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *lines: str) -> HaWizardReport:
+def answered(world: World, monkeypatch: pytest.MonkeyPatch, *lines: str) -> HaWizardReport:
     monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
     fleet = replace(fleet_of(world), environment=WorldEnvironment({}, True))
     return wizard(fleet, answers="", language="en", options=ChangeOptions(plan=True))
@@ -67,7 +67,7 @@ def test_ha_wizard_disks_check_fails_for_a_guest_with_replicas_on_only_some_node
 
 
 def test_ha_wizard_disks_check_fails_for_an_existing_resource_without_replicas(tmp_path: Path) -> None:
-    world = ClusterWorld(3)
+    world = make_storage_world(3)
     add_vm(world, 101, "pve01", "pve02", "pve03")
     assert disks_check_passes(planned(world, tmp_path, ADD_101))
 

@@ -19,10 +19,8 @@ from pvefleet.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_
 from pvefleet.findings.runs import RUN_IN_PROGRESS
 from pvefleet.status.check_report import Waiver
 from tests.support.alerting import Watcher, revive, summaries
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
 from tests.support.host_network import rename_nics
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 DOWN, BACK = ("firing", "NOD-E-0001", "pve02"), ("resolved", "NOD-E-0001", "pve02")
 TIMEOUT = (124, "", "")
@@ -156,7 +154,7 @@ def test_alert_check_with_older_facts_than_the_last_check_leaves_the_state_uncha
 
 
 def test_dead_node_raises_one_alert_that_lists_its_consequences_as_related_findings() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     world.node_affinity("home", "vm:100", "pve02", strict=True)
     agent = Watcher(world)
@@ -409,7 +407,7 @@ def test_damaged_alert_state_is_rejected_by_its_parser(alerted: Watcher) -> None
 def test_node_isolated_by_renamed_nics_raises_one_network_alert_whichever_node_runs_the_check(
     is_observer: bool,
 ) -> None:
-    world = GuestWorld()
+    world = World()
     rename_nics(world)
     for name in ("pve02", "pve03") if is_observer else ():
         world[name].unreachable = UnreachableReason.TIMEOUT

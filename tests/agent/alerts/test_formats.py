@@ -23,8 +23,8 @@ from pvefleet.fleet.environment import Environment
 from tests.support.alert_receiver import CANARY, local_receiver
 from tests.support.alerting import Watcher
 from tests.support.disk_faults import ata_smart_output, host_with_disks, set_disk_state
+from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World
 
 FINDING = Finding("DSK-E-0009", Severity.CRITICAL, "pve02", "disk sda on pve02 is dead", ("serial: Z1",), "Replace it")
 EVENT = AlertEvent(EventState.FIRING, "prod", "pve01", 1_800_000_000, FINDING)

@@ -19,8 +19,9 @@ from pvefleet.findings.links import LINK_FLAPPED
 from pvefleet.maintenance.reboot_nodes import Reboot
 from tests.support.alerting import Watcher
 from tests.support.drain_stage import make_drain_stage
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
-from tests.support.world import NOW, World
 
 RUN = "20261121T032104Z-reboot"
 STOPPED = ("firing", "RUN-W-0001", RUN)

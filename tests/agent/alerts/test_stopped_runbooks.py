@@ -16,7 +16,7 @@ from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry
 from tests.support.alerting import Watcher
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 STORED = Path(__file__).parents[2] / "fixtures/released/82c1e515/runbook-run"
 HOUR = 3600

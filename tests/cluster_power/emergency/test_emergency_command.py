@@ -34,10 +34,10 @@ from pvefleet.fleet.fleet import Fleet
 from tests.support.drain_stage import DrainWorld, make_drain_world
 from tests.support.emergency_nodes import AUTHKEY_DIGEST, FakeGuest, Site
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import WorldConnection
 from tests.support.site_stage import make_site_stage as staged_site
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import WorldConnection
 
 CONFIRMED = ChangeOptions(confirm="lab")
 

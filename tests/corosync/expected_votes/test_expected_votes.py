@@ -18,6 +18,7 @@ from pvefleet.corosync.expected_votes.procedure import Premise, RestoreExpectedV
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
 from tests.support.gates import check_name
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.evidence_expected_votes import (
@@ -29,7 +30,6 @@ from tests.support.scenarios.evidence_expected_votes import (
     stage_with_one_survivor,
 )
 from tests.support.stage import Killed, Process, Stage
-from tests.support.world import World
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 HOLD = HoldExpectedVotes(SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))))
 CONFIRMED_OPTIONS = ChangeOptions(confirm="pve02 is off, pve03 is off")

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from pvefleet.corosync.expected_votes.pending_starts import describe_pending_starts
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
-from tests.support.ha_world import HaWorld
-from tests.support.machine_states import machine_states_answer
+from tests.support.in_memory.state.machine_states import machine_states_answer
+from tests.support.in_memory.world import World
 
 
-def describe_starts_on_survivor(world: HaWorld) -> list[str]:
+def describe_starts_on_survivor(world: World) -> list[str]:
     world.kill("pve02")
     world.kill("pve03")
     return list(describe_pending_starts(world.facts(*SetExpectedVotes.reads), ("pve01",)))
 
 
 def test_forced_quorum_plan_names_waiting_onboot_guests_and_guests_that_ha_starts_or_recovers() -> None:
-    world = HaWorld(3)
-    world["pve01"].vms |= {100: "stopped", 101: "running"}
+    world = World(3)
+    world.vm(100, "pve01")
+    world.vm(101, "pve01", status="running")
     world.add("vm:102", "pve01", running=False)
     world.add("vm:103", "pve01")
     world.add("vm:104", "pve02")
@@ -33,7 +34,7 @@ def test_forced_quorum_plan_names_waiting_onboot_guests_and_guests_that_ha_start
 
 
 def test_forced_quorum_plan_reports_onboot_starts_as_unknown_if_the_tasks_cannot_be_read() -> None:
-    world = HaWorld(3)
+    world = World(3)
     world["pve01"].overrides["machine-states"] = (124, "", "")
 
     assert describe_starts_on_survivor(world) == [

@@ -23,7 +23,7 @@ from tests.support.boot_answers import (
     nic,
     source_outputs,
 )
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 from tests.support.report_output import present
 
 GOOD = boot_menu("AAAA-0001", grub_config(NEW_KERNEL, OLD_KERNEL), kernel_images(OLD_KERNEL, NEW_KERNEL), free=2**29)
@@ -157,13 +157,13 @@ CASES: dict[str, tuple[Cause, list[str]]] = {
 def test_boot_check_reports_only_a_certain_boot_failure_as_critical(name: str) -> None:
     cause, codes = CASES[name]
 
-    assert [finding.code for finding in boot.run_boot_check(GuestWorld(), cause).findings] == codes
+    assert [finding.code for finding in boot.run_boot_check(World(), cause).findings] == codes
 
 
 def test_boot_check_of_a_healthy_node_says_that_it_cannot_prove_a_successful_boot(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    report = boot.run_boot_check(GuestWorld(), esps(GOOD))
+    report = boot.run_boot_check(World(), esps(GOOD))
     present(report)
 
     text = " ".join(capsys.readouterr().out.split())
@@ -173,7 +173,7 @@ def test_boot_check_of_a_healthy_node_says_that_it_cannot_prove_a_successful_boo
 
 
 def test_boot_check_json_has_the_result_of_each_check(capsys: pytest.CaptureFixture[str]) -> None:
-    world = GuestWorld()
+    world = World()
     world[NODE].overrides["boot-units"] = (124, "", "")
     present(boot.run_boot_check(world, boot.MISSING_DISK), as_json=True)
 
@@ -187,7 +187,7 @@ def test_boot_check_json_has_the_result_of_each_check(capsys: pytest.CaptureFixt
 
 
 def test_boot_check_exit_code_depends_only_on_the_selected_nodes() -> None:
-    world = GuestWorld()
+    world = World()
     world.kill("pve03")
     facts = world.facts(*SECTIONS)
 

@@ -18,8 +18,8 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answers
 from tests.support.boot_answers import FIXTURES, NEW_KERNEL, NODE, OLD_KERNEL, source_outputs
 from tests.support.fake_host import FakeHost
+from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
-from tests.support.world import World
 
 UUID = "1A2B-3C4D"
 

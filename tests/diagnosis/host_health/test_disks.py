@@ -16,7 +16,7 @@ from tests.support import disk_faults as faults
 from tests.support.disk_faults import FAULTS, TARGET, disk_findings, host_with_disks
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 EXPECTED = {
     "DSK-W-0001": ("ZFS pool rpool on pve01 is degraded: sdf is FAULTED", "100"),

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.guest_world import GuestWorld
 from tests.support.host_network import BRIDGED, ENABLED, link, network_findings, set_firewall, set_network, usual_links
+from tests.support.in_memory.world import World
 
 DROP_SSH = "[RULES]\nIN SSH(DROP)\n"
 
 
 def messages(cluster: str, host: str = "", **options: str) -> list[str]:
-    world = GuestWorld()
+    world = World()
     set_firewall(world, cluster, host, **options)
     return [finding.message.removeprefix("the firewall of pve01 ") for finding in network_findings(world)]
 
@@ -57,7 +57,7 @@ def test_the_nftables_firewall_accepts_management_before_any_rule() -> None:
 
 
 def test_a_node_that_is_administered_through_a_vpn_is_not_locked_out() -> None:
-    world = GuestWorld()
+    world = World()
     set_firewall(world, f"{ENABLED}[ALIASES]\nlocal_network 10.77.0.1\n", client="")
     set_network(world, BRIDGED, *usual_links(), link("tailscale0", "100.64.0.1", kind="tun"))
 
@@ -65,7 +65,7 @@ def test_a_node_that_is_administered_through_a_vpn_is_not_locked_out() -> None:
 
 
 def test_firewall_lockout_finding_quotes_the_rule_and_the_time_of_the_change() -> None:
-    world = GuestWorld()
+    world = World()
     set_firewall(world, ENABLED + DROP_SSH, client="")
 
     (finding,) = network_findings(world)

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.diagnosis.host_health import guests_at_risk as risk
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.replication import REPLICATION
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 STORAGES = """\
 dir: local
@@ -64,8 +64,8 @@ DISKS = [
 ]
 
 
-def cluster() -> GuestWorld:
-    world = GuestWorld()
+def cluster() -> World:
+    world = World()
     for node in world.nodes.values():
         node.overrides["replication-storages"] = (0, STORAGES, "")
         node.overrides["mounts"] = (0, MOUNTS, "")

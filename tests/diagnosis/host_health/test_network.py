@@ -26,7 +26,6 @@ from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.guest_world import GuestWorld
 from tests.support.host_network import (
     BRIDGED,
     DOWN,
@@ -39,8 +38,8 @@ from tests.support.host_network import (
     set_network,
     usual_links,
 )
+from tests.support.in_memory.world import World
 from tests.support.scenarios.evidence_checks import evidence_of_no_response
-from tests.support.world import World
 
 BOND = "auto vmbr1\niface vmbr1 inet manual\nbridge-ports bond0.20\niface bond0 inet manual\nbond-slaves eno3 eno4\n"
 OVS = (
@@ -71,7 +70,7 @@ def status_of(world: World) -> StatusReport:
 
 @pytest.mark.parametrize("code", FAULTS)
 def test_each_network_fault_gives_exactly_one_finding(code: str) -> None:
-    world = GuestWorld()
+    world = World()
     FAULTS[code](world)
 
     assert [(finding.code, finding.subject) for finding in network_findings(world)] == [(code, "pve01")]
@@ -107,7 +106,7 @@ def test_each_network_fault_gives_exactly_one_finding(code: str) -> None:
     ids=["no ports", "unused NICs", "altname", "spare bridge", "hotplug", "VLAN on a bond", "OVS"],
 )
 def test_an_ordinary_network_has_no_finding(config: str, links: list[dict[str, object]]) -> None:
-    world = GuestWorld()
+    world = World()
     set_network(world, BRIDGED + config, *usual_links(), *links)
 
     assert network_findings(world) == []
@@ -115,7 +114,7 @@ def test_an_ordinary_network_has_no_finding(config: str, links: list[dict[str, o
 
 @pytest.mark.parametrize(("failed", "code"), [(["eno3"], "NET-W-0005"), (["eno3", "eno4"], "NET-E-0004")])
 def test_a_failed_bond_port_names_the_guests_above_the_bond(failed: list[str], code: str) -> None:
-    world = GuestWorld()
+    world = World()
     for vmid, bridge in ((100, "vmbr0"), (101, "vmbr1")):
         world.vm(vmid, "pve01", f"net0: virtio=BC:24:11:00:00:01,bridge={bridge}\n", status="running")
     set_network(world, BRIDGED + BOND, *usual_links(), *bond_links(**dict.fromkeys(failed, NO_CARRIER)))
@@ -129,7 +128,7 @@ def test_a_failed_bond_port_names_the_guests_above_the_bond(failed: list[str], c
 @pytest.mark.slow
 @pytest.mark.parametrize(("fault", "runbook"), [(rename_nics, "no-network"), (cut_off_by_firewall, "firewall-lockout")])
 def test_status_on_an_isolated_node_does_not_report_its_peers_as_down(fault, runbook: str) -> None:
-    world = on_console(GuestWorld())
+    world = on_console(World())
     fault(world)
 
     report = status_of(world)
@@ -150,7 +149,7 @@ def test_status_on_an_isolated_node_does_not_report_its_peers_as_down(fault, run
     ],
 )
 def test_ha_guest_and_replication_reports_on_an_isolated_node_do_not_report_peers_as_down(report) -> None:
-    world = on_console(GuestWorld())
+    world = on_console(World())
     rename_nics(world)
 
     findings = [finding for finding in report(fleet_of(world)).findings if finding.code.startswith("NOD")]
@@ -160,14 +159,14 @@ def test_ha_guest_and_replication_reports_on_an_isolated_node_do_not_report_peer
 
 
 def test_the_cause_of_an_isolation_is_kept_when_other_areas_are_selected() -> None:
-    world = on_console(GuestWorld())
+    world = on_console(World())
     rename_nics(world)
 
     assert check_report(world.facts(NETWORK, FIREWALL), only=["QUO"]).findings[0].code == "NET-E-0001"
 
 
 def test_a_direct_cable_without_carrier_does_not_hide_dead_peers() -> None:
-    world = GuestWorld()
+    world = World()
     world.kill("pve02")
     world.kill("pve03")
     set_network(world, BRIDGED, *usual_links(NO_CARRIER, NO_CARRIER), link("eno3", "192.0.2.1"))
@@ -229,7 +228,7 @@ BOND_MASTER = "".join(f"auto {name}\niface {name}\nbond-master bond0\n" for name
     ids=["OVSPort", "bond-master"],
 )
 def test_a_missing_port_with_its_own_stanza_is_reported(config: str, links: list[dict[str, object]], code: str) -> None:
-    healthy, faulty = GuestWorld(), GuestWorld()
+    healthy, faulty = World(), World()
     set_network(healthy, BRIDGED + config, *usual_links(), *links)
     set_network(faulty, BRIDGED + config, *usual_links(), *links[:-1])
     (finding,) = network_findings(faulty)
@@ -239,7 +238,7 @@ def test_a_missing_port_with_its_own_stanza_is_reported(config: str, links: list
 
 
 def test_a_bond_port_with_a_carrier_must_also_pass_the_bonds_monitor() -> None:
-    world, links = GuestWorld(), bond_links()
+    world, links = World(), bond_links()
     for port, status in zip(links[-2:], ("UP", "DOWN"), strict=True):
         port["linkinfo"] = {"info_slave_kind": "bond", "info_slave_data": {"state": "BACKUP", "mii_status": status}}
     config = BOND.replace("inet manual", "inet dhcp", 1)

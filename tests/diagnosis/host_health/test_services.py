@@ -18,7 +18,8 @@ from pvefleet.status.reports import nodes_report, status_report
 from pvefleet.status.sections import SERVICE_SECTIONS
 from tests.support import local_sources
 from tests.support.fixes import fix_problem
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 MALFORMED = "[database] crit: unable to set WAL mode: database disk image is malformed#010"
 UNRESOLVED = (

@@ -18,7 +18,7 @@ from tests.support.boot_answers import (
     run_boot_check,
     source_outputs,
 )
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.world import World
 
 
 @pytest.mark.parametrize("systemd", [252, 257])
@@ -26,7 +26,7 @@ def test_boot_check_names_a_mount_unit_that_closes_an_ordering_cycle(systemd: in
     """homeiac/home, docs/runbooks/crucible-mount-dbus-dependency-cycle-rca.md."""
     output = (FIXTURES / f"systemd-{systemd}-mount-cycle.txt").read_text()
 
-    (finding,) = run_boot_check(GuestWorld(), source_outputs(boot_units=output)).findings
+    (finding,) = run_boot_check(World(), source_outputs(boot_units=output)).findings
 
     assert finding.code == "BOT-E-0008"
     assert r"mnt-crucible\x2dstorage.mount" in finding.message
@@ -37,9 +37,7 @@ def test_boot_check_reports_that_a_cleanup_removed_every_kernel() -> None:
     """tteck/Proxmox#951."""
     files = boot_files(boot_menu("", grub_config(), {}), images={}, modules=[])
 
-    (finding,) = run_boot_check(
-        GuestWorld(), source_outputs(next_boot=f"running {NEW_KERNEL}\n", boot_files=files)
-    ).findings
+    (finding,) = run_boot_check(World(), source_outputs(next_boot=f"running {NEW_KERNEL}\n", boot_files=files)).findings
 
     assert (finding.code, finding.message) == ("BOT-E-0001", "pve02 has no kernel in /boot")
 
@@ -48,4 +46,4 @@ def test_boot_check_cannot_detect_a_dkms_module_that_is_built_but_harmful() -> N
     """homeiac/home, docs/incidents/2026-02-06-still-fawn-boot-failure.md: the host then hung in its firmware."""
     cause = source_outputs(boot_dkms=f"vendor-reset/0.1.1, {NEW_KERNEL}, x86_64: installed\n")
 
-    assert run_boot_check(GuestWorld(), cause).findings == ()
+    assert run_boot_check(World(), cause).findings == ()

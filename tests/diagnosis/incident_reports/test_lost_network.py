@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.guest_world import GuestWorld
 from tests.support.host_network import BRIDGED, DOWN, NO_CARRIER, link, network_findings, set_network, usual_links
+from tests.support.in_memory.world import World
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from tests.support.host_network import BRIDGED, DOWN, NO_CARRIER, link, network_
     ],
 )
 def test_finding_for_a_renamed_bridge_port_names_the_unused_nic(new_name: str) -> None:
-    world = GuestWorld()
+    world = World()
     world.ct(100, "pve01", "net0: name=eth0,bridge=vmbr0\n", status="running")
     bridge, _, second = usual_links()
     guest_port = link("veth100i0", kind="veth", master="vmbr0")
@@ -35,7 +35,7 @@ def test_finding_for_a_renamed_bridge_port_names_the_unused_nic(new_name: str) -
 
 def test_bad_network_plug_is_reported_as_a_bridge_port_without_carrier() -> None:
     """dougiteixeira/proxmoxve#169. The report has no command output, so a lost carrier is assumed."""
-    world = GuestWorld()
+    world = World()
     set_network(world, BRIDGED, *usual_links(NO_CARRIER))
 
     assert [finding.evidence[0] for finding in network_findings(world)] == ["eno1 (port of vmbr0) has no carrier"]

@@ -5,8 +5,8 @@ Not reproduced: osm-fr/infrastructure#502, a VM that started only after a reboot
 
 from __future__ import annotations
 
+from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
 from tests.support.kernel_faults import busy_host, kernel_findings
-from tests.support.machine_states import failed_start, machine_states_answer
 
 AREAS = ("KRN", "TSK", "GST")
 

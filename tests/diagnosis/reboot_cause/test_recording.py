@@ -18,8 +18,8 @@ from pvefleet.diagnosis.reboot_cause.recording import without_secrets
 from pvefleet.diagnosis.reboot_cause.report import Cause, RebootCauseReport
 from pvefleet.fleet.environment import Environment
 from tests.support.forked import pvefleet
+from tests.support.in_memory.node import NOW
 from tests.support.outages import END, IDLE, OutageWorld
-from tests.support.world import NOW
 
 BMC = BmcEntry("redfish", Endpoint("127.0.0.1", 1), "fleet")
 LOST = BmcEvent(END + 3600, "PSU 1", "Power Supply / Converter", "1", "Assert", "0x6F03FFFF", "Critical")

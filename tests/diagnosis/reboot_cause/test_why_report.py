@@ -15,10 +15,10 @@ from pvefleet.diagnosis.reboot_cause import sources
 from pvefleet.diagnosis.reboot_cause.report import Cause, NodeState, Origin
 from pvefleet.diagnosis.reboot_cause.view import reboot_cause_page
 from pvefleet.facts.black_box import LastGuest, LastSeen
+from tests.support.in_memory.node import NOW
 from tests.support.outages import END, IDLE, LEFT_WITHOUT_NOTICE, OutageWorld
 from tests.support.report_output import present
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import NOW
 
 CAPTURES = Path(__file__).with_name("captures")
 """What the sources printed for the journals of a genuine Proxmox VE 9.2 cluster, without unused fields.

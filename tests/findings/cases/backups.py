@@ -17,22 +17,22 @@ from tests.findings.cases.common import (
     with_guests,
 )
 from tests.support.backup_world import backup_checker, make_backed_up_world
-from tests.support.guest_world import GuestWorld
-from tests.support.replication_world import DAY, HOUR, ReplicationWorld
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import DAY, HOUR
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.restore_point_world import FAILED, restore_point_findings, with_restore_point
-from tests.support.world import NOW
 
 
-def snapshot_list_findings(world: GuestWorld) -> Sequence[Finding]:
+def snapshot_list_findings(world: World) -> Sequence[Finding]:
     return snapshot_list(world.guest_facts(states=False), parse("@all")).findings
 
 
-def orphan_findings(world: GuestWorld) -> Sequence[Finding]:
+def orphan_findings(world: World) -> Sequence[Finding]:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     return find_orphans(world.guest_facts(*sections), parse("@all")).findings
 
 
-def unresponsive_storage(world: GuestWorld) -> None:
+def unresponsive_storage(world: World) -> None:
     world.storage_contents["pve01"] = {("nas", "nfs"): None}
 
 
@@ -51,7 +51,7 @@ CASES = (
     Case("SNP-W-0003", snapshot_list_findings, with_guests, add_guest("parent: lost\n")),
     Case("SNP-W-0004", snapshot_list_findings, with_guests, add_guest(snapshot_section("vzdump"))),
     Case("SNP-I-0005", snapshot_list_findings, with_guests, add_guest(snapshot_section("s1", at=NOW + 30 * DAY))),
-    Case("SNP-W-0006", orphan_findings, ReplicationWorld, unresponsive_storage),
+    Case("SNP-W-0006", orphan_findings, make_storage_world, unresponsive_storage),
     Case("SNP-I-0007", backup_checker(), make_backed_up_world, lambda world: world.snapshots(100, 11)),
     Case("SNP-W-0008", backup_checker(max_snapshots=2), make_backed_up_world, lambda world: world.snapshots(100, 3)),
     Case(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 Fault = Callable[[Any], object]
 

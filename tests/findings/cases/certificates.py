@@ -15,7 +15,7 @@ from tests.findings.cases.common import (
     three_nodes,
 )
 from tests.support.certificates import CA_CERTIFICATE, NODE_CERTIFICATE, openssl_output
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def acme_findings(world: World) -> Sequence[Finding]:

@@ -25,9 +25,8 @@ from tests.findings.cases.common import (
     with_ha_resources,
 )
 from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
-from tests.support.ha_world import HaWorld
-from tests.support.qdevice_model import QDeviceModel
-from tests.support.world import World
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 
 def with_pending_kernel(world: DrainWorld) -> DrainWorld:
@@ -76,7 +75,7 @@ def with_agent() -> DrainWorld:
     return world
 
 
-def migration_findings(world: HaWorld) -> Sequence[Finding]:
+def migration_findings(world: World) -> Sequence[Finding]:
     move = MigrateGuest("103", "pve01")
     return tuple(move.findings(world.facts(*move.reads)))
 
@@ -104,7 +103,7 @@ def add_passthrough_vm(world: DrainWorld) -> None:
     world.vm(105, "pve02", "hostpci0: 0000:01:00.0\n", status="running")
 
 
-def suspended_rule(world: HaWorld) -> None:
+def suspended_rule(world: World) -> None:
     world.ha.rules = "node-affinity: pin\n\tnodes pve02\n\tresources vm:100\n\tdisable 1\n"
     world.ha.rules += "\tcomment [suspended by pvefleet for pve02]\n"
 

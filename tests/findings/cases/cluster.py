@@ -29,12 +29,12 @@ from tests.findings.cases.common import (
     set_on_pve02,
     three_nodes,
 )
-from tests.support.guest_world import GuestWorld
+from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.interfaces import set_link_interfaces
 from tests.support.power_loss import lose_power
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
-from tests.support.world import NOW, World, WorldNode
 
 
 def status_findings(world: World) -> Sequence[Finding]:
@@ -66,7 +66,7 @@ def open_run_findings(world: World) -> Sequence[Finding]:
     return status_report(world.facts(RUNS)).findings
 
 
-def link_check_findings(world: GuestWorld) -> Sequence[Finding]:
+def link_check_findings(world: World) -> Sequence[Finding]:
     return check_report(world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)).findings
 
 
@@ -86,8 +86,8 @@ def four_nodes_with_qdevice() -> World:
     return world
 
 
-def with_bridges() -> GuestWorld:
-    world = GuestWorld(3)
+def with_bridges() -> World:
+    world = World(3)
     world.vm(100, "pve01", "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\nnet1: virtio=BC:24:11:00:00:02,bridge=vmbr1\n")
     set_link_interfaces(world, "vmbr0", "ens19")
     return world

@@ -16,9 +16,7 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
 from tests.findings.cases.case import Fault
 from tests.support.drain_stage import DrainWorld
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def check_findings(world: World) -> Sequence[Finding]:
@@ -29,7 +27,7 @@ def storage_check_findings(world: World) -> Sequence[Finding]:
     return check_report(world.facts(ROOM, CEPH)).findings
 
 
-def ha_findings(world: HaWorld) -> Sequence[Finding]:
+def ha_findings(world: World) -> Sequence[Finding]:
     return ha_report(world.ha_facts()).findings
 
 
@@ -43,15 +41,15 @@ def three_nodes() -> World:
     return World(3)
 
 
-def with_ha_resources() -> HaWorld:
-    world = HaWorld(3)
+def with_ha_resources() -> World:
+    world = World(3)
     world.add("vm:100", "pve01")
     world.add("ct:101", "pve02")
     return world
 
 
-def with_guests() -> GuestWorld:
-    world = GuestWorld(3)
+def with_guests() -> World:
+    world = World(3)
     world.vm(100, "pve01", "memory: 64\n", status="running")
     world.ct(101, "pve03", "memory: 64\n", status="running")
     return world
@@ -74,12 +72,12 @@ def add_resource(sid: str, node: str, **options: object) -> Fault:
     return lambda world: world.add(sid, node, **options)
 
 
-def disarm_ha(world: HaWorld) -> None:
+def disarm_ha(world: World) -> None:
     world.ha.manager["disarm"] = {"state": "disarmed", "mode": "freeze"}
 
 
 def add_guest(text: str, node: str = "pve01", *, unread: bool = False) -> Fault:
-    def make(world: GuestWorld) -> None:
+    def make(world: World) -> None:
         (world.ct if "vzdump" in text else world.vm)(110, node, text)
         if unread:
             world[node].unreachable = UnreachableReason.TIMEOUT

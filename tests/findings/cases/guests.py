@@ -21,11 +21,11 @@ from tests.findings.cases.common import (
     with_guests,
     with_ha_resources,
 )
-from tests.support.guest_world import Copy, GuestWorld
-from tests.support.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.state.guests import Copy
+from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.world import World
 from tests.support.node_restore_stage import RebuildWorld
 from tests.support.pending_imports import add_import
-from tests.support.world import World
 
 
 def full_status_findings(world: World) -> Sequence[Finding]:
@@ -40,69 +40,69 @@ def qemu_reports(vms: Any, **more: Any) -> Fault:
     return lambda world: world["pve01"].overrides.update({"machine-states": machine_states_answer(vms, **more)})
 
 
-def guest_list_findings(world: GuestWorld) -> Sequence[Finding]:
+def guest_list_findings(world: World) -> Sequence[Finding]:
     return guest_list(world.guest_facts(), parse("@all")).findings
 
 
-def running_guest_findings(world: GuestWorld) -> Sequence[Finding]:
+def running_guest_findings(world: World) -> Sequence[Finding]:
     return guest_list(world.guest_facts(), parse("@all,-@stopped")).findings
 
 
-def isolate_pve03(world: GuestWorld) -> Copy:
+def isolate_pve03(world: World) -> Copy:
     """Isolate pve03 and return its own copy of /etc/pve."""
     world["pve03"].partition = 1
     return world.own.setdefault("pve03", Copy(dict(world.shared.confs)))
 
 
-def disputed_owner(world: GuestWorld) -> None:
+def disputed_owner(world: World) -> None:
     isolate_pve03(world)
     world.shared.confs[("pve01", "lxc", 101)] = world.shared.confs.pop(("pve03", "lxc", 101))
 
 
-def running_twice(world: GuestWorld) -> None:
+def running_twice(world: World) -> None:
     disputed_owner(world)
     world["pve01"].containers[101] = "running"
 
 
-def process_on_wrong_node(world: GuestWorld) -> None:
+def process_on_wrong_node(world: World) -> None:
     world["pve02"].unconfigured_vms.add(100)
     world["pve01"].vms[100] = "stopped"
 
 
-def outdated_config(world: GuestWorld) -> None:
+def outdated_config(world: World) -> None:
     isolate_pve03(world)
     world.shared.confs[("pve03", "lxc", 101)] = "hostname: ct101\nmemory: 128\n"
 
 
-def config_being_moved(world: GuestWorld) -> None:
+def config_being_moved(world: World) -> None:
     moved = Copy(dict(world.shared.confs))
     moved.confs[("pve02", "qemu", 100)] = moved.confs.pop(("pve01", "qemu", 100))
     world.own["pve02"] = moved
 
 
-def listed_without_config(world: GuestWorld) -> None:
+def listed_without_config(world: World) -> None:
     for node in world.nodes.values():
         listing = '{"version": 2, "ids": {"105": {"node": "pve02", "type": "lxc", "version": 1}}}'
         node.overrides["vmlist"] = (0, listing, "")
 
 
-def configs_unreadable(world: GuestWorld) -> None:
+def configs_unreadable(world: World) -> None:
     world["pve01"].unreachable = world["pve02"].unreachable = UnreachableReason.TIMEOUT
     world["pve03"].overrides["guest-configs-all"] = (124, "", "")
 
 
-def guest_of_removed_node(world: GuestWorld) -> None:
+def guest_of_removed_node(world: World) -> None:
     world.shared.confs[("pve09", "qemu", 109)] = "name: old\n"
     world.removed_nodes.append("pve09")
 
 
-def failed_onboot_start(world: GuestWorld) -> None:
+def failed_onboot_start(world: World) -> None:
     world.vm(102, "pve01", "onboot: 1\n")
     qemu_reports({}, failed_starts=[failed_start(102, "no such volume")])(world)
 
 
 def same_vmid_outside_cluster(text: str) -> Fault:
-    def make(world: GuestWorld) -> None:
+    def make(world: World) -> None:
         world.shared.confs[("pve01", "qemu", 102)] = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
         world["pve01"].vms[102] = "stopped"
         world.add_standalone_node("pve04").vms[100] = "running"

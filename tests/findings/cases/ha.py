@@ -21,25 +21,24 @@ from tests.findings.cases.common import (
     set_on_pve02,
     with_ha_resources,
 )
-from tests.support.cluster_world import ClusterWorld
-from tests.support.ha_world import HaWorld
-from tests.support.replication_world import HOUR
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.replication import HOUR
+from tests.support.in_memory.world import World, make_storage_world
 
 
-def ha_guest_check_findings(world: ClusterWorld) -> Sequence[Finding]:
+def ha_guest_check_findings(world: World) -> Sequence[Finding]:
     sections = (GUESTS, GUEST_CONFIGS, HA, REPLICATION, ROOM)
     return check_report(world.facts(*sections)).findings
 
 
-def what_if_findings(world: ClusterWorld) -> Sequence[Finding]:
+def what_if_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a simulated loss of pve02."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return simulate_scenario(world.facts(*sections), Scenario(lost=("pve02",))).findings
 
 
-def with_running_ha_vm() -> ClusterWorld:
-    world = ClusterWorld(3)
+def with_running_ha_vm() -> World:
+    world = make_storage_world(3)
     world.vm(100, "pve02", "memory: 512\n", status="running")
     world.add("vm:100", "pve02")
     return world
@@ -58,40 +57,40 @@ def node_affinity_rule(resources: str, nodes: str, **options: object) -> Fault:
 
 
 def fencing(seconds: float) -> Fault:
-    def die(world: HaWorld) -> None:
+    def die(world: World) -> None:
         world.ha.manager["service_status"]["ct:101"] |= {"state": "fence"}
         world.die("pve02", seconds=seconds, state="fence")
 
     return die
 
 
-def long_migration(world: HaWorld) -> None:
+def long_migration(world: World) -> None:
     world.add("vm:200", "pve01", state="migrate", service={"target": "pve02"})
     upid = f"UPID:pve01:00000D2C:0003C0F2:{int(NOW) - HOUR:08X}:qmigrate:200:root@pam: 0\n"
     world["pve01"].overrides["ha-tasks"] = (0, upid, "")
 
 
-def no_eligible_node(world: HaWorld) -> None:
+def no_eligible_node(world: World) -> None:
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
     world.add("vm:300", "pve03")
     world.maintenance("pve03", drained=False)
 
 
-def groups_and_rules(world: HaWorld) -> None:
+def groups_and_rules(world: World) -> None:
     world.group("g", "pve01")
     world.node_affinity("rule", "ct:101", "pve02")
 
 
-def rules_with_old_node(world: HaWorld) -> None:
+def rules_with_old_node(world: World) -> None:
     world["pve03"].version = "8.4.1"
     world.node_affinity("rule", "vm:100", "pve01")
 
 
-def queued_crm_command(world: HaWorld) -> None:
+def queued_crm_command(world: World) -> None:
     world.ha.commands, world.ha.commands_age = "migrate vm:100 pve02\n", 40
 
 
-def diverged_ha_config(world: HaWorld) -> None:
+def diverged_ha_config(world: World) -> None:
     world.copy("pve03").resources += "vm: 999\n\tstate started\n"
 
 

@@ -20,10 +20,8 @@ from tests.findings.cases.common import (
     with_guests,
 )
 from tests.support import boot_answers, disk_faults, host_network, kernel_faults
-from tests.support.guest_world import GuestWorld
-from tests.support.ha_world import HaWorld
 from tests.support.host_storage import mount_share, with_share
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 
 def check_findings_with_ha(world: World) -> Sequence[Finding]:
@@ -43,7 +41,7 @@ CASES = (
     Case(
         "SVC-I-0002",
         check_findings_with_ha,
-        lambda: HaWorld(3),
+        lambda: World(3),
         pve02_answers("units", "active\n" * 3 + "inactive\n" + "active\n" * 3),
     ),
     Case("SVC-W-0003", host_storage_findings, three_nodes, pve02_answers("statistics", "started 1\nstarted 1\n")),
@@ -63,7 +61,7 @@ CASES = (
         lambda world: mount_share(world["pve02"], directory="/mnt/media"),
     ),
     Case("STO-W-0006", host_storage_findings, with_share, pve02_answers("room-storages", "", 124)),
-    *(Case(code, host_network.network_findings, GuestWorld, fault) for code, fault in host_network.FAULTS.items()),
+    *(Case(code, host_network.network_findings, World, fault) for code, fault in host_network.FAULTS.items()),
     *(Case(code, boot_answers.boot_findings, with_guests, cause) for code, cause in boot_answers.CAUSES.items()),
     *(
         Case(code, disk_faults.disk_findings, disk_faults.host_with_disks, fault)

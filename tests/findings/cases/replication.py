@@ -10,26 +10,24 @@ from pvefleet.facts.ha import HA
 from pvefleet.replication.status_list_and_log import replication_report
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import add_resource
-from tests.support.cluster_world import ClusterWorld
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_stage import add_replicas
-from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
-from tests.support.world import World
 
 
-def replication_findings(world: ReplicationWorld) -> Sequence[Finding]:
-    sections = (HA,) if isinstance(world, HaWorld) else ()
+def replication_findings(world: World) -> Sequence[Finding]:
+    sections = (HA,) if isinstance(world, World) else ()
     return replication_report(world.replication(*sections), rpo_seconds=3 * DAY).findings
 
 
-def with_replication_job() -> ReplicationWorld:
-    world = ReplicationWorld(3)
+def with_replication_job() -> World:
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     return world
 
 
-def ha_cluster_with_replication_job() -> ClusterWorld:
-    world = ClusterWorld(3)
+def ha_cluster_with_replication_job() -> World:
+    world = make_storage_world(3)
     world.job("100-0", "pve02")
     return world
 
@@ -39,33 +37,33 @@ def add_job(id: str, target: str, **options: Any) -> Fault:
 
 
 def pending_removal(age: float) -> Fault:
-    def remove(world: ReplicationWorld) -> None:
+    def remove(world: World) -> None:
         world.job("101-0", "pve02", remove_job="full")
         world.cfg_age = age
 
     return remove
 
 
-def stalled_scheduler(world: ReplicationWorld) -> None:
+def stalled_scheduler(world: World) -> None:
     for vmid in range(110, 114):
         world.job(f"{vmid}-0", "pve03", on="pve02", synced=2 * HOUR)
 
 
-def jobs_to_a_dead_node(world: ReplicationWorld) -> None:
+def jobs_to_a_dead_node(world: World) -> None:
     world.job("101-0", "pve03", synced=HOUR, tried=50 * MINUTE, fails=1, error="ssh failed")
     world.kill("pve03")
 
 
-def jobs_of_a_dead_node(world: ReplicationWorld) -> None:
+def jobs_of_a_dead_node(world: World) -> None:
     world.job("101-0", "pve02", on="pve03")
     world.kill("pve03")
 
 
-def only_replica_has_volumes(world: ReplicationWorld) -> None:
+def only_replica_has_volumes(world: World) -> None:
     add_replicas(world, 100, "pve02")
 
 
-def jobs_of_an_unlisted_node(world: ReplicationWorld) -> None:
+def jobs_of_an_unlisted_node(world: World) -> None:
     world.job("101-0", "pve02", on="pve03")
     world.listed.remove("pve03")
 
@@ -79,7 +77,7 @@ def stop_pmxcfs_everywhere(world: World) -> None:
         node.pmxcfs = "stopped"
 
 
-def recovered_from_pve03(world: ReplicationWorld) -> None:
+def recovered_from_pve03(world: World) -> None:
     world.kill("pve03")
     world.job("102-0", "pve01", on="pve01", source="pve03")
 

@@ -9,8 +9,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import Policy
 from pvefleet.core.program import PROGRAM
 from tests.findings.cases.case import Case, Fault
+from tests.support.in_memory.world import World
 from tests.support.pasting import paste
-from tests.support.world import World
 
 
 def command_case(code: str, arguments: str, build: Callable[[], World], *faults: Fault) -> Case:

@@ -10,8 +10,9 @@ from tests.findings.cases.case import Fault
 from tests.findings.cases.cluster import boot_removed_node, two_nodes_with_qdevice
 from tests.findings.cases.common import three_nodes, with_ha_resources
 from tests.findings.change_cases.case import answers, command_case, kill, set_on
-from tests.support.corosync_world import CorosyncWorld, conf_text
-from tests.support.world import World
+from tests.support.corosync_texts import conf_text
+from tests.support.corosync_world import CorosyncWorld
+from tests.support.in_memory.world import World
 
 SET_UP_QDEVICE = "cluster.qdevice-setup IP --install"
 

@@ -9,7 +9,7 @@ from tests.findings.cases.case import Fault
 from tests.findings.change_cases.case import command_case, kill, policy, set_on
 from tests.support.drain_stage import DrainWorld, make_drain_world
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
-from tests.support.replication_world import DAY
+from tests.support.in_memory.state.replication import DAY
 
 FAILOVER = "guest.failover pve02"
 DISK = "vm-100-disk-0"

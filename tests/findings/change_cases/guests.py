@@ -6,12 +6,13 @@ from tests.findings.cases.case import Fault
 from tests.findings.cases.common import disarm_ha
 from tests.findings.change_cases.case import answers, command_case, kill, policy
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
-from tests.support.machine_states import machine_states_answer
-from tests.support.pools import DATA
-from tests.support.replication_world import DAY
-from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import vm_config
+from tests.support.in_memory.state.machine_states import machine_states_answer
+from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.state.replication import DAY
+from tests.support.restore_stage import RestoreWorld
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
-from tests.support.world import NOW
 
 FULL_POOL = "Name Type Status Total Used Available %\nlocal-zfs zfspool active 100 91 9 91.00%\n"
 

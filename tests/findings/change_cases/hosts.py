@@ -8,7 +8,7 @@ from pvefleet.facts.acme import PRODUCTION, STAGING
 from tests.findings.cases.case import Fault
 from tests.findings.cases.common import three_nodes, with_ha_resources
 from tests.findings.change_cases.case import answers, command_case, set_on
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 ORDER = "-H pve01 cluster.acme-order --account default --domain pve01.example.com"
 

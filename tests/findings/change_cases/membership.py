@@ -8,9 +8,9 @@ from tests.findings.cases.common import three_nodes, with_guests
 from tests.findings.cases.guests import guest_of_removed_node
 from tests.findings.change_cases.case import answers, command_case, kill, set_on
 from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.in_memory.world import World
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
 from tests.support.replication_stage import add_replicas
-from tests.support.world import World
 
 AUTHKEY = "b" * 64 + "  /etc/corosync/authkey\n"
 

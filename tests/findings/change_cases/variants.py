@@ -13,8 +13,8 @@ from tests.findings.change_cases.guests import ha_error, hold_guest, locked, qem
 from tests.findings.change_cases.hosts import damaged_database
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
+from tests.support.in_memory.world import World
 from tests.support.restore_stage import RestoreWorld
-from tests.support.world import World
 
 
 def vm_103(config: str) -> Fault:

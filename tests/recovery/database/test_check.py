@@ -33,7 +33,8 @@ from tests.support.database_stage import (
     plain_files,
 )
 from tests.support.fixes import fix_problem
-from tests.support.world import NOW, World
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 _CAPTURE = (Path(__file__).parents[2] / "fixtures/pmxcfs-9.1/captures/damaged-databases.txt").read_text()
 GENUINE = {

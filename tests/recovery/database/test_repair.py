@@ -110,7 +110,7 @@ def test_repair_db_syncs_from_peers_that_are_unreachable_by_ssh_only_if_the_risk
 
 def test_repair_db_warns_about_guests_that_exist_only_in_the_damaged_database(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
-    del stage.world[NODE].containers[200]
+    del stage.world[NODE].containers[200], stage.world.shared.confs[NODE, "lxc", 200]
 
     (finding,) = plan(stage).report.findings
 
@@ -193,7 +193,7 @@ def test_repair_db_uses_the_newest_backup_if_rows_are_lost_and_its_plan_lists_th
 
 def test_repair_db_warns_about_a_running_guest_that_would_lose_its_configuration(tmp_path: Path) -> None:
     stage = alone(tmp_path, "directory-loop")
-    stage.world[NODE].vms[100] = "running"
+    stage.world.vm(100, NODE, status="running")
 
     evidence = plan(stage).report.findings[-1].evidence
 

@@ -11,9 +11,10 @@ from pvefleet.core.advice import command_of
 from pvefleet.engine.acceptance import Accept
 from pvefleet.recovery.guest_restore.options import Start
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
-from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
-from tests.support.world import NOW
+from tests.support.restore_stage import KEY, RestoreWorld, damaged_world
 
 TWO_DISKS = "memory: 512\nscsi0: {0}:vm-101-disk-0,size=4G\nscsi1: {0}:vm-101-disk-1,size=4G\n"
 

@@ -18,9 +18,10 @@ from pvefleet.recovery.guest_restore.native import native_commands
 from pvefleet.recovery.guest_restore.options import Start, format_time
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.restore_plans import GIB, commands, free_space, held_by_node_restore, plan, rows
-from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
-from tests.support.world import NOW
+from tests.support.restore_stage import KEY, RestoreWorld, damaged_world
 
 
 def unreadable(world: RestoreWorld) -> None:

@@ -15,9 +15,9 @@ from pvefleet.guests import hold_program
 from pvefleet.recovery.guest_restore.options import Start
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from tests.support.failover_stage import make_proof
+from tests.support.in_memory.state.pools import DATA
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.pools import DATA
 from tests.support.restore_stage import KEY, RestoreStage, damaged_world, make_restore_stage
 from tests.support.script_kills import kill_script
 from tests.support.stage import Killed, Process

@@ -9,7 +9,8 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
-from tests.support.restore_stage import RestoreWorld, make_restore_stage, vm_config
+from tests.support.in_memory.state.backups import vm_config
+from tests.support.restore_stage import RestoreWorld, make_restore_stage
 
 
 @pytest.mark.slow

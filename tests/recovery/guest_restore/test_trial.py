@@ -30,11 +30,13 @@ from pvefleet.status.reports import status_findings
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import vm_config
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.report_output import present
 from tests.support.restore_point_world import with_restore_point
-from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.restore_stage import RestoreWorld
 from tests.support.stage import Killed, Process
 from tests.support.trial_stage import (
     TEST_SECONDS,
@@ -45,7 +47,6 @@ from tests.support.trial_stage import (
     restore_test_result,
     set_restore_test_records,
 )
-from tests.support.world import NOW
 
 GIB = 2**30
 

@@ -14,9 +14,10 @@ from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.maintenance.undrain_node import Undrain
 from pvefleet.recovery.node_restore.disks import disk_problem
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import HOUR
 from tests.support.pasting import refusals_for_command
 from tests.support.replication_stage import add_replicas
-from tests.support.restore_stage import HOUR
 from tests.support.standby import (
     OTHER_UUID,
     PROD_IS_OFF,
@@ -28,7 +29,6 @@ from tests.support.standby import (
     two_clusters,
     vm_config_with_identity,
 )
-from tests.support.world import NOW
 
 
 def test_starting_a_guest_restored_on_the_standby_needs_evidence_that_the_source_cluster_is_off() -> None:

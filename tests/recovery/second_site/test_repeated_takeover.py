@@ -15,7 +15,8 @@ from pvefleet.runbooks.execution import StepOutcome
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.support.fleets import fleet_of
-from tests.support.restore_stage import HOUR, RestoreStage
+from tests.support.in_memory.state.backups import HOUR
+from tests.support.restore_stage import RestoreStage
 from tests.support.scenarios.runbook_environment import FakeRunbookEnvironment
 from tests.support.standby import (
     CONFIGS,

@@ -17,8 +17,9 @@ from pvefleet.core.errors import Refused, UnreachableReason, UsageError
 from pvefleet.core.inventory import Standby
 from pvefleet.engine.codec import decode, encode
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.restore_plans import GIB, free_space
-from tests.support.restore_stage import HOUR, vm_config
 from tests.support.standby import (
     CONFIGS,
     OTHER_UUID,
@@ -32,7 +33,6 @@ from tests.support.standby import (
     two_clusters,
     vm_config_with_identity,
 )
-from tests.support.world import NOW
 
 TAKEOVER = "guest.restore @all --from prod"
 RESTORE_GUEST = "guest.restore 100 --from prod"

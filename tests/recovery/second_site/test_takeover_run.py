@@ -12,6 +12,7 @@ from pvefleet.engine import journal_copies, runs
 from pvefleet.guest_power.procedures import ShutDownGuests, StartGuests
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
 from tests.support import kill_sweep
+from tests.support.in_memory.node import NOW
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.restore_stage import RestoreStage
 from tests.support.standby import (
@@ -27,7 +28,6 @@ from tests.support.standby import (
     two_clusters,
     vm_config_with_identity,
 )
-from tests.support.world import NOW
 
 pytestmark = pytest.mark.slow
 

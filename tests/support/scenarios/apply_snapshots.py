@@ -7,8 +7,8 @@ from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
+from tests.support.in_memory.node import NOW
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld
-from tests.support.world import NOW
 
 NEW_SNAPSHOT = "auto-daily-20261121-032104"
 OLD_SNAPSHOTS = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]

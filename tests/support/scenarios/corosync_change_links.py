@@ -9,7 +9,7 @@ from typing import Any
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
 from pvefleet.corosync.link_findings import AddressProbe
 from tests.support.conf_stage import ConfStage
-from tests.support.world import World
+from tests.support.in_memory.world import World
 
 NAMES = ("pve01", "pve02", "pve03")
 EXTRA_LINK_ADDRESSES = {name: f"10.78.0.{number}" for number, name in enumerate(NAMES, 1)}

@@ -9,8 +9,8 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.engine import planning, runs
 from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.world import World
 from tests.support.stage import Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 OUTDATED_NODE = "pve03"

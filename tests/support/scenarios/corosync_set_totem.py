@@ -9,9 +9,8 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from tests.support.conf_stage import ConfStage
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.stage import Process
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 SET_TOKEN = SetTotem(("token=5000",))
@@ -51,6 +50,6 @@ def report_different_ring_id(world: World) -> None:
 
 def ha_files_during_recovery() -> tuple[int, str, str]:
     """Return the ``ha-files`` answer of a cluster whose CRM is recovering a guest on another node."""
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02", state="recovery")
     return world._ha_files(world["pve01"])

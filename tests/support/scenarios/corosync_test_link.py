@@ -12,9 +12,9 @@ from pvefleet.core.node import CommandResult
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.world import World
 from tests.support.stage import Process
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 NODE, LINK = "pve02", 1

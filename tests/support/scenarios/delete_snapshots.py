@@ -5,8 +5,8 @@ from __future__ import annotations
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
+from tests.support.in_memory.node import NOW
 from tests.support.snapshot_stage import SnapshotWorld
-from tests.support.world import NOW
 
 DAY = 86400
 

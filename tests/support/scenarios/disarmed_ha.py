@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage, apply_corosync_restart
 
 RUN = "20261121-032104-0001"
@@ -15,7 +15,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a corosync restart, or a CRM command that disarms or arms HA some rounds later."""
     apply_corosync_restart(stage, name, argv)
     world = stage.world
-    assert isinstance(world, HaWorld)
+    assert isinstance(world, World)
     services = world.ha.manager["service_status"]
 
     def finish_disarming() -> None:
@@ -39,7 +39,7 @@ def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
 
 def stage_with_armed_ha(directory: Path) -> Stage:
     """Return three nodes. An HA guest runs on pve02, and the master CRM runs on pve01."""
-    world = HaWorld(3)
+    world = World(3)
     world.add("vm:100", "pve02")
     return Stage(directory, world, apply_command)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, with_storages
-from tests.support.ha_world import HaWorld
+from tests.support.in_memory.world import World
 from tests.support.stage import Stage
 
 _HA_MANAGER = """\
@@ -74,5 +74,5 @@ def make_ha_migration_stage(directory: Path, *, loses: int = 0, refuses: str = "
 
 
 def node_of_ha_resource(stage: Stage, sid: str = "vm:100") -> str:
-    assert isinstance(stage.world, HaWorld)
+    assert isinstance(stage.world, World)
     return str(stage.world.ha.manager["service_status"][sid]["node"])

@@ -9,4 +9,4 @@ ORIGINAL_PLACEMENT = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 def boot_counts(stage: DrainStage) -> dict[str, int]:
     assert isinstance(stage.world, DrainWorld)
-    return stage.world.boots
+    return {name: node.boot_number for name, node in stage.world.nodes.items()}

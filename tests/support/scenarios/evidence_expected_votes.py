@@ -10,8 +10,8 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
+from tests.support.in_memory.world import World
 from tests.support.stage import Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 

@@ -10,14 +10,14 @@ from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import WhatIfReport
-from tests.support.cluster_world import ClusterWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 SHARED_DISK = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
 
 
-def make_what_if_world(nodes: int = 3) -> ClusterWorld:
+def make_what_if_world(nodes: int = 3) -> World:
     """Return a cluster with HA guests 100 and 101 and non-HA guest 102 on pve01, and HA guest 103 on pve02."""
-    world = ClusterWorld(nodes)
+    world = make_storage_world(nodes)
     for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
         world.vm(vmid, node, "memory: 2048\n" + SHARED_DISK.format(vmid), status="running")
         if vmid != 102:
@@ -25,7 +25,7 @@ def make_what_if_world(nodes: int = 3) -> ClusterWorld:
     return world
 
 
-def what_if_facts(world: ClusterWorld) -> ClusterFacts:
+def what_if_facts(world: World) -> ClusterFacts:
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
     return world.facts(*sections)
 

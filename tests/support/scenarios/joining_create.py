@@ -10,8 +10,8 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster
+from tests.support.in_memory.world import World
 from tests.support.stage import Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 CREATE = CreateCluster(Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1"))))
@@ -73,7 +73,7 @@ def stage_with_standalone_nodes(directory: Path, *, members: int = 0) -> CreateS
     for number in (1, 2):
         world.add_standalone_node(f"pve{members + number:02d}")
     if not members:
-        world["pve01"].vms[100] = "running"
+        world.vm(100, "pve01", status="running")
     return CreateStage(directory, world, apply_pvecm_create)
 
 

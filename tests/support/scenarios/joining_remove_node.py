@@ -10,10 +10,10 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.membership.remove import RemoveNode
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.member_stage import MemberStage
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 
@@ -40,7 +40,7 @@ def make_removal_stage(
     directory: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False
 ) -> MemberStage:
     world = World(count)
-    world["pve01"].vms = {100: "running"}
+    world.vm(100, "pve01", status="running")
     world.device = QDeviceModel() if device else None
     stage = MemberStage(directory, world, apply_poweroff)
     for name in dead:

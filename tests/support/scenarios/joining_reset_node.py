@@ -9,10 +9,10 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.membership.reset import ResetNode
+from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 from tests.support.member_stage import MemberStage
-from tests.support.qdevice_model import QDeviceModel
 from tests.support.stage import Process, Stage
-from tests.support.world import World
 
 RUN = "20261121-032104-0001"
 NODE = "pve03"
@@ -77,7 +77,7 @@ def make_reset_stage(directory: Path, count: int = 3, *, listed: bool = False, d
         stage.advance_time(5.0)
         stage.commands_run.clear()
         for source, path in (("conf-local", stage.own(NODE)), ("conf-cluster", stage.own(NODE))):
-            path.write_text(stage.world._conf(3))
+            path.write_text(stage.world.generate_conf(3))
             stage.world[NODE].overrides[source] = (0, path.read_text(), "")
     return stage
 

@@ -7,9 +7,9 @@ from typing import Any
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.node import NOW
 from tests.support.snapshot_stage import SnapshotWorld
 from tests.support.stage import Process
-from tests.support.world import NOW
 
 RUN = "20261121-032104-0001"
 

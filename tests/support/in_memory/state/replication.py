@@ -1,45 +1,40 @@
-"""A cluster model with replication jobs, which provides replication.cfg, state files and logs as real nodes do."""
+"""The replication jobs of the in-memory cluster: replication.cfg, and the state files and logs of the nodes."""
 
 from __future__ import annotations
 
 import base64
 import json
 import zoneinfo
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+from lab.pve.replication import config
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from tests.support.guest_world import GuestWorld
-from tests.support.world import NOW, WorldNode
+from tests.support.in_memory.node import NOW, Answer, WorldNode
 
 ABSENT = 44
 MINUTE, HOUR, DAY = 60, 3600, 86400
-STORAGES = (
-    "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: local-zfs\n\tpool rpool/data\n\n"
-    "lvmthin: local-lvm\n\tthinpool data\n\tvgname pve\n\nnfs: nas\n\tpath /mnt/pve/nas\n\tserver 192.0.2.9\n\n"
-    "rbd: ceph\n\tpool guests\n\ndir: files\n\tpath /srv\n\nbtrfs: tree\n\tpath /tree\n\n"
-    "nfs: chain\n\tpath /mnt/pve/chain\n\tserver 192.0.2.9\n\tsnapshot-as-volume-chain 1\n\n"
-    "lvm: san\n\tvgname san\n\tshared 1\n\tsnapshot-as-volume-chain 1\n\n"
-)
 SSH_ERROR_PREFIX = (
     "command '/usr/bin/ssh -e none -o 'BatchMode=yes' -o 'HostKeyAlias=pve02' root@10.77.0.2 -- pvesr prepare-local-job"
 )
 
 
+@cache
 def zone_answer(name: str) -> str:
     """Return the output of the time zone source for a node in the zone *name*."""
     path = next(Path(directory) / name for directory in zoneinfo.TZPATH if (Path(directory) / name).exists())
     return f"/usr/share/zoneinfo/{name}\n{base64.b64encode(path.read_bytes()).decode()}"
 
 
-class ReplicationWorld(GuestWorld):
-    """A cluster model to which :meth:`job` adds replication jobs. The default time zone is Europe/Berlin."""
+class Replication:
+    """The part of :class:`World` to which :meth:`job` adds replication jobs. The default time zone is Europe/Berlin."""
 
-    def __init__(self, count: int = 3, **options: Any) -> None:
-        super().__init__(count, **options)
+    def __init__(self) -> None:
+        super().__init__()
         self.cfg: str | None = None
         self.cfg_age = DAY
         self.cfgs: dict[str, str] = {}
@@ -48,12 +43,6 @@ class ReplicationWorld(GuestWorld):
         self.logs: dict[str, dict[str, str]] = {}
         self.processes: dict[str, list[tuple[int, int]]] = {}
         self.zones: dict[str, str] = {}
-
-    @property
-    def fingerprint(self) -> str:
-        """The cache key, extended by the jobs and their states."""
-        state = (self.cfg, self.cfg_age, self.cfgs, self.states, self.logs, self.processes, self.zones)
-        return f"{super().fingerprint} {state}"
 
     def job(
         self,
@@ -120,44 +109,43 @@ class ReplicationWorld(GuestWorld):
                 f"2026-11-18 12:00:01 {id}: {line}\n" for line in log.splitlines()
             )
 
+    @property
+    def replication_jobs(self) -> dict[str, config.Job]:
+        """The jobs in replication.cfg. A change of the result has no effect until it is assigned."""
+        return config.parse(self.cfg or "")
+
+    @replication_jobs.setter
+    def replication_jobs(self, jobs: dict[str, config.Job]) -> None:
+        if jobs != self.replication_jobs:
+            self.cfg = config.text(jobs)
+
+    def add_replicas(self, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
+        """Give *nodes* a volume of the guest with a common replication snapshot."""
+        self.pools.snapshot(f"vm-{vmid}-disk-{disk}", f"__replicate_{vmid}-0_{int(NOW - age)}__", age, *nodes)
+
     def replication(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Return the cluster facts, including replication and the guests' configurations."""
         return self.facts(REPLICATION, GUEST_CONFIGS, *sections, here=here)
 
-    def _replication_cfg(self, node: WorldNode) -> tuple[int, str, str]:
+    def _replication_cfg(self, node: WorldNode) -> Answer:
         text = self.cfgs.get(node.name, self.cfg)
         if text is None:
             return ABSENT, "", ""
         return 0, f"{int(NOW + node.clock - self.cfg_age)}\n{text}", ""
 
-    def _pool_states(self, node: WorldNode) -> tuple[int, str, str]:
-        return self.pools.states(node.name)
-
-    def _replica_files(self, node: WorldNode) -> tuple[int, str, str]:
-        return self.pools.scans(node.name)
-
-    def _replication_storages(self, _node: WorldNode) -> tuple[int, str, str]:
-        return 0, STORAGES, ""
-
-    def _replication_state(self, node: WorldNode) -> tuple[int, str, str]:
+    def _replication_state(self, node: WorldNode) -> Answer:
         return (0, json.dumps(self.states[node.name]), "") if node.name in self.states else (ABSENT, "", "")
 
-    def _replication_running(self, node: WorldNode) -> tuple[int, str, str]:
+    def _replication_running(self, node: WorldNode) -> Answer:
         stats = (
             f"{pid} S 1 {pid} {pid} 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 {started} 1 1\n"
             for pid, started in self.processes.get(node.name, [])
         )
         return 0, "".join(stats), ""
 
-    def _replication_logs(self, node: WorldNode) -> tuple[int, str, str]:
+    def _replication_logs(self, node: WorldNode) -> Answer:
         logs = self.logs.get(node.name, {})
         return 0, "".join(f"{job}\t{line}\n" for job, text in logs.items() for line in text.splitlines()[-12:]), ""
 
-    def _replication_held(self, node: WorldNode) -> tuple[int, str, str]:
-        return self.pools.held(node.name)
-
-    def _replication_disks(self, node: WorldNode) -> tuple[int, str, str]:
-        return self.pools.disks(node.name)
-
-    def _replication_zone(self, node: WorldNode) -> tuple[int, str, str]:
+    def _replication_zone(self, node: WorldNode) -> Answer:
         return 0, zone_answer(self.zones.get(node.name, "Europe/Berlin")), ""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+QNETD_HOST = "192.0.2.100"
+
 
 @dataclass
 class QDeviceModel:
@@ -42,7 +44,7 @@ class QDeviceModel:
             f"Configuration version:\t3\nConfigured node list:\n{listed}"
             f"Membership node list:\t{', '.join(map(str, members))}\n\n"
             f"Qdevice-net information\n----------------------\nCluster name:\t\t{cluster}\n"
-            f"QNetd host:\t\t192.0.2.100:5403\nAlgorithm:\t\t{kind}\nTie-breaker:\t\tNode with lowest node ID\n"
+            f"QNetd host:\t\t{QNETD_HOST}:5403\nAlgorithm:\t\t{kind}\nTie-breaker:\t\tNode with lowest node ID\n"
             f"State:\t\t\t{state}\n"
         )
         return 0, text, ""

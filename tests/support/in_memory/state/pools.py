@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from dataclasses import dataclass, field
 
-from tests.support.world import NOW
+from tests.support.in_memory.node import NOW
 
 GIB = 2**30
 DATA = "rpool/data"

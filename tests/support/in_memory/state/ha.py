@@ -1,4 +1,4 @@
-"""A cluster model with HA resources, which reports the CRM, the LRMs and the watchdogs as real nodes do."""
+"""The HA stack of the in-memory cluster: its configuration, and the status of the CRM, the LRMs and the watchdogs."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.section import Section
-from tests.support.world import NOW, World, WorldNode
+from tests.support.in_memory.node import NOW, Answer, WorldNode
 
 
 @dataclass
@@ -33,11 +34,13 @@ class HaState:
     fence: bool = False
 
 
-class HaWorld(World):
-    """A cluster model with the CRM master on pve01. :meth:`add` adds HA resources."""
+class Ha:
+    """The part of :class:`World` to which :meth:`add` adds HA resources. The CRM master is on pve01."""
 
-    def __init__(self, count: int = 3, **options: Any) -> None:
-        super().__init__(count, **options)
+    nodes: dict[str, WorldNode]
+
+    def __init__(self) -> None:
+        super().__init__()
         self.ha = HaState()
         self.copies: dict[str, HaState] = {}
         """The HA files of the nodes whose copy differs from the cluster's."""
@@ -45,11 +48,6 @@ class HaWorld(World):
         self.journal: dict[str, str] = {}
         for name in self.nodes:
             self.ha.lrm_statuses[name] = {"mode": "active", "state": "wait_for_agent_lock", "results": {}}
-
-    @property
-    def fingerprint(self) -> str:
-        """The fingerprint of the base class, and the HA state."""
-        return f"{super().fingerprint} {self.ha} {self.copies} {sorted(self.armed)}"
 
     def add(
         self,
@@ -94,6 +92,8 @@ class HaWorld(World):
                 self.ha.lrm_statuses[node]["state"] = "active"
                 self.armed.add(node)
         if exists:
+            if not self.place(int(number)):
+                (self.vm if kind == "vm" else self.ct)(int(number), on or node)
             guests = self[on or node].vms if kind == "vm" else self[on or node].containers
             guests[int(number)] = "running" if running else "stopped"
 
@@ -152,7 +152,7 @@ class HaWorld(World):
         """Collect the facts, including HA and its history."""
         return self.facts(HA, HA_HISTORY, *sections, here=here)
 
-    def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
+    def _ha_files(self, node: WorldNode) -> Answer:
         ha = self.copies.get(node.name, self.ha)
         files: dict[str, tuple[str, float]] = {}
         if ha.resources:
@@ -165,18 +165,23 @@ class HaWorld(World):
             files["ha/manager_status"] = (json.dumps(ha.manager | self._stamp("pve01", ha.manager_age)), 0)
         if ha.commands:
             files["ha/crm_commands"] = (ha.commands, ha.commands_age)
-        for name, lrm in ha.lrm_statuses.items():
+        if (saved_states := f"ha/{SAVED_STATES_FILE}") in self.shared.files:
+            files[saved_states] = (self.shared.files[saved_states], 0)
+        for name, lrm in () if self._is_standalone(node) and not ha.manager else ha.lrm_statuses.items():
             age = ha.lrm_ages.get(name, 3)
             files[f"nodes/{name}/lrm_status"] = (json.dumps(lrm | self._stamp(name, age)), 0)
         return 0, files_answer(files, NOW + node.clock, datacenter=ha.datacenter, fence=ha.fence), ""
 
     def _stamp(self, name: str, age: float) -> dict[str, int]:
-        return {"timestamp": int(NOW + self.nodes[name].clock - age)}
+        return {"timestamp": int((self.nodes[name].now if name in self.nodes else NOW) - age)}
 
-    def _ha_watchdog(self, node: WorldNode) -> tuple[int, str, str]:
+    def _guest_ha(self, _node: WorldNode) -> Answer:
+        return 0, self.ha.resources, ""
+
+    def _ha_watchdog(self, node: WorldNode) -> Answer:
         return 0, f"{'armed' if node.name in self.armed else 'released'}\nSoftware Watchdog\n", ""
 
-    def _ha_journal(self, node: WorldNode) -> tuple[int, str, str]:
+    def _ha_journal(self, node: WorldNode) -> Answer:
         text = self.journal.get(node.name, "")
         return (0 if text else 1), text, ""
 

@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from tests.support.world import WorldNode
+from tests.support.in_memory.node import Answer, WorldNode
 
 GIB = 2**30
 ROOT_MOUNT = "mount 28 1 0:25 / / rw,relatime shared:1 - zfs rpool/ROOT/pve-1 rw,xattr,posixacl,casesensitive\n"
 
 
-def root_disk(*, total: int = 100 * GIB, free: int = 88 * GIB, free_inodes: int = 6_000_000) -> tuple[int, str, str]:
+def root_disk(*, total: int = 100 * GIB, free: int = 88 * GIB, free_inodes: int = 6_000_000) -> Answer:
     """Return the answer of ``stat -f`` for a file system without reserved blocks."""
     return 0, f"4096 {total // 4096} {free // 4096} {free // 4096} 6291456 {free_inodes}\n", ""
 
 
-def statistics(node: WorldNode, storages: dict[str, tuple[int, int]], *, age: int = 5) -> tuple[int, str, str]:
+def statistics(node: WorldNode, storages: dict[str, tuple[int, int]], *, age: int = 5) -> Answer:
     """Return a node's lines of /etc/pve/.rrd, as pvestatd 9 writes them. *storages* has total and used bytes."""
-    from tests.support.world import NOW
-
-    now = int(NOW + node.clock) - age
+    now = int(node.now) - age
     text = (
         f"pve-node-9.0/{node.name}:86400::{now}:0.52:16:0.0312:0.001:{64 * GIB}:{16 * GIB}:0:0:1:1:0:0:1:0:0:0:0:0:0\n"
     )
@@ -32,20 +28,20 @@ def statistics(node: WorldNode, storages: dict[str, tuple[int, int]], *, age: in
 class DefaultUsage:
     """Each method is named after its fact source, and returns the exit code, stdout and stderr."""
 
-    def _mounts(self, node: WorldNode) -> tuple[int, str, str]:
+    def _mounts(self, node: WorldNode) -> Answer:
         return 0, ROOT_MOUNT, ""
 
-    def _block_devices(self, node: WorldNode) -> tuple[int, str, str]:
+    def _block_devices(self, node: WorldNode) -> Answer:
         return 0, json.dumps({"blockdevices": []}), ""
 
-    def _root_disk(self, node: WorldNode) -> tuple[int, str, str]:
+    def _root_disk(self, node: WorldNode) -> Answer:
         return root_disk()
 
-    def _run_storage(self, node: WorldNode) -> tuple[int, str, str]:
+    def _run_storage(self, node: WorldNode) -> Answer:
         return 0, "4096 26214400 23068672 23068672 6291456 6000000\n", ""
 
-    def _memory_usage(self, node: WorldNode) -> tuple[int, str, str]:
+    def _memory_usage(self, node: WorldNode) -> Answer:
         return 0, f"MemTotal: {64 * GIB // 1024}\nMemAvailable: {min(node.memory, 64 * GIB) // 1024}\n", ""
 
-    def _statistics(self, node: WorldNode) -> tuple[int, str, str]:
+    def _statistics(self, node: WorldNode) -> Answer:
         return statistics(node, {"local": (100 * GIB, 12 * GIB), "local-zfs": (900 * GIB, 360 * GIB)})

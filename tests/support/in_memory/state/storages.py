@@ -1,0 +1,86 @@
+"""The storages of the in-memory cluster, and the volumes on them."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.in_memory.node import Answer, WorldNode
+from tests.support.in_memory.state.pools import DATA, Pools, Volume
+
+LOCAL_STORAGES = "dir: local\n\tpath /var/lib/vz\n\nzfspool: local-zfs\n\tpool rpool/data\n"
+"""The storage.cfg of an installation on ZFS."""
+ALL_STORAGES = (
+    "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\nzfspool: local-zfs\n\tpool rpool/data\n\n"
+    "lvmthin: local-lvm\n\tthinpool data\n\tvgname pve\n\nnfs: nas\n\tpath /mnt/pve/nas\n\tserver 192.0.2.9\n\n"
+    "rbd: ceph\n\tpool guests\n\ndir: files\n\tpath /srv\n\nbtrfs: tree\n\tpath /tree\n\n"
+    "nfs: chain\n\tpath /mnt/pve/chain\n\tserver 192.0.2.9\n\tsnapshot-as-volume-chain 1\n\n"
+    "lvm: san\n\tvgname san\n\tshared 1\n\tsnapshot-as-volume-chain 1\n\n"
+)
+"""A storage.cfg with a storage of every type."""
+
+
+class Storages:
+    """The part of :class:`World` that holds volumes. Only volumes on ``local-zfs`` have data."""
+
+    storage_cfg: str
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pools = Pools()
+        self.storage_contents: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
+        """The volumes on each node's non-ZFS storages, by storage name and type.
+
+        An entry is ``NAME``, or ``FILE:SNAPSHOT`` for a snapshot inside a file. None means that the storage does not
+        respond.
+        """
+
+    def datasets(self, vmid: int) -> list[str]:
+        """Return the datasets of the guest's disks on ``local-zfs``."""
+        options = self.config(vmid).options
+        disks = (value for key, value in options.items() if not key.startswith(("unused", "description")))
+        return [f"{DATA}/{match[1]}" for value in disks if (match := re.match(r"local-zfs:([\w-]+)", value))]
+
+    def disks(self, vmid: int, node: str = "") -> dict[str, Volume]:
+        """Return those of :meth:`datasets` that exist on *node*; by default, on the guest's owner."""
+        volumes = self.pools.volumes.get(node or self.owner(vmid), {})
+        return {name: volumes[name] for name in self.datasets(vmid) if name in volumes}
+
+    def add_disks(self, *vmids: int) -> None:
+        """Create the missing volumes of these guests, or of all guests, on their owners."""
+        for vmid in vmids or self.owners:
+            for dataset in self.datasets(vmid):
+                volume = Volume(size=None) if "/subvol-" in dataset else Volume()
+                self.pools.volumes.setdefault(self.owner(vmid), {}).setdefault(dataset, volume)
+
+    def _replication_storages(self, _node: WorldNode) -> Answer:
+        return 0, self.storage_cfg, ""
+
+    def _volumes(self, node: WorldNode) -> Answer:
+        text = ""
+        for (storage, kind), names in self.storage_contents.get(node.name, {}).items():
+            text += f"storage\t{storage}\t{kind}\n"
+            for name, _, tag in (entry.partition(":") for entry in names or ()):
+                text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
+            text += "" if names is None else "whole\n"
+        return 0, text, ""
+
+    def _snapshot_sizes(self, node: WorldNode) -> Answer:
+        return self.pools.sizes(node.name)
+
+    def _zfs_datasets(self, node: WorldNode) -> Answer:
+        return self.pools.datasets(node.name)
+
+    def _zfs_snapshots(self, node: WorldNode) -> Answer:
+        return self.pools.snapshots(node.name)
+
+    def _pool_states(self, node: WorldNode) -> Answer:
+        return self.pools.states(node.name)
+
+    def _replica_files(self, node: WorldNode) -> Answer:
+        return self.pools.scans(node.name)
+
+    def _replication_held(self, node: WorldNode) -> Answer:
+        return self.pools.held(node.name)
+
+    def _replication_disks(self, node: WorldNode) -> Answer:
+        return self.pools.disks(node.name)
