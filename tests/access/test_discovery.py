@@ -137,7 +137,7 @@ def test_discover_adds_an_unreachable_member_with_the_address_from_its_peers(sit
 
 def test_discover_finds_all_members_through_a_node_with_an_outdated_corosync_conf(site: Site, hosts: Path) -> None:
     cluster = Cluster(site)
-    old = World(2, links=1, name="prod")._conf(2).replace("10.77.0.", "127.0.0.1")
+    old = World(2, links=1, name="prod").generate_conf(2).replace("10.77.0.", "127.0.0.1")
     cluster["pve01"].overrides = {"conf-local": (0, old, ""), "conf-cluster": (0, old, "")}
 
     assert [node.name for node in run_discover(site, hosts, cluster.first.endpoint).nodes] == list(cluster.nodes)

@@ -8,10 +8,11 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from tests.advice import services
 from tests.advice.clusters import Cluster, Layout
 from tests.advice.injection import Operator, fault
-from tests.advice.model import COROSYNC, PMXCFS, QDEVICE
+from tests.support.in_memory.node import COROSYNC, PMXCFS, QDEVICE
+from tests.support.in_memory.programs import corosync, units
+from tests.support.in_memory.programs.corosync import connect_qdevices
 
 _CABLE = "cable"
 _POWER_ON = "^power it on|bring .* back online"
@@ -20,7 +21,7 @@ _CRASH = "received signal SEGV"
 
 
 def _stop(cluster: Cluster, node: str, unit: str) -> None:
-    services.stop_unit(cluster.model, node, unit)
+    units.stop(cluster.stage, node, unit)
 
 
 def _cut_cables(cluster: Cluster, node: str, *links: int) -> Operator:
@@ -30,28 +31,26 @@ def _cut_cables(cluster: Cluster, node: str, *links: int) -> Operator:
 
 
 def _change_key(cluster: Cluster, node: str) -> None:
-    host = cluster.model.hosts[node]
-    host.key, host.key_changed_at = "b" * 64, cluster.model.now
+    host = cluster.model[node]
+    host.key, host.key_changed_at = "b" * 64, cluster.stage.now
     cluster.wait(5.0)
     cluster.native(node, f"systemctl restart {COROSYNC}")
 
 
 def _miss_a_conf_change(cluster: Cluster, node: str) -> None:
     _stop(cluster, node, COROSYNC)
-    cluster.model.conf = cluster.model.generate_conf(services.conf_version(cluster.model.conf) + 1)
+    corosync.publish_conf(cluster.stage, "pve01", cluster.model.generate_conf(4))
     cluster.wait(20.0)
     cluster.native(node, f"systemctl start {COROSYNC}")
 
 
 def _lose_power(cluster: Cluster, node: str) -> Operator:
-    cluster.simulation.power_off(node)
-    return Operator(
-        {_POWER_ON: partial(cluster.simulation.power_on, node)}, conditions=["can be started now", "is repaired"]
-    )
+    cluster.stage.power_off(node)
+    return Operator({_POWER_ON: partial(cluster.boot, node)}, conditions=["can be started now", "is repaired"])
 
 
 def _destroy_pve02(cluster: Cluster) -> Operator:
-    cluster.simulation.power_off("pve02")
+    cluster.stage.power_off("pve02")
     cluster.may_lose_writes.add(101)
     return Operator(
         {_REMOVE_FROM_INVENTORY: partial(cluster.model.listed.remove, "pve02")},
@@ -72,7 +71,7 @@ def corosync_is_stopped_on_a_majority(cluster: Cluster) -> None:
 
 @fault("corosync-pve03")
 def corosync_hangs(cluster: Cluster) -> Operator:
-    cluster.model.hosts["pve03"].hung.add(COROSYNC)
+    cluster.model["pve03"].corosync = "frozen"
     return Operator(conditions=["load is normal"])
 
 
@@ -89,12 +88,12 @@ def both_links_of_a_node_are_down(cluster: Cluster) -> Operator:
 @fault("neighbours")
 def static_neighbour_entries_are_wrong(cluster: Cluster) -> None:
     model = cluster.model
-    model.hosts["pve02"].wrong_neighbours = {*model.addresses("pve01"), *model.addresses("pve03")}
+    model["pve02"].wrong_neighbours = {*model.addresses("pve01"), *model.addresses("pve03")}
 
 
 @fault("udp")
 def switch_drops_corosync_packets(cluster: Cluster) -> Operator:
-    host = cluster.model.hosts["pve02"]
+    host = cluster.model["pve02"]
     host.is_udp_blocked = True
     return Operator({"UDP port": partial(setattr, host, "is_udp_blocked", False)})
 
@@ -106,7 +105,7 @@ def authkey_differs(cluster: Cluster) -> None:
 
 @fault("corosync-pve03")
 def authkey_is_missing(cluster: Cluster) -> None:
-    cluster.model.hosts["pve03"].key = ""
+    cluster.model["pve03"].key = ""
     cluster.native("pve03", f"systemctl restart {COROSYNC}")
 
 
@@ -117,14 +116,14 @@ def node_missed_a_change_of_corosync_conf(cluster: Cluster) -> None:
 
 @fault("corosync-pve03 conf")
 def local_corosync_conf_has_a_syntax_error(cluster: Cluster) -> None:
-    host = cluster.model.hosts["pve03"]
+    host = cluster.model["pve03"]
     host.local_conf = host.local_conf.rstrip().removesuffix("}")
     cluster.native("pve03", f"systemctl restart {COROSYNC}")
 
 
 @fault("conf")
 def local_corosync_conf_was_edited(cluster: Cluster) -> Operator:
-    host = cluster.model.hosts["pve01"]
+    host = cluster.model["pve01"]
     host.local_conf = host.local_conf.replace("link_mode: passive", "link_mode: passive\n  token: 9000")
     return Operator(conditions=["/etc/pve is correct"])
 
@@ -137,17 +136,17 @@ def expected_votes_were_raised(cluster: Cluster) -> Operator:
 
 @fault("pmxcfs-pve02")
 def pmxcfs_crashed(cluster: Cluster) -> None:
-    services.stop_unit(cluster.model, "pve02", PMXCFS, _CRASH)
+    units.stop(cluster.stage, "pve02", PMXCFS, _CRASH)
 
 
 @fault("pmxcfs-pve03")
 def pmxcfs_hangs(cluster: Cluster) -> None:
-    cluster.model.hosts["pve03"].hung.add(PMXCFS)
+    cluster.model["pve03"].pmxcfs = "hung"
 
 
 @fault("pmxcfs-pve02")
 def pmxcfs_stays_read_only(cluster: Cluster) -> None:
-    cluster.model.hosts["pve02"].is_pmxcfs_stuck_read_only = True
+    cluster.model["pve02"].pmxcfs = "read-only"
 
 
 @fault("pmxcfs-pve03")
@@ -156,9 +155,9 @@ def pmxcfs_is_disconnected(cluster: Cluster) -> None:
 
 
 def _break_pmxcfs(cluster: Cluster, node: str, error: str, repair: str) -> Operator:
-    errors = cluster.model.hosts[node].start_errors
+    errors = cluster.model[node].start_errors
     errors[PMXCFS] = error
-    services.stop_unit(cluster.model, node, PMXCFS, error)
+    units.stop(cluster.stage, node, PMXCFS, error)
     return Operator({repair: partial(errors.pop, PMXCFS)})
 
 
@@ -200,7 +199,6 @@ def member_is_missing_from_the_inventory(cluster: Cluster) -> Operator:
 @fault("inventory", slow=True)
 def removed_node_left_its_directory(cluster: Cluster) -> None:
     cluster.model.removed_nodes.append("pve09")
-    (cluster.stage.pve / "nodes" / "pve09").mkdir()
 
 
 _ALL_OF_PVE02 = "corosync-pve02 pmxcfs-pve02 cable-pve02 neighbours udp hostname 101 101-0"
@@ -255,12 +253,13 @@ def one_of_two_nodes_is_permanently_lost(cluster: Cluster) -> Operator:
 
 @fault("qnetd", Layout.QDEVICE)
 def qnetd_is_stopped(cluster: Cluster) -> None:
-    cluster.model.is_qnetd_running = False
+    cluster.model.qnetd = replace(cluster.model.qnetd, runs=False)
+    connect_qdevices(cluster.model)
 
 
 @fault("pve01", Layout.QDEVICE)
 def qdevice_daemon_crashed(cluster: Cluster) -> None:
-    services.stop_unit(cluster.model, "pve01", QDEVICE, _CRASH)
+    units.stop(cluster.stage, "pve01", QDEVICE, _CRASH)
 
 
 @fault("pve02", Layout.QDEVICE)

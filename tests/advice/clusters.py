@@ -5,12 +5,17 @@ from __future__ import annotations
 from enum import Enum
 from pathlib import Path
 
-from lab.pve.replication import config
-from tests.advice import guests, replication, services
-from tests.advice.ha_daemons import ha_manager
 from tests.advice.memory_backend import MemoryBackend
-from tests.advice.model import QDEVICE, Disk, Model
+from tests.support.in_memory.programs import replication
+from tests.support.in_memory.state.pools import Volume
 from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
+
+_LOGS = (
+    *("pstore", "local-bmc", "api-requests"),
+    *(f"{log}-log{boot}" for log in ("membership", "operations", "cluster", "peer") for boot in ("", "-1", "-2")),
+)
+"""The sources that ``node.why`` searches. They are empty."""
 
 
 class Layout(Enum):
@@ -27,6 +32,15 @@ class Layout(Enum):
     STANDALONE = "standalone host"
 
 
+def prepare_world(world: World) -> None:
+    """Give every node the sources that the command line reads. A single node becomes a standalone host."""
+    if len(world.nodes) == 1:
+        world.standalone_nodes, world["pve01"].corosync = {"pve01"}, "absent"
+    world.use_conf()
+    for node in world.nodes.values():
+        node.outputs |= dict.fromkeys(_LOGS, (0, "", "")) | {"boots": (0, "[]", "")}
+
+
 class Cluster(MemoryBackend):
     """A healthy cluster.
 
@@ -36,30 +50,25 @@ class Cluster(MemoryBackend):
     """
 
     def __init__(self, directory: Path, layout: Layout) -> None:
-        super().__init__(directory, Model({Layout.THREE_NODES: 3, Layout.STANDALONE: 1}.get(layout, 2)))
+        super().__init__(directory, World({Layout.THREE_NODES: 3, Layout.STANDALONE: 1}.get(layout, 2)))
         self.may_lose_writes: set[int] = set()
         model, last = self.model, "pve03" if layout is Layout.THREE_NODES else "pve01"
         model.device = QDeviceModel() if layout is Layout.QDEVICE else None
-        model.conf = model.generate_conf(3) if model.nodelist else ""
-        for host in model.hosts.values():
-            host.local_conf = host.shared_conf = host.loaded_conf = model.conf
-            host.enabled |= {QDEVICE} if model.device else set()
-            host.active |= host.enabled
-        services.update_membership(model)
+        prepare_world(model)
         self._add_guest(103, last)
         self._add_guest(104, last, container=True)
         if layout is not Layout.STANDALONE:
             self._add_guest(101, "pve02", "pve01")
         if layout is Layout.THREE_NODES:
             self._add_guest(100, "pve01", "pve02", "pve03")
-            ha_manager(model, "pve01", ["add", "vm:100"])
+            self.stage.run("pve01", "ha-manager add vm:100")
         self.vmids = sorted(vmid for _, _, vmid in model.shared.confs)
         self.wait(60.0)
         self.first_writes = self._writes()
-        for vmid in (103, 104):
-            guests.snapshot(model, last, vmid, "good")
-        for job in config.parse(model.cfg or "").values():
-            replication.run_job(model, job)
+        self.stage.run(last, "qm snapshot 103 good")
+        self.stage.run(last, "pct snapshot 104 good")
+        for job in model.replication_jobs.values():
+            self.stage.wait_for(job.source, replication.run_job(self.stage, job))
         self.wait(30.0)
         self.note_surviving_writes()
 
@@ -67,29 +76,31 @@ class Cluster(MemoryBackend):
         model, volume = self.model, f"{'subvol' if container else 'vm'}-{vmid}-disk-0"
         text = f"memory: 512\nonboot: 1\n{'rootfs' if container else 'scsi0'}: local-zfs:{volume},size=4G\n"
         (model.ct if container else model.vm)(vmid, node, text, status="running")
-        model.pools.volumes.setdefault(node, {})[model.dataset(vmid)] = Disk(size=None) if container else Disk()
+        model.add_disks(vmid)
         for number, target in enumerate(targets):
             model.job(f"{vmid}-{number}", target, on=node, exists=False, synced=None)
 
+    def disk(self, vmid: int, node: str = "") -> Volume | None:
+        """Return the guest's only volume on *node*, or on its owner."""
+        return next(iter(self.model.disks(vmid, node).values()), None)
+
     def _writes(self) -> dict[int, frozenset[int]]:
-        return {vmid: disk.writes for vmid in self.vmids if (disk := self.model.disk(vmid))}
+        return {vmid: disk.writes for vmid in self.vmids if (disk := self.disk(vmid))}
 
     def _writes_anywhere(self, vmid: int) -> frozenset[int]:
         volumes = (item for volumes in self.model.pools.volumes.values() for item in volumes.items())
-        return frozenset().union(
-            *(disk.writes for name, disk in volumes if isinstance(disk, Disk) and f"-{vmid}-" in name)
-        )
+        return frozenset().union(*(disk.writes for name, disk in volumes if f"-{vmid}-" in name))
 
     def note_surviving_writes(self) -> None:
         """Require from now on that no write is lost which any volume holds."""
         self.surviving_writes = {vmid: self._writes_anywhere(vmid) for vmid in self.vmids}
 
     def guest_problems(self) -> list[str]:
-        """Return a line for each guest that is down, has run twice or lacks data. A salvaged volume counts as data."""
-        model, problems = self.model, list(self.model.ran_twice)
+        """Return a line for each guest that is down or lacks data. A salvaged volume counts as data."""
+        model, problems = self.model, list[str]()
         for vmid in self.vmids:
-            disk = model.disk(vmid)
-            if model.running_on(vmid) != [model.owner(vmid)]:
+            disk = self.disk(vmid)
+            if model.nodes_running(vmid) != [model.owner(vmid)]:
                 problems.append(f"guest {vmid} is not running")
             elif vmid in model.qemu_states:
                 problems.append(f"VM {vmid} is in the state {model.qemu_states[vmid]}")

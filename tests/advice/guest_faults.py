@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import ExitCode
-from tests.advice import guests, services
 from tests.advice.clusters import Cluster, Layout
 from tests.advice.injection import Operator, fault
-from tests.advice.model import CRM, LRM, SCHEDULER, WATCHDOG
+from tests.support.in_memory.node import CRM, LRM, SCHEDULER, WATCHDOG
+from tests.support.in_memory.programs import guests, units
 
 _RESTART_THROUGH_HA = Operator(conditions=["start the guest through HA"])
 _FIX_CAUSE = "fix the cause"
@@ -20,14 +20,14 @@ def _run(cluster: Cluster, node: str, command: str) -> None:
 
 
 def _reboot(cluster: Cluster, node: str) -> None:
-    cluster.simulation.power_off(node)
-    cluster.simulation.power_on(node)
+    cluster.stage.power_off(node)
+    cluster.boot(node)
     cluster.wait(120.0)
 
 
 def _damage(cluster: Cluster, vmid: int) -> None:
     """Damage a guest's data, which is why the operator wants its snapshot back."""
-    disk = cluster.model.disk(vmid)
+    disk = cluster.disk(vmid)
     assert disk is not None
     disk.is_damaged = True
     cluster.may_lose_writes.add(vmid)
@@ -54,8 +54,8 @@ def rollback_failed_on_a_busy_dataset_and_its_run_is_open(cluster: Cluster) -> O
 
 def _interrupt_native_rollback(cluster: Cluster) -> Operator:
     _damage(cluster, 103)
-    guests.stop(cluster.model, cluster.model.owner(103), 103)
-    guests.set_lock(cluster.model, 103, "rollback")
+    guests.stop(cluster.stage, cluster.model.owner(103), 103)
+    cluster.model.set_lock(103, "rollback")
     return Operator(conditions=["newest snapshot"])
 
 
@@ -88,12 +88,12 @@ def snapshot_deletion_failed(cluster: Cluster) -> None:
 
 @fault("103")
 def backup_left_its_lock(cluster: Cluster) -> None:
-    guests.set_lock(cluster.model, 103, "backup")
+    cluster.model.set_lock(103, "backup")
 
 
 @fault("103 104 pve03")
 def power_cut_during_a_snapshot_keeps_an_onboot_guest_off(cluster: Cluster) -> None:
-    guests.set_lock(cluster.model, 104, "snapshot")
+    cluster.model.set_lock(104, "snapshot")
     _reboot(cluster, "pve03")
 
 
@@ -112,9 +112,9 @@ def node_booted_with_pve_guests_disabled(cluster: Cluster) -> None:
 
 @fault("103 pool")
 def full_pool_paused_a_vm(cluster: Cluster) -> Operator:
-    cluster.model.full_pools.add("pve03")
+    cluster.model.pools.full.add("pve03")
     cluster.model.qemu_states[103] = "io-error"
-    return Operator({_FREE_SPACE: cluster.model.full_pools.clear})
+    return Operator({_FREE_SPACE: cluster.model.pools.full.clear})
 
 
 @fault("103")
@@ -134,8 +134,8 @@ def standalone_rollback_was_interrupted(cluster: Cluster) -> Operator:
 
 @fault("104", Layout.STANDALONE)
 def standalone_container_is_stopped_with_a_backup_lock(cluster: Cluster) -> None:
-    guests.stop(cluster.model, "pve01", 104)
-    guests.set_lock(cluster.model, 104, "backup")
+    guests.stop(cluster.stage, "pve01", 104)
+    cluster.model.set_lock(104, "backup")
 
 
 @fault("101-0")
@@ -145,14 +145,14 @@ def replication_job_was_left_disabled(cluster: Cluster) -> None:
 
 @fault("101-0 pool")
 def replication_target_is_full(cluster: Cluster) -> Operator:
-    cluster.model.full_pools.add("pve01")
+    cluster.model.pools.full.add("pve01")
     cluster.wait(_ONE_PERIOD)
-    return Operator({_FREE_SPACE: cluster.model.full_pools.clear})
+    return Operator({_FREE_SPACE: cluster.model.pools.full.clear})
 
 
 @fault("101-0")
 def replica_has_no_common_snapshot(cluster: Cluster) -> None:
-    replica = cluster.model.disk(101, "pve01")
+    replica = cluster.disk(101, "pve01")
     assert replica is not None
     replica.snapshots.clear()
     cluster.wait(2 * _ONE_PERIOD)
@@ -187,9 +187,9 @@ def lrm_with_a_resource_is_stopped(cluster: Cluster) -> None:
 
 @fault("ha-pve03")
 def watchdog_device_is_busy(cluster: Cluster) -> Operator:
-    errors = cluster.model.hosts["pve03"].start_errors
+    errors = cluster.model["pve03"].start_errors
     errors[WATCHDOG] = "watchdog open: Device or resource busy"
-    services.stop_unit(cluster.model, "pve03", WATCHDOG, errors[WATCHDOG])
+    units.stop(cluster.stage, "pve03", WATCHDOG, errors[WATCHDOG])
     return Operator(
         {"RuntimeWatchdogSec": lambda: errors.pop(WATCHDOG)}, conditions=["^If its PID is 1", "after that change"]
     )
@@ -198,7 +198,7 @@ def watchdog_device_is_busy(cluster: Cluster) -> Operator:
 @fault("ha 100", slow=True)
 def ha_resource_is_in_error_after_a_passing_fault(cluster: Cluster) -> Operator:
     cluster.model.obstacles["start", 100] = "storage 'nas' is not online"
-    guests.stop(cluster.model, "pve01", 100)
+    guests.stop(cluster.stage, "pve01", 100)
     cluster.wait(200.0)
     del cluster.model.obstacles["start", 100]
     return _RESTART_THROUGH_HA
@@ -206,8 +206,8 @@ def ha_resource_is_in_error_after_a_passing_fault(cluster: Cluster) -> Operator:
 
 @fault("ha 100", slow=True)
 def ha_resource_is_in_error_with_a_stale_lock(cluster: Cluster) -> Operator:
-    guests.set_lock(cluster.model, 100, "backup")
-    guests.stop(cluster.model, "pve01", 100)
+    cluster.model.set_lock(100, "backup")
+    guests.stop(cluster.stage, "pve01", 100)
     cluster.wait(200.0)
     return _RESTART_THROUGH_HA
 

@@ -55,8 +55,11 @@ def fault(
 
 def inject(cluster: Cluster, faults: Sequence[Fault]) -> Scenario:
     """Inject *faults* in order, let their consequences unfold, and return the scenario."""
+    # What Proxmox VE destroys before the operator arrives is part of the fault.
+    cluster.stage.may_lose_data = set(cluster.vmids)
     operators = [fault.inject(cluster) or Operator() for fault in faults]
     cluster.wait(_NOTICED_AFTER)
+    cluster.stage.may_lose_data = cluster.may_lose_writes
     cluster.note_surviving_writes()
     return Scenario(
         cluster.guest_problems,

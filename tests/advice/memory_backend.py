@@ -5,11 +5,13 @@ from __future__ import annotations
 import hashlib
 import io
 import itertools
+import re
 import shlex
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 from unittest.mock import patch
@@ -28,12 +30,18 @@ from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.ssh.known_hosts import HostKey
 from tests.advice.follower import Reply
-from tests.advice.model import QNETD_HOST, Model
-from tests.advice.node_shell import ShellStage
-from tests.advice.programs import UnknownCommand, run_program
-from tests.support.in_memory.world import WorldConnection
+from tests.support.in_memory.call import Call, UnknownCommand
+from tests.support.in_memory.programs.host import on_qnetd_host
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.qdevice import QNETD_HOST
+from tests.support.in_memory.world import World, WorldConnection
 from tests.support.staged_fleet import StageEnvironment
 
+_READ_ONLY = (
+    r"^(journalctl(?! -q)|uptime|ps|df|ls|grep|head|lvs|diff|corosync-qnetd-tool -l|corosync-cfgtool -s"
+    r"|systemctl status|pvesm status|zfs list(?! -H -o name \S)|zpool list)( |$)"
+)
+"""The commands that advice offers for the operator to read. The follower does not read their output."""
 _MIN_PAUSE = 3.0
 """A poll costs real time, so a run polls less often than it would."""
 
@@ -43,10 +51,12 @@ class MemoryBackend:
 
     settings = ""
 
-    def __init__(self, directory: Path, model: Model) -> None:
+    def __init__(self, directory: Path, model: World) -> None:
         self.directory, self.model = directory, model
-        self.stage = ShellStage(directory / "stage", model, lambda *_: None)
-        self.simulation = self.stage.simulation
+        self.stage = Stage(directory / "stage", model, is_live=True)
+        self.written_at: dict[str, float] = {}
+        self.stage.after_script.append(lambda name: self.written_at.update({name: self.stage.now}))
+        self.stage.ignore(_READ_ONLY)
         variables = {"PVEFLEET_HOSTS": str(directory / "hosts.toml"), "PVEFLEET_STATE": str(directory / "state")}
         self.environment = _Environment(variables, False)
         for name, value in {"stage": self.stage, "set_by": 0.0, "counter": itertools.count()}.items():
@@ -56,26 +66,37 @@ class MemoryBackend:
         """Let time pass."""
         self.stage.advance_time(seconds)
 
+    def boot(self, node: str) -> None:
+        """Press the power button of a node that is off."""
+        self.stage.call_later(self.stage.seconds["boot"], partial(self.stage.power_on, node))
+
     def pvefleet(self, arguments: Sequence[str]) -> Reply:
         """Run a pvefleet command in this process."""
         nodes = (f'[clusters.lab.nodes.{name}]\naddress = "192.0.2.{name[-1]}"\n' for name in self.model.listed)
         policy = "[clusters.lab]\n[clusters.lab.policy]\nparallel = 1\n"
         (self.directory / "hosts.toml").write_text(policy + "".join(nodes) + self.settings)
         self.wait(1.0)
+        self._show_leases()
         argv, exit_code = ["pvefleet", *arguments, "--json"], 0
         with self._in_memory(argv), redirect_stdout(_stream()) as stdout, redirect_stderr(_stream()) as stderr:
             try:
                 SshProgram(lambda: ns).run(argv)
             except SystemExit as ended:
                 exit_code = int(ended.code or 0)
-        if self.stage.errors:
-            raise self.stage.errors[0]
         return Reply.parse(exit_code, _text(stdout), _text(stderr))
+
+    def _show_leases(self) -> None:
+        """Show the leases, with the simulated time since each node last ran a script."""
+        self.stage.show_leases()
+        for name, node in self.model.nodes.items():
+            if lease := node.outputs.get("held-run"):
+                quiet = f"quiet {self.stage.now - self.written_at[name]:.0f}"
+                node.outputs["held-run"] = (0, re.sub(r"(?m)^quiet .*", quiet, lease[1]), "")
 
     def native(self, node: str, command: str) -> int:
         """Run a list of simple commands at the console of *node*. No shell is involved."""
         node = node or next(name for name in self.model.nodes if self.model.is_writable(name))
-        if node != QNETD_HOST and not self.model.hosts[node].is_powered:
+        if node != QNETD_HOST and not self.model[node].is_powered:
             return 255
         lexer = shlex.shlex(command.replace(" 2>/dev/null", ""), posix=True, punctuation_chars=True)
         lexer.whitespace_split = True
@@ -92,7 +113,10 @@ class MemoryBackend:
 
     def _run_program(self, node: str, argv: list[str]) -> int:
         try:
-            run_program(self.simulation, node, argv)
+            if node != QNETD_HOST:
+                self.stage.run(node, shlex.join(argv))
+            elif not re.match(_READ_ONLY, " ".join(argv)) and on_qnetd_host(Call(self.stage, node, argv)) is None:
+                raise UnknownCommand(f"the QNetd host does not model this command: {shlex.join(argv)}")
         except CommandError as error:
             return error.code
         finally:
@@ -116,8 +140,7 @@ class MemoryBackend:
             return HostKey(entry.name, "ssh-ed25519", b64encode(entry.name.encode()).decode())
 
         def refuse_network(*target: object, **_: object) -> NoReturn:
-            self.stage.errors.append(UnknownCommand(f"{shlex.join(argv)} would use the network: {target}"))
-            raise self.stage.errors[-1]
+            raise UnknownCommand(f"{shlex.join(argv)} would use the network: {target}")
 
         with ExitStack() as stack:
             for replacement in (
@@ -144,7 +167,7 @@ class MemoryBackend:
     def _probe(self, entry: NodeEntry, facts: ClusterFacts) -> Observations:
         """Probe a node from every vantage point. A node that has power answers on its management address."""
         suspect = probe_targets(entry, facts)
-        sign = ProbeSign.ALIVE if self.model.hosts[entry.name].is_powered else ProbeSign.SILENT
+        sign = ProbeSign.ALIVE if self.model[entry.name].is_powered else ProbeSign.SILENT
         peers = {node.name: suspect.from_peers for node in facts.responding_nodes if node.name != entry.name}
         rounds = {
             vantage: ProbeRound(
@@ -171,7 +194,7 @@ class _Environment(StageEnvironment):
 class _Node:
     """The SSH connection to a node."""
 
-    def __init__(self, stage: ShellStage, name: str) -> None:
+    def __init__(self, stage: Stage, name: str) -> None:
         self.stage, self.name, self.via = stage, name, f"192.0.2.{name[-1]}:22"
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
@@ -179,15 +202,8 @@ class _Node:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=reason, tried=(self.via,))
         if b"\nnames='" in stdin:
             return WorldConnection(self.stage.world, self.name).run(argv, timeout=timeout, stdin=stdin)
-        # Tasks end at once, so there is nothing to wait for. The journal is empty.
-        if argv[0] in ("flock", "journalctl") or "pvefleet-ended" in argv:
-            return CommandResult(0, b"", b"")
         if argv[0] == "tail" and "/replicate/" in argv[-1]:
-            return CommandResult(0, self.stage.model.logs[self.name][Path(argv[-1]).name].encode(), b"")
-        # Only a script that sets the node's PATH finds the shims instead of this host's programs.
-        if b"PATH=/usr/local/sbin:" not in stdin:
-            self.stage.errors.append(UnknownCommand(f"the in-memory cluster cannot run {argv} {stdin[:200]!r}"))
-            return CommandResult(127, b"", b"")
+            return CommandResult(0, self.stage.world.logs[self.name][Path(argv[-1]).name].encode(), b"")
         return self.stage.run_script(self.name, argv, stdin.decode())
 
     def connect_in_background(self) -> None:

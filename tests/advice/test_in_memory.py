@@ -11,7 +11,7 @@ from tests.advice import cluster_faults, guest_faults
 from tests.advice.clusters import Cluster, Layout
 from tests.advice.follower import follow_advice
 from tests.advice.injection import Fault, inject, repair
-from tests.advice.programs import UnknownCommand
+from tests.support.in_memory.call import UnknownCommand
 from tests.support.sweep_sampling import sample_kill_points
 
 # The faults of guests come first, because they are injected with commands that need a healthy cluster.
@@ -55,7 +55,7 @@ def test_following_the_printed_advice_runs_no_command_on_a_cluster_without_a_fau
     assert not follow_advice(cluster, inject(cluster, ())).commands
 
 
-@pytest.mark.parametrize("command", ["pvecm updatecerts", "qm destroy 103", "uptime >/etc/hosts"])
+@pytest.mark.parametrize("command", ["pvecm keygen key", "qm destroy 103", "uptime >/etc/hosts"])
 def test_in_memory_cluster_raises_unknown_command_for_a_shell_command_that_it_does_not_model(
     command: str, tmp_path: Path
 ) -> None:

@@ -13,8 +13,9 @@ from pvefleet import api
 from pvefleet.app import library
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.status_report import StatusReport
+from tests.support.in_memory.process import StageNode
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, StageNode, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
 
 ROOT = Path(__file__).parents[2]
@@ -30,7 +31,7 @@ nodes = { other01.address = "127.0.0.4:1" }
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> api.Cluster:
     """Open the cluster ``lab``, with the nodes and the clock of an in-memory cluster instead of SSH connections."""
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
     environment = fleet_for_stage(stage, tmp_path / "state").environment
 
     def staged_nodes(entries: Any, *_args: Any, **_options: Any) -> tuple[StageNode, ...]:

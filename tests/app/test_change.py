@@ -14,14 +14,14 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.fleet import Fleet
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    return Stage(tmp_path / "stage", World(3))
 
 
 @pytest.fixture

@@ -11,20 +11,20 @@ from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.environment import Environment
-from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.stage import Stage
 from tests.support.staged_fleet import fleet_for_stage
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("jump", [3600.0, -3600.0])
 def test_rolling_corosync_restart_completes_although_the_wall_clock_jumps(tmp_path: Path, jump: float) -> None:
-    def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        # The clock jumps while the run waits for the restart.
+    def jump_while_the_run_waits(_call: Call) -> None:
         stage.call_later(1.0, lambda: object.__setattr__(fleet.environment, "set_by", jump))
-        apply_corosync_restart(stage, name, argv)
 
-    fleet = fleet_for_stage(Stage(tmp_path / "stage", World(3), effects), tmp_path / "state")
+    stage = Stage(tmp_path / "stage")
+    stage.after("^systemctl restart", jump_while_the_run_waits)
+    fleet = fleet_for_stage(stage, tmp_path / "state")
 
     report = run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 

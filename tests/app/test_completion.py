@@ -24,9 +24,9 @@ from pvefleet.app.ssh_program import SshProgram
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.fleet.environment import Environment
+from tests.support.in_memory.stage import Stage
 from tests.support.package import ROOT
 from tests.support.scenarios.apply_snapshots import world_with_daily_snapshots
-from tests.support.snapshot_stage import make_snapshot_stage
 from tests.support.staged_fleet import fleet_for_stage
 
 CORE = list(SshProgram(lambda: ns).initial_context.args.values())
@@ -90,7 +90,7 @@ def test_completion_offers_the_tasks_options_and_names_valid_at_the_cursor(
 def test_completion_offers_guest_and_snapshot_names_cached_by_earlier_reports(
     tmp_path: Path, environment: Environment
 ) -> None:
-    fleet = fleet_for_stage(make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots()), tmp_path / "state")
+    fleet = fleet_for_stage(Stage(tmp_path / "stage", world_with_daily_snapshots()), tmp_path / "state")
     assert completions("fab snapshot.unlock ", ns, CORE, environment) == []
 
     for task, guests in (("guest.list", "@all"), ("snapshot.list", "@all"), ("snapshot.list", "102")):

@@ -14,10 +14,9 @@ from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.manage_resources import SetGuests
 from tests.released.changes import CHANGES
-from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.ha_failed_start import guest_fails_to_start
 from tests.support.scenarios.ha_manage_guests import make_ha_guests_stage
-from tests.support.stage import Stage
 from tests.support.staged_fleet import fleet_for_stage
 
 YES = ChangeOptions(yes=True)
@@ -27,9 +26,9 @@ SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
 def make_failed_run(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fleet, str]:
     """Run a procedure while native commands have no effect, and return the fleet and the ID of the closed run."""
     fleet = fleet_for_stage(stage, stage.root / "state")
-    effects, stage.effects = stage.effects, lambda *_: None
+    hook = stage.ignore()
     report = run_change(fleet, procedure, options)
-    stage.effects = effects
+    hook.remove()
     stage.commands_run.clear()
     assert isinstance(report, RunReport)
     assert report.state is RunState.PARTLY, report.steps
@@ -56,7 +55,7 @@ def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> No
     report = resume_run(fleet, "", YES)
 
     assert isinstance(report, RunNoteReport)
-    assert (report.what, ha_manager_commands(stage)) == ("no run is open", [])
+    assert (report.what, stage.commands("^ha-manager")) == ("no run is open", [])
 
 
 @pytest.mark.slow
@@ -69,18 +68,18 @@ def test_resume_of_a_failed_run_asks_for_the_confirmation_text_again(
 
     with pytest.raises(Refused, match="cannot ask for the confirmation text"):
         resume_run(fleet, failed, YES)
-    assert ha_manager_commands(stage) == []
+    assert stage.commands("^ha-manager") == []
 
     assert resume_run(fleet, failed, ChangeOptions(confirm="vm:102")).exit_code is ExitCode.OK
-    assert ha_manager_commands(stage) == ["ha-manager set vm:102 --state started --max_restart=3"]
+    assert stage.commands("^ha-manager") == ["ha-manager set vm:102 --state started --max_restart=3"]
 
 
 @pytest.mark.slow
 def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     fleet = fleet_for_stage(stage, stage.root / "state")
-    failed = run_change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
+    stage.run("pve01", "ha-manager set vm:100 --state started")
+    failed = run_change(fleet, SetGuests("100", options=(("max_restart", "1"),)), YES)
     assert isinstance(failed, RunReport)
 
     with pytest.raises(Refused, match=r"still fails: .*HA state: error"):
@@ -102,15 +101,14 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
         resume_run(fleet, failed.id, YES)
     guests[102] = "running"
 
-    assert (resume_run(fleet, failed.id, YES).exit_code, ha_manager_commands(stage)) == (ExitCode.OK, [])
+    assert (resume_run(fleet, failed.id, YES).exit_code, stage.commands("^ha-manager")) == (ExitCode.OK, [])
 
 
 @pytest.mark.slow
 def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     fleet, failed = make_failed_run(stage, SET_RESTARTS)
-    stage.world.ha_manager("set", "vm:102", "--max_restart=3")
+    stage.world.set_ha_options("vm:102", max_restart="3")
 
     report = undo_run(fleet, failed, YES)
 

@@ -19,10 +19,10 @@ from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
 from pvefleet.runbooks.run_command import run_runbook
-from tests.support.drain_stage import DrainWorld
+from tests.support.drain_stage import make_empty_world
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.runbooks import FRONT_MATTER
-from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
 
 RUNBOOK = FRONT_MATTER.format("") + (
@@ -38,7 +38,7 @@ def options_of(command: str) -> ChangeOptions:
 
 @pytest.mark.slow
 def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(2))
     fleet, command = fleet_for_stage(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"
 
     for missing_option in ("--accept RST-W-0002=REASON", "--yes"):
@@ -57,7 +57,7 @@ def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, mo
 def test_pasting_each_suggested_resume_command_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
     file = tmp_path / "reload.md"
     file.write_text(RUNBOOK)
-    stage = Stage(tmp_path / "stage", DrainWorld(), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", make_empty_world())
     fleet, commands = fleet_for_stage(stage, tmp_path / "state"), ChildCommands(ns)
 
     report = run_runbook(fleet, commands, str(file), settings=(), language="en", options=ChangeOptions(yes=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
@@ -12,6 +13,8 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.unattended_change import change_unattended
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.errors import ExitCode
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.apply_snapshots import (
     APPLY,
     EXPECTED_SNAPSHOTS,
@@ -19,34 +22,32 @@ from tests.support.scenarios.apply_snapshots import (
     snapshots_by_guest,
     world_with_daily_snapshots,
 )
-from tests.support.snapshot_stage import SnapshotStage, make_snapshot_stage
-from tests.support.stage import Killed
 from tests.support.staged_fleet import fleet_for_stage
 
 
-def full(stage: SnapshotStage) -> None:
+def full(stage: Stage) -> None:
     """Simulate a full disk on pve02."""
     state_directory = stage.root / "nodes" / "pve02" / "pvefleet"
     state_directory.parent.mkdir(parents=True, exist_ok=True)
     state_directory.write_text("no folder can be made here")
 
 
-def renamed(stage: SnapshotStage) -> None:
+def renamed(stage: Stage) -> None:
     """Give pve02 another host name."""
     stage.world["pve02"].hostname = "web"
 
 
-def away(stage: SnapshotStage) -> None:
+def away(stage: Stage) -> None:
     """Power off pve02."""
     stage.world.kill("pve02")
 
 
-def hung(stage: SnapshotStage) -> None:
+def hung(stage: Stage) -> None:
     """Make every read of /etc/pve on pve02 hang."""
     stage.world["pve02"].pmxcfs = "hung"
 
 
-def unlisted(stage: SnapshotStage) -> None:
+def unlisted(stage: Stage) -> None:
     """Remove pve02 from hosts.toml."""
     stage.world.listed.remove("pve02")
 
@@ -54,9 +55,9 @@ def unlisted(stage: SnapshotStage) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("inject_fault", [full, renamed, away, hung, unlisted])
 def test_unattended_snapshots_are_taken_on_healthy_nodes_when_one_node_is_faulty(
-    tmp_path: Path, inject_fault: Callable[[SnapshotStage], None]
+    tmp_path: Path, inject_fault: Callable[[Stage], None]
 ) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
     inject_fault(stage)
 
     report = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
@@ -70,8 +71,10 @@ def test_unattended_snapshots_are_taken_on_healthy_nodes_when_one_node_is_faulty
 @pytest.mark.slow
 def test_node_that_failed_during_an_unattended_run_does_not_block_the_next_run(tmp_path: Path) -> None:
     """The node missed the end of the first run, so it still holds that run's lease when it returns."""
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
-    stage.call_later(1.0, lambda: stage.world.kill("pve02"))
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage.after(
+        "^qm snapshot", lambda _: stage.call_later(0, partial(stage.world.kill, "pve02")), node="pve02", times=1
+    )
     first = change_unattended(fleet_for_stage(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
     assert isinstance(first, RunReport)
     assert any("is still held on pve02" in note for note in first.notes), first
@@ -90,7 +93,7 @@ def test_unattended_run_closes_a_killed_earlier_run_although_one_node_is_offline
     def raise_killed(_seconds: float) -> NoReturn:
         raise Killed
 
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
     fleet = fleet_for_stage(stage, tmp_path / "state")
     object.__setattr__(fleet.environment, "pause", raise_killed)
     with pytest.raises(Killed):

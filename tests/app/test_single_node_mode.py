@@ -28,9 +28,9 @@ from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots.command import create, delete
 from pvefleet.snapshots.create import CreateSnapshots
-from tests.support.in_memory.world import World
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Killed, StageNode
+from tests.support.in_memory.process import Killed, StageNode
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.staged_fleet import fleet_for_stage
 
 
@@ -49,28 +49,26 @@ class ConsoleNode(StageNode):
         return CommandResult(code, text.encode(), error.encode())
 
 
-def make_three_guest_stage(directory: Path) -> SnapshotStage:
+def make_three_guest_stage(directory: Path) -> Stage:
     """Return an in-memory cluster of three nodes with one guest each."""
-    world = SnapshotWorld()
+    world = make_storage_world()
     for number in (1, 2, 3):
         world.vm(100 + number, f"pve{number:02d}")
-    return make_snapshot_stage(directory, world)
+    return Stage(directory, world)
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> SnapshotStage:
+def stage(tmp_path: Path) -> Stage:
     return make_three_guest_stage(tmp_path / "stage")
 
 
-def fleet_on_pve01(stage: SnapshotStage, directory: Path, *, named: bool = False) -> Fleet:
+def fleet_on_pve01(stage: Stage, directory: Path, *, named: bool = False) -> Fleet:
     """Return the fleet that pvefleet builds when it runs on pve01 and contacts no other node."""
     environment = fleet_for_stage(stage, directory).environment
     return single_node_fleet(environment, ConsoleNode(stage.process("console"), "pve01"), named=named)
 
 
-def test_single_node_fleet_lists_all_members_but_contacts_only_the_local_node(
-    stage: SnapshotStage, tmp_path: Path
-) -> None:
+def test_single_node_fleet_lists_all_members_but_contacts_only_the_local_node(stage: Stage, tmp_path: Path) -> None:
     fleet = fleet_on_pve01(stage, tmp_path / "state")
 
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("lab", ["pve01", "pve02", "pve03"])
@@ -81,9 +79,7 @@ def test_single_node_fleet_lists_all_members_but_contacts_only_the_local_node(
 
 
 @pytest.mark.slow
-def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(
-    stage: SnapshotStage, tmp_path: Path
-) -> None:
+def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(stage: Stage, tmp_path: Path) -> None:
     fleet = fleet_on_pve01(stage, tmp_path / "state", named=True)
     yes = ChangeOptions(yes=True)
 
@@ -91,16 +87,16 @@ def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(
 
     assert isinstance(taken, RunReport)
     assert taken.state is RunState.DONE
-    assert [stage.guests.snapshots(vmid) for vmid in (101, 102, 103)] == [["before"], [], []]
+    assert [stage.world.snapshots(vmid) for vmid in (101, 102, 103)] == [["before"], [], []]
     assert [run.procedure for run in list_runs(fleet).runs] == ["snapshot.create"]
 
     run_change(fleet, delete(fleet, "@all", "before", wait="60"), yes)
-    assert stage.guests.snapshots(101) == []
+    assert stage.world.snapshots(101) == []
 
 
 @pytest.mark.slow
-def test_killed_run_can_be_resumed_locally_on_the_node(stage: SnapshotStage, tmp_path: Path) -> None:
-    def begin(stage: SnapshotStage, kill_at: int | None) -> int:
+def test_killed_run_can_be_resumed_locally_on_the_node(stage: Stage, tmp_path: Path) -> None:
+    def begin(stage: Stage, kill_at: int | None) -> int:
         for name in ("pve02", "pve03"):
             stage.world[name].unreachable = UnreachableReason.NOT_TRIED
         process = stage.process("console", kill_at=kill_at)
@@ -120,10 +116,10 @@ def test_killed_run_can_be_resumed_locally_on_the_node(stage: SnapshotStage, tmp
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
-    assert stage.run == ["qm snapshot 101 before"]
+    assert stage.guest_commands == ["qm snapshot 101 before"]
 
 
-def test_single_node_fleet_refuses_a_change_that_needs_the_other_nodes(stage: SnapshotStage, tmp_path: Path) -> None:
+def test_single_node_fleet_refuses_a_change_that_needs_the_other_nodes(stage: Stage, tmp_path: Path) -> None:
     with pytest.raises(Refused, match="pve02"):
         run_change(fleet_on_pve01(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
 
@@ -131,7 +127,7 @@ def test_single_node_fleet_refuses_a_change_that_needs_the_other_nodes(stage: Sn
 
 
 def test_single_node_fleet_of_a_standalone_node_contains_only_that_node(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", SnapshotWorld())
+    stage = Stage(tmp_path / "stage", make_storage_world())
     World.add_standalone_node(stage.world, "pve04")
     environment = fleet_for_stage(stage, tmp_path / "state").environment
 
@@ -140,9 +136,7 @@ def test_single_node_fleet_of_a_standalone_node_contains_only_that_node(tmp_path
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("", ["pve04"])
 
 
-def evaluate_pve02_evidence(
-    stage: SnapshotStage, directory: Path, *, stated: bool = True, via: str = VIA_LOCAL
-) -> Proof:
+def evaluate_pve02_evidence(stage: Stage, directory: Path, *, stated: bool = True, via: str = VIA_LOCAL) -> Proof:
     """Evaluate the evidence on pve01 that pve02 is down, given that no probe of pve02 gets a response."""
     fleet = fleet_on_pve01(stage, directory)
     facts = fleet.facts(HA, EVIDENCE)
@@ -163,7 +157,7 @@ def evaluate_pve02_evidence(
 
 
 def test_failed_probes_from_the_local_node_alone_do_not_suffice_while_a_peer_is_up(
-    stage: SnapshotStage, tmp_path: Path
+    stage: Stage, tmp_path: Path
 ) -> None:
     """On a node, the workstation's probes and the node's probes come from one host. Over SSH, they come from two."""
     stage.world.kill("pve02")
@@ -176,7 +170,7 @@ def test_failed_probes_from_the_local_node_alone_do_not_suffice_while_a_peer_is_
 
 
 def test_last_node_needs_an_operator_statement_and_does_not_rely_on_watchdog_fencing(
-    stage: SnapshotStage, tmp_path: Path
+    stage: Stage, tmp_path: Path
 ) -> None:
     """The last node may itself be isolated while the other nodes are healthy."""
     for name in ("pve02", "pve03"):

@@ -17,10 +17,12 @@ from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCerti
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.run_context import RunContext
-from tests.support.certificate_stage import CertificateStage, fingerprint, make_certificate_stage
+from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CUSTOM_CERTIFICATE, NODE_CERTIFICATE
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.certificates import fingerprint
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.stage import Process
 from tests.support.tls import write_self_signed
 
 RUN = "20261121-032104-0001"
@@ -49,8 +51,9 @@ def with_key(process: Process, key: str) -> RunContext:
     return replace(process.run_context(), read_secret=lambda _name: key.encode())
 
 
-def files_containing(stage: CertificateStage, text: str) -> list[str]:
+def files_containing(stage: Stage, text: str) -> list[str]:
     """Return every file on the nodes and on the workstation that contains *text*."""
+    stage.shell.etc_pve.show("pve01")
     files = (path for path in stage.root.rglob("*") if path.is_file())
     return sorted(str(path.relative_to(stage.root)) for path in files if text.encode() in path.read_bytes())
 
@@ -62,7 +65,7 @@ def test_cert_set_serves_the_certificate_and_stores_its_key_in_only_one_file(tmp
     report = run(stage.process("one"), set_on_pve02(pem), pem)
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.served["pve02"] == fingerprint(pem)
+    assert stage.world["pve02"].served_certificate == fingerprint(pem)
     assert files_containing(stage, pem.splitlines()[1]) == ["pve/nodes/pve02/pveproxy-ssl.key"]
 
 
@@ -75,7 +78,7 @@ def test_cert_set_refuses_a_key_that_does_not_match_the_certificate(tmp_path: Pa
 
     assert report.state is RunState.REFUSED
     assert "the private key does not match the certificate" in report.steps[0].why
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
+    assert stage.world["pve02"].served_certificate == stage.world.fingerprint_of("pve02", NODE_CERTIFICATE)
     assert files_containing(stage, other.splitlines()[1]) == []
 
 
@@ -91,21 +94,21 @@ def test_cert_set_refuses_a_key_that_is_protected_by_a_passphrase(tmp_path: Path
 
     assert report.state is RunState.REFUSED
     assert "or is protected by a passphrase" in report.steps[0].why
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
+    assert stage.world["pve02"].served_certificate == stage.world.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
 @pytest.mark.slow
 def test_undoing_cert_set_serves_the_node_certificate_again(tmp_path: Path, pem: str) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
-    stage.ignores_reload = ("pve02",)
+    stage.world["pve02"].ignores_reload = True
     assert run(stage.process("one"), set_on_pve02(pem), pem).state is RunState.STUCK
-    stage.ignores_reload = ()
+    stage.world["pve02"].ignores_reload = False
 
     report = resume_open_run(stage.process("two"), SetCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.served["pve02"] == stage.fingerprint_of("pve02", NODE_CERTIFICATE)
+    assert stage.world["pve02"].served_certificate == stage.world.fingerprint_of("pve02", NODE_CERTIFICATE)
 
 
 @pytest.mark.slow
@@ -117,18 +120,22 @@ def test_undoing_cert_delete_restores_the_custom_certificate_from_the_backup_on_
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}/etc/pve/nodes/{os.uname().nodename}"
     backup.mkdir(parents=True)
     for kind in ("pem", "key"):
-        (backup / f"pveproxy-ssl.{kind}").write_text((stage.pve / f"nodes/pve02/pveproxy-ssl.{kind}").read_text())
-    stage.ignores_reload = ("pve02",)
+        (backup / f"pveproxy-ssl.{kind}").write_text(stage.world.shared.files[f"nodes/pve02/pveproxy-ssl.{kind}"])
+    stage.world["pve02"].ignores_reload = True
     site = stage.process("two").run_context()
     plan = planning.plan(DELETE_ON_PVE02, site.observe(DELETE_ON_PVE02.reads), ())
     assert runs.start(plan, site, "20261121-032204-0002").state is RunState.STUCK
-    stage.ignores_reload = ()
+    stage.world["pve02"].ignores_reload = False
 
     report = resume_open_run(stage.process("three"), DeleteCertificate, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.fingerprint_of("pve02", CUSTOM_CERTIFICATE) == stage.served["pve02"] == fingerprint(pem)
+    assert (
+        stage.world.fingerprint_of("pve02", CUSTOM_CERTIFICATE)
+        == stage.world["pve02"].served_certificate
+        == fingerprint(pem)
+    )
 
 
 def test_cert_delete_has_nothing_to_do_on_a_node_without_a_custom_certificate(tmp_path: Path) -> None:

@@ -107,10 +107,10 @@ def test_a_renewal_without_the_ca_key_is_refused(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
     for node in stage.world.nodes.values():
         node.overrides["key-pairs"] = CA_KEY_MISSING
-    site, before = stage.process("one").run_context(), stage.fingerprint_of("pve01", NODE_CERTIFICATE)
+    site, before = stage.process("one").run_context(), stage.world.fingerprint_of("pve01", NODE_CERTIFICATE)
     procedure = RenewCertificates()
 
     with pytest.raises(Refused, match=r"pve-root-ca\.key is missing.*--authority"):
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
 
-    assert stage.fingerprint_of("pve01", NODE_CERTIFICATE) == before
+    assert stage.world.fingerprint_of("pve01", NODE_CERTIFICATE) == before

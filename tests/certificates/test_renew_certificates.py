@@ -12,11 +12,14 @@ import pytest
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
-from tests.support.certificate_stage import CertificateStage, make_certificate_stage
+from tests.support.certificate_stage import make_certificate_stage
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.programs.certificates import reload_proxy
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.certificates import file_of
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Killed, Process
 
 RUN = "20261121-032104-0001"
 ALL = RenewCertificates()
@@ -31,21 +34,21 @@ def start(process: Process, procedure: RenewCertificates = ALL) -> RunReport:
     return runs.start(planned(process, procedure), process.run_context(), RUN)
 
 
-def fingerprints(stage: CertificateStage) -> dict[str, str]:
-    return {name: stage.fingerprint_of(name, NODE_CERTIFICATE) for name in NODES}
+def fingerprints(stage: Stage) -> dict[str, str]:
+    return {name: stage.world.fingerprint_of(name, NODE_CERTIFICATE) for name in NODES}
 
 
 @pytest.mark.slow
 def test_renew_certs_gives_every_node_a_new_served_certificate_and_keeps_the_ca(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
-    before, authority = fingerprints(stage), stage.fingerprint_of("pve01", CA_CERTIFICATE)
+    before, authority = fingerprints(stage), stage.world.fingerprint_of("pve01", CA_CERTIFICATE)
 
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
     assert all(fingerprints(stage)[name] != before[name] for name in NODES)
-    assert stage.served == fingerprints(stage)
-    assert stage.fingerprint_of("pve01", CA_CERTIFICATE) == authority
+    assert {name: stage.world[name].served_certificate for name in NODES} == fingerprints(stage)
+    assert stage.world.fingerprint_of("pve01", CA_CERTIFICATE) == authority
 
 
 @pytest.mark.slow
@@ -65,25 +68,27 @@ def test_renew_certs_stops_at_a_node_whose_pveproxy_still_serves_the_old_certifi
 
 def test_renew_certs_keeps_a_custom_certificate_in_place_and_served(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
-    stage.file("pve02", CUSTOM_CERTIFICATE).write_text("FE")
-    stage.reload("pve02")
-    stage.update_world()
+    stage.world.shared.files[file_of("pve02", CUSTOM_CERTIFICATE)] = "FE"
+    reload_proxy(stage.world, "pve02")
 
     assert start(stage.process("one"), RenewCertificates(("pve02",))).state is RunState.DONE
-    assert (stage.fingerprint_of("pve02", CUSTOM_CERTIFICATE), stage.served["pve02"]) == ("FE", "FE")
+    assert (stage.world.fingerprint_of("pve02", CUSTOM_CERTIFICATE), stage.world["pve02"].served_certificate) == (
+        "FE",
+        "FE",
+    )
 
 
 @pytest.mark.slow
 def test_renew_certs_with_a_new_ca_signs_the_certificates_of_all_nodes_with_that_ca(tmp_path: Path) -> None:
     stage = make_certificate_stage(tmp_path / "stage")
-    old = stage.fingerprint_of("pve01", CA_CERTIFICATE)
+    old = stage.world.fingerprint_of("pve01", CA_CERTIFICATE)
 
     report = start(stage.process("one"), RenewCertificates(authority=True))
 
     assert report.state is RunState.DONE, report.steps
-    new = stage.fingerprint_of("pve01", CA_CERTIFICATE)
+    new = stage.world.fingerprint_of("pve01", CA_CERTIFICATE)
     assert new != old
-    assert {stage.file(name, NODE_CERTIFICATE).read_text().split()[1] for name in NODES} == {new}
+    assert {stage.world.shared.files[file_of(name, NODE_CERTIFICATE)].split()[1] for name in NODES} == {new}
 
 
 @pytest.mark.parametrize(
@@ -130,4 +135,4 @@ def test_renew_certs_can_be_resumed_from_every_kill_point(tmp_path: Path, author
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all(fingerprints(stage)[name] != before[name] for name in NODES), kill_point
-            assert stage.served == fingerprints(stage), kill_point
+            assert {name: stage.world[name].served_certificate for name in NODES} == fingerprints(stage), kill_point

@@ -14,7 +14,8 @@ from pvefleet.facts.ceph import CEPH
 from pvefleet.maintenance import ceph_steps
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
-from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 from tests.support.recorded_ceph import (
     degraded_with_all_osds_up,
     edit_recording,
@@ -25,12 +26,12 @@ from tests.support.recorded_ceph import (
 from tests.support.scenarios.drain import plan
 
 
-def ceph_findings(world: DrainWorld) -> tuple[Finding, ...]:
+def ceph_findings(world: World) -> tuple[Finding, ...]:
     findings = check_report(world.facts(CEPH), only=["CEP"]).findings
     return tuple(finding for finding in findings if not finding.code.startswith("NOD"))
 
 
-def codes(world: DrainWorld) -> list[str]:
+def codes(world: World) -> list[str]:
     return [finding.code for finding in ceph_findings(world)]
 
 
@@ -168,7 +169,7 @@ def test_ceph_norecover_flag_blocks_a_node_reboot() -> None:
 
 
 def test_reboot_is_refused_with_a_damaged_placement_group_until_the_risk_is_accepted(tmp_path: Path) -> None:
-    stage = DrainStage(tmp_path, world_from_recording("inconsistent"), apply_drain_command)
+    stage = Stage(tmp_path, world_from_recording("inconsistent"))
 
     (refusal,) = plan(stage, Reboot(("pve02",))).refusals
     code, _, subject = refusal.partition(":")
@@ -182,7 +183,7 @@ def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tm
     for node in world.nodes.values():
         node.overrides |= dict.fromkeys(("ceph-stop-osds", "ceph-stop-monitors"), (124, "", ""))
 
-    planned = plan(DrainStage(tmp_path, world, apply_drain_command), Reboot(("pve02",)))
+    planned = plan(Stage(tmp_path, world), Reboot(("pve02",)))
 
     (finding,) = (finding for finding in planned.findings if finding.code.startswith(("OUT", "DRN-W-0004")))
     assert "probably have no quorum" in finding.evidence[0]
@@ -190,7 +191,7 @@ def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tm
 
 
 def test_reboot_plan_warns_about_a_ceph_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
-    planned = plan(DrainStage(tmp_path, world_from_recording("size2-min1"), apply_drain_command), Reboot(("pve02",)))
+    planned = plan(Stage(tmp_path, world_from_recording("size2-min1")), Reboot(("pve02",)))
 
     assert [finding.subject for finding in planned.findings if finding.code == "CEP-W-0015"] == ["two"]
     assert planned.refusals == ()

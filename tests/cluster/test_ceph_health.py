@@ -10,19 +10,20 @@ from pvefleet.cluster import ceph_health
 from pvefleet.facts.ceph import CEPH, CEPH_STOP
 from pvefleet.facts.cluster_facts import ClusterFacts
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
+from tests.support.drain_stage import make_ceph_world, make_drain_world
+from tests.support.in_memory.world import World
 
 
-def ceph(world: DrainWorld) -> Ceph:
+def ceph(world: World) -> Ceph:
     assert world.ceph is not None
     return world.ceph
 
 
-def collect_facts(world: DrainWorld) -> ClusterFacts:
+def collect_facts(world: World) -> ClusterFacts:
     return world.facts(CEPH, CEPH_STOP)
 
 
-def set_pg_states(**counts: int) -> Callable[[DrainWorld], object]:
+def set_pg_states(**counts: int) -> Callable[[World], object]:
     return lambda world: ceph(world).states.update({name.replace("_", "+"): count for name, count in counts.items()})
 
 
@@ -41,7 +42,7 @@ def set_pg_states(**counts: int) -> Callable[[DrainWorld], object]:
     ids=["noout", "scrubbing", "stale", "inconsistent", "unknown", "an OSD is down", "a monitor is down", "no quorum"],
 )
 def test_ceph_is_healthy_only_with_all_monitors_and_osds_up_and_clean_placement_groups(
-    fault: Callable[[DrainWorld], object], why: str
+    fault: Callable[[World], object], why: str
 ) -> None:
     world = make_ceph_world()
     fault(world)
@@ -65,7 +66,7 @@ def test_osd_that_is_marked_out_fails_the_osd_check_only_if_it_was_in_before() -
     assert ceph_health.are_osds_up(collect_facts(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
 
 
-def remove_monitor(world: DrainWorld) -> None:
+def remove_monitor(world: World) -> None:
     """Simulate a monitor that was removed from Ceph, but whose data directory still exists on pve02."""
     world["pve02"].overrides["ceph-stop-monitors"] = (0, "invalid mon(s) specified: [pve02]\n", "")
 
@@ -89,7 +90,7 @@ def remove_monitor(world: DrainWorld) -> None:
     ids=["healthy", "min_size", "another node is down", "two monitors", "no manager", "a removed monitor"],
 )
 def test_node_is_safe_to_stop_only_if_ceph_ok_to_stop_confirms_its_osds_and_monitor(
-    fault: Callable[[DrainWorld], object], why: str
+    fault: Callable[[World], object], why: str
 ) -> None:
     world = make_ceph_world()
     fault(world)

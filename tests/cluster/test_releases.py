@@ -8,7 +8,7 @@ from pvefleet.cluster.releases import release_findings
 from pvefleet.core.errors import Refused
 from pvefleet.engine import planning
 from pvefleet.migration.migrate_and_failback import Migrate
-from tests.support.drain_stage import DrainWorld, with_storages
+from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World
 
 
@@ -31,7 +31,7 @@ def test_a_release_outside_the_tested_range_gets_one_note(version: str, codes: l
 def test_live_migration_passes_the_conntrack_state_only_if_both_nodes_support_it(
     source: str, target: str, is_passed: bool
 ) -> None:
-    world = with_storages(DrainWorld())
+    world = with_storages(make_empty_world())
     world.vm(100, "pve02", "memory: 512\n", status="running")
     world["pve02"].version, world["pve01"].version = source, target
     procedure = Migrate("pve01", "100")
@@ -42,7 +42,7 @@ def test_live_migration_passes_the_conntrack_state_only_if_both_nodes_support_it
 
 
 def test_a_refused_migration_to_an_older_node_advises_its_update() -> None:
-    world = with_storages(DrainWorld())
+    world = with_storages(make_empty_world())
     world.ct(100, "pve02", "memory: 512\n")
     world["pve02"].version = "9.3.1"
     procedure = Migrate("pve01", "100")

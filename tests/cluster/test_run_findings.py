@@ -16,8 +16,9 @@ from pvefleet.engine.journal import Entry
 from pvefleet.facts.held_run import RUNS, SOURCES
 from pvefleet.status.reports import status_report
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Killed, Stage, apply_corosync_restart
 
 RUN = "20261121-032104-0001"
 RESTART = RestartCorosync()
@@ -26,7 +27,7 @@ RESTART = RestartCorosync()
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
     """Return an in-memory cluster on which a run has just been killed midway."""
-    stage = Stage(tmp_path, World(3), apply_corosync_restart)
+    stage = Stage(tmp_path, World(3))
     process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     site = process.run_context()
     with pytest.raises(Killed):

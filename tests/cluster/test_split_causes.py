@@ -22,12 +22,12 @@ from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
 from pvefleet.views.headline import next_step
+from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.host_network import ENABLED, link, rename_nics, set_firewall
 from tests.support.in_memory.world import World
 from tests.support.pasting import refusals_for_command
-from tests.support.power_stage import PowerWorld
 from tests.support.scenarios.guests_on_pve02 import world_with_guests_on_pve02
 
 Fault = Callable[[World], object]
@@ -289,7 +289,7 @@ def test_status_advises_forced_quorum_only_if_the_missing_node_is_unresponsive(f
 def test_refused_guest_start_advises_forced_quorum_only_if_the_missing_node_is_unresponsive(
     is_dead: bool, command: str
 ) -> None:
-    world = PowerWorld()
+    world = make_empty_world()
     world.vm(100, "pve01", status="stopped")
     world.kill("pve03")
     world["pve02"].partition = 1

@@ -20,19 +20,20 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
 from pvefleet.facts.black_box import LastGuest, LastSeen
-from pvefleet.facts.last_shutdown import MARKER_FILE, MAX_WAIT_HOURS
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.alerting import Watcher
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld
+from tests.support.drain_stage import SHARED_DISK_CONF
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import plan, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import NODES, SITE_PLACEMENT
-from tests.support.site_stage import SiteStage, make_site_stage, site_after_power_on
-from tests.support.stage import Killed
+from tests.support.site_stage import make_site_stage, site_after_power_on, switch_on
 from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
 
 YES = ChangeOptions(yes=True)
@@ -45,7 +46,7 @@ class _Environment(StageEnvironment):
         return f"{datetime.fromtimestamp(self.stage.now, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def host(stage: SiteStage, node: str = "") -> Fleet:
+def host(stage: Stage, node: str = "") -> Fleet:
     """Return the cluster as the agent on *node* sees it, or else as a workstation does."""
     stage.advance_time(1)
     fleet = fleet_for_stage(stage, stage.root / f"state-{node}")
@@ -55,7 +56,7 @@ def host(stage: SiteStage, node: str = "") -> Fleet:
     return replace(fleet, environment=environment, origin_node=node)
 
 
-def with_agents(stage: SiteStage) -> SiteStage:
+def with_agents(stage: Stage) -> Stage:
     for name in NODES:
         directory = stage.root / "nodes" / name / "pvefleet"
         (directory / "agent").mkdir(parents=True, exist_ok=True)
@@ -70,11 +71,11 @@ def wait_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> SiteStage:
+def stage(tmp_path: Path) -> Stage:
     return with_agents(make_site_stage(tmp_path / "stage"))
 
 
-def shut_down(stage: SiteStage, *, auto_start: bool = True) -> None:
+def shut_down(stage: Stage, *, auto_start: bool = True) -> None:
     fleet = host(stage)
     options = replace(YES, confirm="lab", accept=("SIT-W-0021=tested",) if auto_start else (), quiet=True)
     report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False, auto_start=auto_start), options)
@@ -82,14 +83,14 @@ def shut_down(stage: SiteStage, *, auto_start: bool = True) -> None:
     assert report.state is RunState.DONE
 
 
-def power_on(stage: SiteStage, *names: str, uptime: float = UPTIME) -> None:
-    stage.switch_on(*names)
+def power_on(stage: Stage, *names: str, uptime: float = UPTIME) -> None:
+    switch_on(stage, *names)
     for name in names or NODES:
         stage.world[name].uptime = uptime
     stage.advance_time(5)
 
 
-def poll(stage: SiteStage, node: str = "pve01") -> RunState | str:
+def poll(stage: Stage, node: str = "pve01") -> RunState | str:
     """Run the agent's command. Return the state of its run, or the reason why it started no run."""
     try:
         report = auto_start_command.start_if_requested(host(stage, node), ChangeOptions())
@@ -99,34 +100,32 @@ def poll(stage: SiteStage, node: str = "pve01") -> RunState | str:
     return report.state
 
 
-def findings(stage: SiteStage) -> dict[str, Finding]:
+def findings(stage: Stage) -> dict[str, Finding]:
     return {finding.code: finding for finding in status_report(stage.world.facts(*STATUS_SECTIONS)).findings}
 
 
-def starts(stage: SiteStage) -> list[RunState]:
+def starts(stage: Stage) -> list[RunState]:
     known = journal_copies.read_runs(run_context_for(host(stage))).runs
     return [run_state(run.entries) for run in reversed(known) if run.header.procedure == "cluster.start"]
 
 
-def agent_polls(stage: SiteStage, node: str) -> bool:
+def agent_polls(stage: Stage, node: str) -> bool:
     """Return whether the timer on *node* would still run the agent's command."""
     _, state, boot_id, *_ = (stage.root / "nodes" / node / "pvefleet" / "last-shutdown").read_text().split()
     return state in ("requested", "begun") and boot_id not in str(stage.world.answer(node, "machine")[1])
 
 
-def reboot(stage: SiteStage, node: str) -> None:
+def reboot(stage: Stage, node: str) -> None:
     lease = stage.root / "nodes" / node / "pvefleet" / "lease"
     held = lease.read_text() if lease.exists() else ""
-    stage.shut_down_node(node, again=False)
+    stage.power_off(node)
     if held:
         lease.write_text(held)
     power_on(stage, node)
 
 
 @pytest.mark.slow
-def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
-    stage: SiteStage, wait_reason: Path
-) -> None:
+def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(stage: Stage, wait_reason: Path) -> None:
     shut_down(stage)
     power_on(stage, "pve01", "pve02")
     assert poll(stage) == wait_reason.read_text().strip() == "pve03 is not in the corosync membership of pve01 yet"
@@ -148,11 +147,11 @@ def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
 
 @pytest.mark.slow
 def test_agent_does_not_start_the_cluster_when_another_agent_began_the_start_first(
-    stage: SiteStage, monkeypatch: pytest.MonkeyPatch
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shut_down(stage)
     power_on(stage)
-    stage.fails(100)
+    stage.world.obstacles["start", 100] = "no such bridge"
     close_shutdown = cluster_command.close_shutdown
 
     def overtaken(*_arguments: object) -> None:
@@ -171,7 +170,7 @@ def test_agent_does_not_start_the_cluster_when_another_agent_began_the_start_fir
 
 
 @pytest.mark.slow
-def test_status_suggests_cluster_start_after_a_shutdown_without_auto_start(stage: SiteStage) -> None:
+def test_status_suggests_cluster_start_after_a_shutdown_without_auto_start(stage: Stage) -> None:
     shut_down(stage, auto_start=False)
     power_on(stage)
 
@@ -196,7 +195,7 @@ def test_auto_start_without_an_agent_blocks_a_regular_shutdown_but_not_an_emerge
 
 
 @pytest.mark.slow
-def test_auto_start_request_expires_after_12_hours_or_is_cancelled_by_a_later_change(stage: SiteStage) -> None:
+def test_auto_start_request_expires_after_12_hours_or_is_cancelled_by_a_later_change(stage: Stage) -> None:
     shut_down(stage)
     power_on(stage, uptime=MAX_WAIT_HOURS * 3600 + 1)
     markers = {path: path.read_text() for path in stage.root.glob("nodes/*/pvefleet/last-shutdown")}
@@ -206,6 +205,7 @@ def test_auto_start_request_expires_after_12_hours_or_is_cancelled_by_a_later_ch
 
     for path, text in markers.items():
         path.write_text(text)
+        stage.read_source(path.parts[-3], LAST_SHUTDOWN.sources[0])
     power_on(stage)
     run_change(host(stage), ArmHa(), YES)
 
@@ -215,7 +215,7 @@ def test_auto_start_request_expires_after_12_hours_or_is_cancelled_by_a_later_ch
 
 
 @pytest.mark.slow
-def test_auto_start_skips_a_guest_that_was_shut_down_since_the_boot(stage: SiteStage) -> None:
+def test_auto_start_skips_a_guest_that_was_shut_down_since_the_boot(stage: Stage) -> None:
     shut_down(stage)
     power_on(stage)
     # Proxmox VE closes the task of guest 102, which the power-off has interrupted, after the boot.
@@ -237,7 +237,7 @@ def test_auto_start_skips_a_guest_that_was_shut_down_since_the_boot(stage: SiteS
 @pytest.mark.slow
 @pytest.mark.parametrize("is_automatic", [True, False])
 def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that_began_it(
-    stage: SiteStage, is_automatic: bool, monkeypatch: pytest.MonkeyPatch
+    stage: Stage, is_automatic: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shut_down(stage)
     power_on(stage)
@@ -265,23 +265,22 @@ def test_cluster_start_interrupted_by_a_reboot_is_retried_only_by_the_agent_that
 
 
 @pytest.mark.slow
-def test_auto_start_starts_all_guests_after_two_consecutive_shutdowns(stage: SiteStage) -> None:
+def test_auto_start_starts_all_guests_after_two_consecutive_shutdowns(stage: Stage) -> None:
     shut_down(stage)
     power_on(stage)
     shut_down(stage)
     power_on(stage)
 
     assert poll(stage) is RunState.DONE
-    assert (running_guests(stage), "disarm" in stage.manager) == (SITE_PLACEMENT, False)
+    assert (running_guests(stage), "disarm" in stage.world.ha.manager) == (SITE_PLACEMENT, False)
 
 
 @pytest.mark.slow
-def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_noout(stage: SiteStage) -> None:
-    assert isinstance(stage.world, DrainWorld)
+def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_noout(stage: Stage) -> None:
     stage.world.ceph = ceph = Ceph(list(NODES), {str(number): NODES[number // 2] for number in range(6)})
-    stage.cluster.vm(105, "pve03", f"{SHARED_DISK_CONF.format(105)}onboot: 1\n", status="stopped")
-    stage.cluster.add("vm:105", "pve03", state="stopped", wanted="stopped", running=False)
-    configs = dict(stage.cluster.shared.confs)
+    stage.world.vm(105, "pve03", f"{SHARED_DISK_CONF.format(105)}onboot: 1\n", status="stopped")
+    stage.world.add("vm:105", "pve03", state="stopped", wanted="stopped", running=False)
+    configs = stage.world.guest_options
     shut_down(stage)
     power_on(stage)
     assert "noout" in ceph.flags
@@ -289,7 +288,7 @@ def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_n
     cluster_command.start(host(stage), "0", YES, discard=True)
 
     assert poll(stage) == "no automatic start is requested"
-    assert (running_guests(stage), stage.cluster.shared.confs, "noout" in ceph.flags) == (
+    assert (running_guests(stage), stage.world.guest_options, "noout" in ceph.flags) == (
         {104: "pve03"},
         configs,
         False,
@@ -297,14 +296,14 @@ def test_cluster_start_with_discard_cancels_auto_start_and_restores_onboot_and_n
     assert findings(stage)["HAV-W-0008"].commands == (f"{PROGRAM} ha.arm",)
 
 
-def test_agent_start_command_is_refused_with_plan_and_on_a_workstation(stage: SiteStage) -> None:
+def test_agent_start_command_is_refused_with_plan_and_on_a_workstation(stage: Stage) -> None:
     with pytest.raises(UsageError, match="cannot be combined"):
         auto_start_command.start_if_requested(host(stage, "pve01"), ChangeOptions(plan=True))
     with pytest.raises(UsageError, match="only on a cluster node"):
         auto_start_command.start_if_requested(host(stage), ChangeOptions())
 
 
-def after_emergency(root: Path, *, record_age: float) -> SiteStage:
+def after_emergency(root: Path, *, record_age: float) -> Stage:
     """Return a cluster that is powered on again after an emergency shutdown.
 
     pve02 missed the shutdown, and the caller's inventory had different node names.
@@ -337,10 +336,10 @@ def after_emergency(root: Path, *, record_age: float) -> SiteStage:
         (directory / "runs" / run / record.RECORDS).mkdir()
         (directory / "runs" / run / record.RECORDS / f"{name}.json").write_text(node_record.line)
         (directory / "last-shutdown").write_text(f"{run} requested old 0\n")
-        stage.world[name].overrides["last-shutdown"] = (0, f"{run} requested old 0\n", "")
+        stage.read_source(name, LAST_SHUTDOWN.sources[0])
         stage.world[name].overrides["boot-records"] = (0, last_seen.line, "")
     (stage.root / "nodes/pve02/pvefleet/lease").write_text(f"{earlier}\t1\tsomebody\n")
-    stage.cluster.shared.confs["pve01", "qemu", 110] += "lock: backup\n"
+    stage.world.shared.confs["pve01", "qemu", 110] += "lock: backup\n"
     power_on(stage)
     return stage
 
@@ -353,13 +352,13 @@ def test_auto_start_after_an_emergency_starts_locked_guests_and_those_of_a_misse
     stage.world["pve02"].overrides["task-history"] = (0, "complete\n", "")
 
     assert poll(stage) is RunState.DONE
-    assert (running_guests(stage), "disarm" in stage.manager) == (SITE_PLACEMENT, False)
-    assert "lock" not in stage.cluster.shared.confs["pve01", "qemu", 110]
+    assert (running_guests(stage), "disarm" in stage.world.ha.manager) == (SITE_PLACEMENT, False)
+    assert "lock" not in stage.world.shared.confs["pve01", "qemu", 110]
 
 
 def test_cluster_start_plan_keeps_an_active_backup_lock_and_reports_a_long_offline_node(tmp_path: Path) -> None:
     stage = after_emergency(tmp_path / "stage", record_age=7200)
-    stage.cluster.task("pve01", "vzdump", 110)
+    stage.world.task("pve01", "vzdump", 110)
 
     planned = cluster_command.start(host(stage), "0", ChangeOptions(plan=True))
 

@@ -11,17 +11,18 @@ from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import runs
 from pvefleet.ha.disarm import ArmHa
 from tests.support.drain_stage import SHARED_DISK_CONF
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN, SITE_PLACEMENT, make_cluster_start
 from tests.support.scenarios.step_failures import failure_reasons
-from tests.support.site_stage import SiteStage, make_site_stage, site_after_power_on
+from tests.support.site_stage import disarm, make_site_stage, site_after_power_on, switch_on
 
 
-def with_stopped_ha_vm(directory: Path, state: str, more: str = "") -> SiteStage:
+def with_stopped_ha_vm(directory: Path, state: str, more: str = "") -> Stage:
     stage = make_site_stage(directory)
-    stage.cluster.vm(105, "pve03", f"{SHARED_DISK_CONF.format(105)}onboot: 1\n{more}", status="stopped")
-    stage.cluster.add("vm:105", "pve03", state="stopped", wanted=state, running=False)
+    stage.world.vm(105, "pve03", f"{SHARED_DISK_CONF.format(105)}onboot: 1\n{more}", status="stopped")
+    stage.world.add("vm:105", "pve03", state="stopped", wanted=state, running=False)
     return stage
 
 
@@ -29,15 +30,15 @@ def with_stopped_ha_vm(directory: Path, state: str, more: str = "") -> SiteStage
 @pytest.mark.parametrize("state", ["stopped", "disabled"])
 def test_a_stopped_ha_guest_with_onboot_does_not_boot_with_its_node(tmp_path: Path, state: str) -> None:
     stage = with_stopped_ha_vm(tmp_path, state)
-    before = dict(stage.cluster.shared.confs)
+    before = stage.world.guest_options
 
     assert run(stage, SHUTDOWN).state is RunState.DONE
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
     assert 105 not in running_guests(stage)
 
     assert run(stage, make_cluster_start(stage), 2).state is RunState.DONE
-    assert (running_guests(stage), stage.cluster.shared.confs) == (SITE_PLACEMENT, before)
+    assert (running_guests(stage), stage.world.guest_options) == (SITE_PLACEMENT, before)
 
 
 def test_cluster_shutdown_plan_warns_of_a_guest_whose_onboot_cannot_be_cleared(tmp_path: Path) -> None:
@@ -51,8 +52,8 @@ def test_cluster_shutdown_plan_warns_of_a_guest_whose_onboot_cannot_be_cleared(t
 def test_cluster_start_names_an_ha_guest_that_ends_in_error(tmp_path: Path) -> None:
     stage = make_site_stage(tmp_path)
     run(stage, SHUTDOWN)
-    stage.switch_on()
-    stage.fails(103)
+    switch_on(stage)
+    stage.world.obstacles["start", 103] = "no such bridge"
 
     report = run(stage, make_cluster_start(stage), 2)
 
@@ -63,9 +64,9 @@ def test_cluster_start_names_an_ha_guest_that_ends_in_error(tmp_path: Path) -> N
 @pytest.mark.slow
 def test_undoing_a_shutdown_fails_if_a_guest_does_not_start(tmp_path: Path) -> None:
     stage = make_site_stage(tmp_path)
-    stage.refuses("qm shutdown 100 ")
+    stage.fail("qm shutdown 100 ")
     run(stage, SHUTDOWN)
-    stage.fails(102)
+    stage.world.obstacles["start", 102] = "no such bridge"
 
     report = resume_open_run(stage.process("two"), ShutdownCluster, runs.undo, sweep="undone")
 
@@ -73,13 +74,13 @@ def test_undoing_a_shutdown_fails_if_a_guest_does_not_start(tmp_path: Path) -> N
     assert report.exit_code != 0
     assert "CT 102" in failure_reasons(report)
     stage.advance_time(30)
-    assert "disarm" not in stage.manager
+    assert "disarm" not in stage.world.ha.manager
 
 
 @pytest.mark.parametrize("starts", [True, False])
 def test_arming_ha_verifies_the_guests_that_ha_has_to_start(tmp_path: Path, starts: bool) -> None:
     stage = site_after_power_on(tmp_path)
-    stage.fails(*(() if starts else (103,)))
+    stage.world.obstacles = {} if starts else {("start", 103): "no such bridge"}
 
     report = run(stage, ArmHa())
 
@@ -92,7 +93,7 @@ def test_arming_ha_verifies_the_guests_that_ha_has_to_start(tmp_path: Path, star
 
 def test_the_plan_to_arm_ha_names_a_running_vm_that_ha_will_force_off(tmp_path: Path) -> None:
     stage = with_stopped_ha_vm(tmp_path, "disabled")
-    stage.disarm("ignore")
-    stage.run_guest("pve03", 105)
+    disarm(stage, "ignore")
+    stage.run("pve03", "qm start 105")
 
     assert plan(stage, ArmHa()).summary == "arm HA; HA shuts down VM 105 (HA stops a VM by force after 60 s)"

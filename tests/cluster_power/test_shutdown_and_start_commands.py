@@ -16,22 +16,25 @@ from pvefleet.core.inventory import BmcEntry, Endpoint, PasswordSource
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import run_state
 from pvefleet.fleet.fleet import Fleet
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.ha import HaState
+from tests.support.joining import kill_if
 from tests.support.scenarios.drain import running_guests
 from tests.support.scenarios.drain_shutdown_cluster import SITE_PLACEMENT
-from tests.support.site_stage import SiteStage, make_site_stage
-from tests.support.stage import Killed
+from tests.support.site_stage import all_nodes_are_off, make_site_stage, switch_on
 from tests.support.staged_fleet import fleet_for_stage
 
 YES = ChangeOptions(yes=True)
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> SiteStage:
+def stage(tmp_path: Path) -> Stage:
     return make_site_stage(tmp_path / "stage")
 
 
-def shut_down(stage: SiteStage, directory: Path) -> None:
+def shut_down(stage: Stage, directory: Path) -> None:
     fleet = fleet_for_stage(stage, directory)
     report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     assert isinstance(report, RunReport)
@@ -40,10 +43,10 @@ def shut_down(stage: SiteStage, directory: Path) -> None:
 
 @pytest.mark.slow
 def test_cluster_start_on_another_workstation_waits_for_the_nodes_and_restarts_the_guests(
-    stage: SiteStage, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    stage: Stage, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shut_down(stage, tmp_path / "one")
-    stage.call_later(300, stage.switch_on)
+    stage.call_later(300, stage.power_on)
 
     report = cluster_command.start(fleet_for_stage(stage, tmp_path / "two"), "10", YES)
 
@@ -79,12 +82,12 @@ def with_bmc(fleet: Fleet, directory: Path, name: str) -> Fleet:
 @pytest.mark.slow
 @pytest.mark.parametrize("workstation", ["one", "two"])
 def test_cluster_start_uses_the_bmc_only_on_the_workstation_that_recorded_the_shutdown(
-    stage: SiteStage, tmp_path: Path, workstation: str, capsys: pytest.CaptureFixture[str]
+    stage: Stage, tmp_path: Path, workstation: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """While all nodes are off, another workstation cannot know whether quorum was forced since the shutdown."""
     shut_down(stage, tmp_path / "one")
     fleet = with_bmc(fleet_for_stage(stage, tmp_path / workstation), tmp_path, "pve02")
-    stage.call_later(300, stage.switch_on)
+    stage.call_later(300, stage.power_on)
 
     report = cluster_command.start(fleet, "10", YES)
 
@@ -97,10 +100,10 @@ def test_cluster_start_uses_the_bmc_only_on_the_workstation_that_recorded_the_sh
 
 @pytest.mark.slow
 def test_last_node_of_a_cluster_shutdown_records_the_run_as_done_and_releases_the_locks(
-    stage: SiteStage, tmp_path: Path
+    stage: Stage, tmp_path: Path
 ) -> None:
     shut_down(stage, tmp_path / "one")
-    stage.switch_on()
+    switch_on(stage)
 
     known = journal_copies.read_runs(run_context_for(fleet_for_stage(stage, tmp_path / "two")))
 
@@ -110,9 +113,9 @@ def test_last_node_of_a_cluster_shutdown_records_the_run_as_done_and_releases_th
 
 
 @pytest.mark.slow
-def test_cluster_start_times_out_waiting_for_a_node_that_stays_off(stage: SiteStage, tmp_path: Path) -> None:
+def test_cluster_start_times_out_waiting_for_a_node_that_stays_off(stage: Stage, tmp_path: Path) -> None:
     shut_down(stage, tmp_path / "one")
-    stage.call_later(60, lambda: stage.switch_on("pve01", "pve02"))
+    stage.call_later(60, lambda: switch_on(stage, "pve01", "pve02"))
     began = stage.now
 
     with pytest.raises(Refused, match="timed out waiting for pve03") as refused:
@@ -123,7 +126,7 @@ def test_cluster_start_times_out_waiting_for_a_node_that_stays_off(stage: SiteSt
 
 
 @pytest.mark.slow
-def test_cluster_start_with_plan_does_not_wait_for_powered_off_nodes(stage: SiteStage, tmp_path: Path) -> None:
+def test_cluster_start_with_plan_does_not_wait_for_powered_off_nodes(stage: Stage, tmp_path: Path) -> None:
     shut_down(stage, tmp_path / "one")
     began = stage.now
 
@@ -131,7 +134,7 @@ def test_cluster_start_with_plan_does_not_wait_for_powered_off_nodes(stage: Site
         cluster_command.start(fleet_for_stage(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
     assert stage.now - began < 60
 
-    stage.switch_on()
+    switch_on(stage)
     planned = cluster_command.start(fleet_for_stage(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
     assert isinstance(planned, PlanReport)
     assert planned.refusals == ()
@@ -139,18 +142,15 @@ def test_cluster_start_with_plan_does_not_wait_for_powered_off_nodes(stage: Site
 
 @pytest.mark.slow
 def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_power_off(
-    stage: SiteStage, tmp_path: Path
+    stage: Stage, tmp_path: Path
 ) -> None:
     """The last node lost power before it could close the run, so it still holds the lease."""
     fleet = fleet_for_stage(stage, tmp_path / "one")
-    goes_down = stage.shut_down_node
 
-    def go_down_and_kill_after_last_node(node: str, *, again: bool) -> None:
-        goes_down(node, again=again)
-        if stage.all_nodes_are_off:
-            raise Killed
+    def kill_after_the_last_node(_call: Call) -> None:
+        stage.call_later(0, lambda: kill_if(all_nodes_are_off(stage)))
 
-    stage.shut_down_node = go_down_and_kill_after_last_node  # type: ignore[method-assign]
+    hook = stage.after("^systemctl poweroff", kill_after_the_last_node)
     with pytest.raises(Killed):
         run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     for journal in stage.root.glob("nodes/*/pvefleet/runs/*/journal"):
@@ -158,8 +158,8 @@ def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_po
         journal.write_text("".join(line for line in lines if '"phase":"done","why":"the last' not in line))
     run = next((stage.root / "nodes/pve03/pvefleet/runs").iterdir()).name
     (stage.root / "nodes/pve03/pvefleet/lease").write_text(f"{run}\t1\tsomebody\n")
-    stage.shut_down_node = goes_down  # type: ignore[method-assign]
-    stage.switch_on()
+    hook.remove()
+    switch_on(stage)
 
     report = cluster_command.start(fleet_for_stage(stage, tmp_path / "two"), "5", YES)
 
@@ -169,9 +169,7 @@ def test_cluster_start_closes_a_shutdown_run_that_was_interrupted_at_the_last_po
     assert not journal_copies.read_runs(run_context_for(fleet_for_stage(stage, tmp_path / "three"))).leases
 
 
-def test_cluster_shutdown_and_start_reject_a_node_selection_or_an_invalid_wait(
-    stage: SiteStage, tmp_path: Path
-) -> None:
+def test_cluster_shutdown_and_start_reject_a_node_selection_or_an_invalid_wait(stage: Stage, tmp_path: Path) -> None:
     fleet = fleet_for_stage(stage, tmp_path)
     single_node = replace(fleet, targets=fleet.entries[:1], named=True)
 
@@ -183,7 +181,7 @@ def test_cluster_shutdown_and_start_reject_a_node_selection_or_an_invalid_wait(
         cluster_command.start(fleet, "soon", YES)
 
 
-def test_cluster_shutdown_command_passes_on_all_nodes_and_the_local_host_name(stage: SiteStage, tmp_path: Path) -> None:
+def test_cluster_shutdown_command_passes_on_all_nodes_and_the_local_host_name(stage: Stage, tmp_path: Path) -> None:
     fleet = fleet_for_stage(stage, tmp_path)
 
     procedure = cluster_command.shutdown(fleet, stop_rest=True)
@@ -195,10 +193,10 @@ def test_cluster_shutdown_command_passes_on_all_nodes_and_the_local_host_name(st
 
 @pytest.mark.slow
 def test_node_that_was_dead_before_the_cluster_shutdown_is_not_waited_for_at_the_start(
-    stage: SiteStage, tmp_path: Path
+    stage: Stage, tmp_path: Path
 ) -> None:
-    stage.cluster.ha = HaState(lrm_statuses=stage.cluster.ha.lrm_statuses)
-    stage.cluster.armed.clear()
+    stage.world.ha = HaState(lrm_statuses=stage.world.ha.lrm_statuses)
+    stage.world.armed.clear()
     stage.world.kill("pve03")
     fleet = fleet_for_stage(stage, tmp_path / "one")
     accepted = replace(YES, confirm="lab", accept=("SIT-W-0001:pve03=its power supply is dead",))
@@ -206,9 +204,9 @@ def test_node_that_was_dead_before_the_cluster_shutdown_is_not_waited_for_at_the
     report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), accepted)
 
     assert isinstance(report, RunReport)
-    assert (report.state, stage.all_nodes_are_off) == (RunState.DONE, True)
+    assert (report.state, all_nodes_are_off(stage)) == (RunState.DONE, True)
 
-    stage.switch_on("pve01", "pve02")
+    switch_on(stage, "pve01", "pve02")
     began = stage.now
     with pytest.raises(Refused, match="SIT-W-0001"):
         cluster_command.start(fleet_for_stage(stage, tmp_path / "two"), "30", YES)

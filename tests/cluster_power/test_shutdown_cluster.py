@@ -14,33 +14,32 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import kill_sweep
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainWorld
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.pve91_site_stage import make_pve91_site
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_shutdown_cluster import NODES, SHUTDOWN, SITE_PLACEMENT, make_cluster_start
-from tests.support.site_stage import SiteStage, make_site_stage
-from tests.support.stage import Process
+from tests.support.site_stage import all_nodes_are_off, make_site_stage, switch_on
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> SiteStage:
+def stage(tmp_path: Path) -> Stage:
     return make_site_stage(tmp_path / "stage")
 
 
-def commands_run(stage: SiteStage, *programs: str) -> list[str]:
+def commands_run(stage: Stage, *programs: str) -> list[str]:
     """Return the calls of *programs*, each shortened to the node and the first three arguments."""
     lines = [(node, line.split()) for node, line in stage.commands_run]
     return [f"{node} {' '.join(argv[:3])}" for node, argv in lines if argv[0] in programs]
 
 
 @pytest.mark.slow
-def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_nodes(stage: SiteStage) -> None:
+def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_nodes(stage: Stage) -> None:
     report = run(stage, SHUTDOWN)
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
     assert report.notes == ()
-    assert stage.all_nodes_are_off
+    assert all_nodes_are_off(stage)
     assert stage.running_at_shutdown == []
     assert commands_run(stage, "ha-manager", "qm", "pct") == [
         "pve01 ha-manager crm-command disarm-ha",
@@ -51,14 +50,14 @@ def test_cluster_shutdown_disarms_ha_then_stops_guests_in_order_then_powers_off_
         "pve01 qm shutdown 110",
     ]
     assert "qm shutdown 110 --timeout 240" in [line for _, line in stage.commands_run]
-    off = [node for node, line in stage.commands_run if line.startswith("systemd-run")]
+    off = [node for node, line in stage.commands_run if line == "systemctl poweroff"]
     assert (sorted(off[:-1]), off[-1]) == (["pve01", "pve02"], "pve03")
 
 
 @pytest.mark.slow
-def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteStage) -> None:
+def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: Stage) -> None:
     run(stage, SHUTDOWN)
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
     stage.commands_run.clear()
 
@@ -76,9 +75,9 @@ def test_cluster_start_starts_the_guests_in_order_and_then_arms_ha(stage: SiteSt
 
 
 @pytest.mark.slow
-def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(stage: SiteStage) -> None:
+def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(stage: Stage) -> None:
     run(stage, SHUTDOWN)
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
     for node in stage.world.nodes.values():
         node.pmxcfs = "read-only"
@@ -90,16 +89,16 @@ def test_cluster_start_planned_while_pmxcfs_is_read_only_still_plans_to_arm_ha(s
 
 @pytest.mark.slow
 def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_them_to_ha(tmp_path: Path) -> None:
-    stage = make_pve91_site(tmp_path / "stage")
+    stage = make_site_stage(tmp_path / "stage", version="9.1.4")
 
     report = run(stage, SHUTDOWN)
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.all_nodes_are_off
+    assert all_nodes_are_off(stage)
     assert stage.running_at_shutdown == []
     assert "pve02 qm shutdown 103" in commands_run(stage, "qm"), "qm shuts down a guest that HA ignores"
 
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
     stage.commands_run.clear()
     report = run(stage, make_cluster_start(stage), 2)
@@ -107,10 +106,10 @@ def test_before_pve_9_2_cluster_shutdown_ignores_ha_guests_and_start_returns_the
     assert report.state is RunState.DONE, report.steps
     assert running_guests(stage) == SITE_PLACEMENT
     assert "pve02 qm start 103" not in commands_run(stage, "qm"), "HA starts the HA guests"
-    assert "state started" in stage.cluster.ha.resources
+    assert "state started" in stage.world.ha.resources
 
 
-def test_cluster_shutdown_plan_lists_the_impact_and_the_shutdown_order_of_guests(stage: SiteStage) -> None:
+def test_cluster_shutdown_plan_lists_the_impact_and_the_shutdown_order_of_guests(stage: Stage) -> None:
     planned = plan(stage, SHUTDOWN)
 
     assert planned.refusals == ()
@@ -125,8 +124,8 @@ def test_cluster_shutdown_plan_lists_the_impact_and_the_shutdown_order_of_guests
 
 
 @pytest.mark.slow
-def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(stage: SiteStage) -> None:
-    stage.refuses("qm shutdown 100 ")
+def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(stage: Stage) -> None:
+    stage.fail("qm shutdown 100 ")
 
     report = run(stage, SHUTDOWN)
 
@@ -138,7 +137,7 @@ def test_cluster_shutdown_powers_off_no_node_when_a_guest_fails_to_shut_down(sta
 
 
 @pytest.mark.slow
-def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(stage: SiteStage) -> None:
+def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(stage: Stage) -> None:
     run(stage, ShutdownCluster(nodes=NODES, stop_rest=True))
 
     assert [line for _, line in stage.commands_run if line.startswith("pct")] == [
@@ -146,14 +145,13 @@ def test_cluster_shutdown_with_stop_rest_forces_a_guest_off_after_its_timeout(st
     ]
 
 
-def with_ceph(stage: SiteStage, *monitors: str) -> Ceph:
+def with_ceph(stage: Stage, *monitors: str) -> Ceph:
     """Add Ceph to the cluster, with an OSD on each node and the given monitors."""
-    assert isinstance(stage.world, DrainWorld)
     stage.world.ceph = Ceph(list(monitors), {str(number): name for number, name in enumerate(NODES)})
     return stage.world.ceph
 
 
-def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(stage: SiteStage) -> None:
+def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(stage: Stage) -> None:
     with_ceph(stage, "pve02")
     shutdown = ShutdownCluster(nodes=NODES, here="pve01")
 
@@ -163,7 +161,7 @@ def test_cluster_shutdown_powers_off_ceph_monitors_late_and_the_local_node_last(
 
 
 @pytest.mark.slow
-def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting_guests(stage: SiteStage) -> None:
+def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting_guests(stage: Stage) -> None:
     ceph = with_ceph(stage, *NODES)
 
     report = run(stage, SHUTDOWN)
@@ -173,7 +171,7 @@ def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting
     assert steps.index("down/1") < steps.index("ceph/noout") < steps.index("off/1")
     assert "noout" in ceph.flags
 
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
     report = run(stage, make_cluster_start(stage), 2)
 
@@ -184,8 +182,8 @@ def test_cluster_shutdown_sets_noout_and_cluster_start_clears_it_before_starting
 
 
 @pytest.mark.slow
-def test_undo_of_a_cluster_shutdown_before_any_power_off_restarts_all_guests(stage: SiteStage) -> None:
-    stage.refuses("qm shutdown 100 ")
+def test_undo_of_a_cluster_shutdown_before_any_power_off_restarts_all_guests(stage: Stage) -> None:
+    stage.fail("qm shutdown 100 ")
     run(stage, SHUTDOWN)
 
     report = resume_open_run(stage.process("two"), ShutdownCluster, runs.undo, sweep="undone")
@@ -193,17 +191,17 @@ def test_undo_of_a_cluster_shutdown_before_any_power_off_restarts_all_guests(sta
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
     assert running_guests(stage) == SITE_PLACEMENT
-    assert "disarm" not in stage.manager
+    assert "disarm" not in stage.world.ha.manager
     assert make_cluster_start(stage).ran is None
 
 
 @pytest.mark.slow
-def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdown(stage: SiteStage) -> None:
+def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdown(stage: Stage) -> None:
     run(stage, SHUTDOWN)
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
-    stage.place(110, "pve01", "pve03")
-    stage.run_guest("pve02", 100)
+    stage.migrate_at_once(110, "pve03")
+    stage.run("pve02", "qm start 100")
     stage.commands_run.clear()
     procedure = make_cluster_start(stage)
     rows = {row.guest: (row.how, row.why) for row in plan(stage, procedure).guests}
@@ -221,25 +219,26 @@ def test_cluster_start_skips_guests_that_were_moved_or_started_since_the_shutdow
 
 
 @pytest.mark.slow
-def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(stage: SiteStage) -> None:
+def test_cluster_start_starts_the_other_guests_when_one_guest_fails_to_start(stage: Stage) -> None:
     run(stage, SHUTDOWN)
-    stage.switch_on()
+    switch_on(stage)
     stage.advance_time(5)
-    stage.fails(110)
+    stage.world.obstacles["start", 110] = "no such bridge"
 
     report = run(stage, make_cluster_start(stage), 2)
 
+    stage.advance_time(30)
     assert report.state is RunState.PARTLY
     assert running_guests(stage).keys() == SITE_PLACEMENT.keys() - {110}
     assert "VM 110 on pve01 failed to start" in report.steps[-1].why
 
-    stage.fails()
+    stage.world.obstacles.clear()
     assert run(stage, make_cluster_start(stage, "b"), 3).state is RunState.DONE
     assert running_guests(stage) == SITE_PLACEMENT
 
 
 @pytest.mark.slow
-def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: SiteStage) -> None:
+def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage: Stage) -> None:
     stage.world["pve03"].vms[104] = "stopped"
     stage.commands_run.clear()
 
@@ -251,9 +250,9 @@ def test_cluster_start_without_a_shutdown_record_starts_the_onboot_guests(stage:
 
 
 @pytest.mark.slow
-def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_arm_ha(stage: SiteStage) -> None:
+def test_cluster_start_with_an_accepted_missing_node_starts_guests_but_does_not_arm_ha(stage: Stage) -> None:
     run(stage, SHUTDOWN)
-    stage.switch_on("pve01", "pve02")
+    switch_on(stage, "pve01", "pve02")
     stage.advance_time(5)
     procedure = make_cluster_start(stage)
     assert plan(stage, procedure).refusals == ("SIT-W-0001:pve03",)
@@ -276,17 +275,17 @@ def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_ki
         planned = planning.plan(SHUTDOWN, process.run_context().observe(SHUTDOWN.reads), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
-    def check(stage: SiteStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), ShutdownCluster)
         if report is None:
             # The last node finishes the run itself, three seconds before it powers off.
             stage.advance_time(3)
-        if report is None and not stage.all_nodes_are_off:
+        if report is None and not all_nodes_are_off(stage):
             assert running_guests(stage) == SITE_PLACEMENT, kill_point
             return
-        assert stage.all_nodes_are_off, (kill_point, report)
+        assert all_nodes_are_off(stage), (kill_point, report)
         assert stage.running_at_shutdown == [], kill_point
-        stage.switch_on()
+        switch_on(stage)
         stage.advance_time(5)
         stage.commands_run.clear()
         # A process that missed the end of the run closes it, and powers nothing off in doing so.
@@ -300,22 +299,21 @@ def test_resumed_cluster_shutdown_and_later_start_restore_all_guests_at_every_ki
 
 @pytest.mark.sweep
 def test_resumed_cluster_start_starts_each_guest_once_at_every_kill_point(tmp_path: Path) -> None:
-    def powered_on_after_shutdown(directory: Path) -> SiteStage:
+    def powered_on_after_shutdown(directory: Path) -> Stage:
         stage = make_site_stage(directory)
         run(stage, SHUTDOWN)
-        stage.switch_on()
+        switch_on(stage)
         stage.advance_time(5)
         stage.commands_run.clear()
         return stage
 
     def begin(process: Process) -> None:
         stage = process.stage
-        assert isinstance(stage, SiteStage)
         procedure = make_cluster_start(stage)
         planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         runs.start(planned, process.run_context(), "20261121-032104-0002")
 
-    def check(stage: SiteStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), StartCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)

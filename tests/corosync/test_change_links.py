@@ -18,7 +18,8 @@ from pvefleet.corosync.change_links import AddLink
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.engine import planning, runs
 from tests.support import kill_sweep
-from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.corosync_change_links import (
     CHANGES,
@@ -27,7 +28,7 @@ from tests.support.scenarios.corosync_change_links import (
     make_link_change_stage,
     successful_address_probe,
 )
-from tests.support.stage import Process
+from tests.support.scenarios.corosync_set_totem import config_versions
 
 RUN = "20261121-032104-0001"
 
@@ -47,18 +48,16 @@ def start(process: Process, change: LinkChangeCase) -> RunReport:
     return runs.start(plan, process.run_context(), RUN)
 
 
-def link_networks(stage: ConfStage) -> dict[int, str]:
+def link_networks(stage: Stage) -> dict[int, str]:
     """Return the network of each link, and assert that corosync.conf and the running corosync agree."""
-    conf = corosync_conf.read(stage.record.read_text())
+    conf = corosync_conf.read(stage.world.shared_conf("pve01"))
     found = {link: link_addresses(conf, link) for link in link_numbers(conf)}
     assert stage.world.running_links() == found
     return {link: addresses["pve01"].rpartition(".")[0] for link, addresses in found.items()}
 
 
-def assert_single_config_version(stage: ConfStage) -> int:
-    files = [stage.record, *(stage.own(name) for name in stage.world.nodes)]
-    file_versions = {corosync_conf.read(path.read_text()).config_version for path in files}
-    (version,) = file_versions | {node.config_version for node in stage.world.nodes.values()}
+def assert_single_config_version(stage: Stage) -> int:
+    (version,) = config_versions(stage)
     return version
 
 
@@ -91,13 +90,13 @@ def test_link_change_keeps_at_least_one_corosync_link_running_at_all_times(
     assert min(link_counts) >= 1
 
 
-def sweep(change: LinkChangeCase, directory: Path, check: Callable[[ConfStage, int], None]) -> None:
+def sweep(change: LinkChangeCase, directory: Path, check: Callable[[Stage, int], None]) -> None:
     """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
     kill_sweep.sweep(directory, partial(make_link_change_stage, change=change), partial(start, change=change), check)
 
 
-def make_resume_check(change: LinkChangeCase) -> Callable[[ConfStage, int], None]:
-    def check(stage: ConfStage, kill_point: int) -> None:
+def make_resume_check(change: LinkChangeCase) -> Callable[[Stage, int], None]:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), type(change.procedure))
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -108,8 +107,8 @@ def make_resume_check(change: LinkChangeCase) -> Callable[[ConfStage, int], None
     return check
 
 
-def make_undo_check(change: LinkChangeCase) -> Callable[[ConfStage, int], None]:
-    def check(stage: ConfStage, kill_point: int) -> None:
+def make_undo_check(change: LinkChangeCase) -> Callable[[Stage, int], None]:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), type(change.procedure), runs.undo, sweep="undone")
         if report is not None:
             assert report.state is RunState.UNDONE, (kill_point, report.steps)
@@ -148,7 +147,7 @@ def test_add_link_takes_missing_addresses_from_hosts_toml_for_cluster_members_on
     stage = make_link_change_stage(tmp_path / "stage", change)
 
     assert start(stage.process("one"), change).state is RunState.DONE
-    assert link_addresses(corosync_conf.read(stage.record.read_text()), 1) == NEW_ADDRESSES
+    assert link_addresses(corosync_conf.read(stage.world.shared_conf("pve01")), 1) == NEW_ADDRESSES
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,12 +17,13 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
-from tests.support.conf_stage import ConfStage
+from pvefleet.facts import fallback
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.corosync_change_links import CHANGES, make_link_change_stage
-from tests.support.scenarios.corosync_test_link import LINK, NODE, RUN, make_link_test_stage
-from tests.support.stage import Killed
+from tests.support.scenarios.corosync_test_link import LINK, NODE, RUN
 from tests.support.stage_operator import StageOperator
-from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +42,7 @@ _PROGRAMS = {
 }
 
 
-def kill_when(stage: ConfStage, procedure: Any, condition: Callable[[], object]) -> None:
+def kill_when(stage: Stage, procedure: Any, condition: Callable[[], object]) -> None:
     def kill(_moment: int) -> None:
         if condition():
             raise Killed
@@ -53,18 +53,11 @@ def kill_when(stage: ConfStage, procedure: Any, condition: Callable[[], object])
     stage.advance_time(60)
 
 
-def version(stage: ConfStage) -> int:
-    return corosync_conf.read(stage.record.read_text()).config_version
+def version(stage: Stage) -> int:
+    return corosync_conf.read(stage.world.shared_conf("pve01")).config_version
 
 
-def distribute_conf(stage: ConfStage) -> None:
-    for name in NODES:
-        stage.own(name).write_text(stage.record.read_text())
-    stage._reloaded(version(stage), corosync_conf.read(stage.record.read_text()))
-    stage.update_world()
-
-
-def fire_rollback(stage: ConfStage, *nodes: str, linked: bool = True, quorate: bool = True) -> None:
+def fire_rollback(stage: Stage, *nodes: str, linked: bool = True, quorate: bool = True) -> None:
     """Run the rollback script that the run has staged on each of the *nodes*, as its timer would."""
     programs = stage.root / "rollback-programs"
     programs.mkdir(exist_ok=True)
@@ -77,12 +70,12 @@ def fire_rollback(stage: ConfStage, *nodes: str, linked: bool = True, quorate: b
         (staged / "deadline").write_text(f"{int(time.time())}\n")
         script = (staged / "script").read_text().replace(" PATH=", f" PATH={programs}:")
         state = {"LINKED": "yes" if linked else "", "QUORATE": "Yes" if quorate else "No"}
-        environment = stage.environment(name) | state
-        subprocess.run(["/bin/sh", "-c", script], env=environment, timeout=HANG_TIMEOUT_SECONDS, check=False)
-        distribute_conf(stage)
+        stage.shell.run(name, ("/bin/sh", "-c", stage.shell.restore_paths(name, script)), **state)
+        stage.read_source(name, fallback.SOURCES[0])
+        stage.advance_time(2)
 
 
-def killed_change(directory: Path, change: str = "remove", *, written: int = 4) -> ConfStage:
+def killed_change(directory: Path, change: str = "remove", *, written: int = 4) -> Stage:
     """Return a cluster whose link change was killed with its timers armed and version *written* in place."""
     stage = make_link_change_stage(directory, CHANGES[change])
     armed = [stage.node(name) / "pvefleet/fallback/deadline" for name in NODES]
@@ -161,8 +154,7 @@ def test_a_run_whose_change_was_replaced_by_a_newer_configuration_is_aborted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = killed_change(tmp_path)
-    stage.record.write_text(corosync_conf.serialise(with_version(corosync_conf.read(stage.record.read_text()), 9)))
-    distribute_conf(stage)
+    stage.world.use_conf(corosync_conf.serialise(with_version(corosync_conf.read(stage.world.shared_conf("pve01")), 9)))
 
     fire_rollback(stage, *NODES)
 
@@ -227,7 +219,7 @@ def test_staging_the_next_edit_clears_the_record_of_the_previous_timer(
 def test_reports_state_that_the_timer_of_a_link_test_has_unblocked_the_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stage = make_link_test_stage(tmp_path)
+    stage = make_conf_stage(tmp_path)
     kill_when(stage, LinkTest(LINK, NODE), lambda: stage.world.cut)
     stage.advance_time(120)
 

@@ -2,44 +2,35 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
-from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.run import RunState
 from pvefleet.corosync.set_totem import SetTotem
-from tests.support.conf_stage import ConfStage
-from tests.support.in_memory.world import World
-from tests.support.scenarios.corosync_set_totem import config_versions, ignore_command, run_set_totem
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.stage import Stage
+from tests.support.scenarios.corosync_set_totem import config_versions, run_set_totem
 
 pytestmark = pytest.mark.slow
 
 SET_WINDOW = SetTotem(("window_size=60",))
 
 
-@dataclass
-class LossyStage(ConfStage):
-    """An in-memory cluster in which pve03 misses the next *missed_reloads* reloads."""
-
-    missed_reloads: int = 0
-
-    def _reloaded(self, version: int, conf: CorosyncConf | None = None) -> None:
-        before = self.world["pve03"].config_version
-        ConfStage._reloaded(self, version, conf)
-        if self.missed_reloads:
-            self.missed_reloads -= 1
-            self.world["pve03"].config_version = before
-            self.update_world(())
+def stage_that_misses(directory: Path, *reloads: int, nodes: tuple[str, ...] = ("pve03",)) -> Stage:
+    """Return a cluster whose *nodes* miss the reloads with these numbers."""
+    stage = make_conf_stage(directory)
+    for name in nodes:
+        stage.world[name].missed_reloads = set(reloads)
+    return stage
 
 
-def count_reloads(stage: ConfStage) -> int:
+def count_reloads(stage: Stage) -> int:
     return sum(line == "corosync-cfgtool -R" for _, line in stage.commands_run)
 
 
 def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=1)
+    stage = stage_that_misses(tmp_path, 1)
 
     report = run_set_totem(stage.process("one"), procedure=SET_WINDOW)
 
@@ -48,7 +39,7 @@ def test_set_totem_reloads_corosync_again_if_a_node_missed_the_first_reload(tmp_
 
 
 def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=2)
+    stage = stage_that_misses(tmp_path, 1, 2)
 
     report = run_set_totem(stage.process("one"), procedure=SET_WINDOW)
 
@@ -56,11 +47,11 @@ def test_set_totem_fails_if_a_node_also_misses_the_second_reload(tmp_path: Path)
 
 
 def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the_write(tmp_path: Path) -> None:
-    stage = LossyStage(tmp_path, World(3), ignore_command, missed_reloads=1)
-    original = stage.record.read_text()
+    stage = stage_that_misses(tmp_path, 1)
+    original = stage.world.shared_conf("pve01")
 
     def cut_after_the_write(_moment: int) -> None:
-        if stage.record.read_text() != original:
+        if stage.world.shared_conf("pve01") != original:
             stage.world["pve03"].corosync = "stopped"
 
     report = run_set_totem(stage.process("one", on_kill_point=cut_after_the_write), procedure=SET_WINDOW)
@@ -69,15 +60,7 @@ def test_set_totem_does_not_reload_again_if_a_node_left_the_membership_after_the
 
 
 def test_reload_for_the_link_timers_is_repeated_when_it_is_lost(tmp_path: Path) -> None:
-    class LosesSecondReload(ConfStage):
-        reloads = 0
-
-        def _reloaded(self, version: int, conf: CorosyncConf | None = None) -> None:
-            self.reloads += 1
-            if self.reloads != 2:
-                ConfStage._reloaded(self, version, conf)
-
-    stage = LosesSecondReload(tmp_path, World(3), ignore_command)
+    stage = stage_that_misses(tmp_path, 2, nodes=("pve01", "pve02", "pve03"))
 
     report = run_set_totem(stage.process("one"))
 

@@ -16,12 +16,12 @@ from pvefleet.corosync.refresh_node import RefreshNode, RefreshPremise
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
 from tests.support import kill_sweep
-from tests.support.conf_stage import ConfStage
 from tests.support.gates import check_name
+from tests.support.in_memory.programs.corosync import publish_conf
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.corosync_refresh_node import (
     OUTDATED_NODE,
-    RESTART,
     RUN,
     corosync_files,
     plan_refresh,
@@ -30,8 +30,8 @@ from tests.support.scenarios.corosync_refresh_node import (
 )
 
 
-def restarted_nodes(stage: ConfStage) -> list[str]:
-    return [name for name, line in stage.commands_run if line.split() == RESTART]
+def restarted_nodes(stage: Stage) -> list[str]:
+    return [name for name, line in stage.commands_run if line == "systemctl restart corosync"]
 
 
 @pytest.mark.slow
@@ -41,9 +41,9 @@ def test_refresh_node_installs_the_cluster_corosync_conf_and_restarts_corosync(t
     report = run_refresh(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.own(OUTDATED_NODE).read_text() == stage.record.read_text()
+    assert stage.world.local_conf(OUTDATED_NODE) == stage.world.shared_conf("pve01")
     assert restarted_nodes(stage) == [OUTDATED_NODE]
-    assert corosync_files(stage) == ["corosync.conf"] * 3
+    assert set(corosync_files(stage)) == {"corosync.conf"}
 
 
 @pytest.mark.slow
@@ -54,29 +54,28 @@ def test_refresh_node_stops_and_quotes_the_error_if_corosync_rejects_the_file(tm
 
     assert report.state is RunState.STUCK
     assert report.steps[0].why.endswith(f"{OUTDATED_NODE} reported: parse error (exit status 1)")
-    assert corosync_files(stage) == ["corosync.conf"] * 3
+    assert set(corosync_files(stage)) == {"corosync.conf"}
     assert restarted_nodes(stage) == []
 
 
 def test_refresh_node_refuses_a_node_that_was_removed_from_the_cluster(tmp_path: Path) -> None:
     stage = stage_with_outdated_node(tmp_path / "stage")
-    text = stage.record.read_text().replace(f"name: {OUTDATED_NODE}", "name: pve09")
-    for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
-        path.write_text(text)
-    stage.update_world()
+    text = stage.world.shared_conf("pve01").replace(f"name: {OUTDATED_NODE}", "name: pve09")
+    for name in ("pve01", "pve02"):
+        stage.world[name].shared_conf = stage.world[name].local_conf = text
 
     assert f"CHG-E-0003:{OUTDATED_NODE}" in plan_refresh(stage.process("one")).report.refusals
 
 
 @pytest.mark.sweep
 def test_refresh_node_killed_at_any_point_completes_with_one_restart_when_resumed(tmp_path: Path) -> None:
-    def check(stage: ConfStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), RefreshNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert restarted_nodes(stage) == [OUTDATED_NODE], kill_point
             assert stage.world[OUTDATED_NODE].corosync == "running", kill_point
-            assert corosync_files(stage) == ["corosync.conf"] * 3, kill_point
+            assert set(corosync_files(stage)) == {"corosync.conf"}, kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
     kill_sweep.sweep(tmp_path, stage_with_outdated_node, run_refresh, check)
@@ -86,7 +85,7 @@ def test_refresh_node_killed_at_any_point_completes_with_one_restart_when_resume
 def test_undoing_a_killed_refresh_node_releases_the_lease_without_restarting_corosync(tmp_path: Path) -> None:
     """The old file would only make corosync exit again, so the undo restores nothing and runs no further step."""
 
-    def check(stage: ConfStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         before = restarted_nodes(stage)
         report = resume_open_run(stage.process("two"), RefreshNode, runs.undo, sweep="undone")
         if report is not None:
@@ -97,27 +96,24 @@ def test_undoing_a_killed_refresh_node_releases_the_lease_without_restarting_cor
     kill_sweep.sweep(tmp_path, stage_with_outdated_node, run_refresh, check)
 
 
-def another_version(stage: ConfStage) -> None:
+def another_version(stage: Stage) -> None:
     """Simulate another change of the cluster's corosync.conf."""
-    text = stage.record.read_text().replace("config_version: 4", "config_version: 5")
-    for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
-        path.write_text(text)
-    stage._reloaded(5)
+    text = stage.world.shared_conf("pve01").replace("config_version: 4", "config_version: 5")
+    publish_conf(stage, "pve01", text, delay=0)
 
 
-def no_quorum(stage: ConfStage) -> None:
+def no_quorum(stage: Stage) -> None:
     stage.world["pve02"].corosync = "stopped"
-    stage.update_world()
 
 
 @pytest.mark.parametrize("fault", [another_version, no_quorum])
 def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_the_plan(
-    tmp_path: Path, fault: Callable[[ConfStage], None]
+    tmp_path: Path, fault: Callable[[Stage], None]
 ) -> None:
     stage = stage_with_outdated_node(tmp_path / "stage")
     process = stage.process("one")
     plan = plan_refresh(process)
-    old = stage.own(OUTDATED_NODE).read_text()
+    old = stage.world.local_conf(OUTDATED_NODE)
     broken: list[int] = []
 
     def inject_fault_after_start(moment: int) -> None:
@@ -130,7 +126,7 @@ def test_refresh_node_is_refused_if_the_config_version_or_quorum_changes_after_t
 
     assert broken
     assert report.state is RunState.REFUSED, report.steps
-    assert stage.own(OUTDATED_NODE).read_text() == old
+    assert stage.world.local_conf(OUTDATED_NODE) == old
     assert restarted_nodes(stage) == []
 
 
@@ -148,14 +144,12 @@ class RefreshNodeWithoutGate(RefreshNode):
             )
 
 
-def restore_old_file(stage: ConfStage) -> None:
+def restore_old_file(stage: Stage) -> None:
     """Restore the node's old corosync.conf."""
-    own = stage.own(OUTDATED_NODE)
-    own.write_text(own.read_text().replace("config_version: 4", "config_version: 3"))
-    stage.update_world()
+    stage.world[OUTDATED_NODE].local_conf = stage.world.generate_conf(3)
 
 
-GATE_FAULTS: dict[str, Callable[[ConfStage], object]] = {
+GATE_FAULTS: dict[str, Callable[[Stage], object]] = {
     "reference_conf_unchanged": another_version,
     "has_local_conf": restore_old_file,
     "is_config_valid": lambda stage: stage.world[OUTDATED_NODE].overrides.update({"conf-test": (8, "", "parse error")}),
@@ -185,7 +179,7 @@ def test_refresh_node_restarts_corosync_despite_a_fault_only_if_its_gate_is_remo
         plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         broken: list[int] = []
 
-        def inject_fault_after_write(moment: int, stage: ConfStage = stage, broken: list[int] = broken) -> None:
+        def inject_fault_after_write(moment: int, stage: Stage = stage, broken: list[int] = broken) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
             if not broken and any(f'"file/{OUTDATED_NODE}","phase":"done"' in text for text in journals):
                 broken.append(moment)

@@ -16,18 +16,25 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane
 from tests.support import interrupted_runs, kill_sweep
+from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
 
 RESTART = "systemctl restart corosync"
 
 
+def stay_stopped(call: Call) -> str:
+    call.node.corosync = "stopped"
+    return ""
+
+
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    return Stage(tmp_path / "stage", World(3))
 
 
 def plan_restart(
@@ -66,12 +73,11 @@ def test_restart_corosync_restarts_every_node_once_and_releases_the_lease(stage:
 def test_restart_corosync_waits_for_a_healthy_cluster_before_the_next_node(stage: Stage) -> None:
     healthy_at_restart: list[bool] = []
 
-    def effects(stage: Stage, name: str, argv: list[str]) -> None:
+    def note_health(_call: Call) -> None:
         nodes = stage.world.nodes.values()
         healthy_at_restart.append(all(node.corosync == "running" and node.pmxcfs == "running" for node in nodes))
-        apply_corosync_restart(stage, name, argv)
 
-    stage.effects = effects
+    stage.before(RESTART, note_health)
     start(stage.process("one"))
 
     assert healthy_at_restart == [True, True, True]
@@ -91,10 +97,7 @@ def test_restart_corosync_killed_at_any_point_and_resumed_restarts_each_node_onc
         assert restarted_nodes(stage) == nodes, kill_point
         assert not journal_copies.read_runs(stage.process("five").run_context()).leases, kill_point
 
-    assert (
-        kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(4), apply_corosync_restart), start, check)
-        > 40
-    )
+    assert kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(4)), start, check) > 40
 
 
 @pytest.mark.sweep
@@ -110,18 +113,18 @@ def test_undoing_a_killed_restart_corosync_restarts_no_further_node(tmp_path: Pa
         assert restarted_nodes(stage) == before, kill_point
         assert not journal_copies.read_runs(stage.process("four").run_context()).leases, kill_point
 
-    kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(3), apply_corosync_restart), start, check)
+    kill_sweep.sweep(tmp_path, lambda directory: Stage(directory, World(3)), start, check)
 
 
 @pytest.mark.sweep
 def test_restart_corosync_process_restarts_no_node_after_another_process_took_over_its_run(tmp_path: Path) -> None:
     """At each kill point the first process pauses, a second process finishes the run, and the first continues."""
-    uninterrupted = Stage(tmp_path / "calm", World(3), apply_corosync_restart)
+    uninterrupted = Stage(tmp_path / "calm", World(3))
     points = KillPoints(uninterrupted)
     start(points.process)
 
     for moment in points.each():
-        stage = Stage(tmp_path / f"overtaken-{moment}", World(3), apply_corosync_restart)
+        stage = Stage(tmp_path / f"overtaken-{moment}", World(3))
 
         def overtake(at: int, stage: Stage = stage, moment: int = moment) -> None:
             if at == moment:
@@ -147,10 +150,7 @@ def test_second_restart_corosync_is_refused_with_the_run_and_operator_that_hold_
 
 
 def test_restart_corosync_needs_manual_intervention_if_a_node_does_not_rejoin(stage: Stage) -> None:
-    def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        stage.world[name].corosync = "stopped"
-
-    stage.effects = effects
+    stage.on(RESTART, stay_stopped)
     report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
@@ -162,9 +162,8 @@ def test_restart_corosync_needs_manual_intervention_if_a_node_does_not_rejoin(st
 
 @pytest.mark.slow
 def test_stuck_restart_corosync_resumes_with_the_next_node_once_the_node_has_rejoined(stage: Stage) -> None:
-    stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
+    stage.on(RESTART, stay_stopped, times=1)
     start(stage.process("one"))
-    stage.effects = apply_corosync_restart
     stage.world["pve01"].corosync = "running"
     stage.world["pve01"].started += 1
 
@@ -211,18 +210,16 @@ def test_fresh_restart_plan_is_rechecked_only_if_another_run_held_the_lease_mean
 def test_paused_restart_corosync_stops_before_the_next_node_and_can_be_resumed(stage: Stage) -> None:
     run = "20261121-032104-0001"
 
-    def pause_after_the_first(stage: Stage, name: str, argv: list[str]) -> None:
-        apply_corosync_restart(stage, name, argv)
-        if name == "pve01":
+    def pause_after_the_first(call: Call) -> None:
+        if call.name == "pve01":
             for node in stage.world.nodes:
                 (stage.root / "nodes" / node / "pvefleet" / "runs" / run / "pause").touch()
 
-    stage.effects = pause_after_the_first
+    stage.after(RESTART, pause_after_the_first)
     report = start(stage.process("one"), run)
     assert report.state is RunState.PAUSED
     assert restarted_nodes(stage) == ["pve01"]
 
-    stage.effects = apply_corosync_restart
     resumed = take_over_run(stage.process("two"))
     assert resumed is not None
     assert resumed.state is RunState.DONE
@@ -277,7 +274,7 @@ def test_restart_corosync_restarts_a_node_despite_a_fault_only_if_its_gate_is_re
     tmp_path: Path, gate: str
 ) -> None:
     """The fault appears between the plan and the first step, so only the gate can stop the step."""
-    guarded, unguarded = (Stage(tmp_path / name, World(3), apply_corosync_restart) for name in ("guarded", "careless"))
+    guarded, unguarded = (Stage(tmp_path / name, World(3)) for name in ("guarded", "careless"))
     for stage, drop in ((guarded, ""), (unguarded, gate)):
         process = stage.process("one")
         plan = plan_restart(process, procedure=RestartCorosyncWithoutGate(dropped=drop))
@@ -296,11 +293,9 @@ def test_restart_corosync_restarts_a_node_despite_a_fault_only_if_its_gate_is_re
 def test_fault_while_a_restarted_node_settles_prevents_the_restart_of_the_next_node(tmp_path: Path, gate: str) -> None:
     """The only poll between the two restarts is the one that confirms that the cluster has stayed healthy."""
 
-    def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        apply_corosync_restart(stage, name, argv)
-        stage.call_later(7.5, lambda: GATE_FAULTS[gate](stage.world))
-
-    process = Stage(tmp_path, World(3), effects).process("one")
+    stage = Stage(tmp_path)
+    stage.after(RESTART, lambda _: stage.call_later(7.5, lambda: GATE_FAULTS[gate](stage.world)))
+    process = stage.process("one")
     plan = plan_restart(process, procedure=RestartCorosync(nodes=("pve02", "pve01", "pve03")))
 
     report = runs.start(plan, process.run_context(), "20261121-032104-0001")
@@ -380,12 +375,10 @@ def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted
     """The corosync-qdevice daemon stops together with corosync and does not always start again."""
     world = World(4)
     world.device = device = QDeviceModel()
+    stage = Stage(tmp_path / "stage", world)
+    stage.after(RESTART, lambda call: device.states.update({call.name: "stopped"}))
 
-    def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        apply_corosync_restart(stage, name, argv)
-        device.states[name] = "stopped"
-
-    report = start(Stage(tmp_path / "stage", world, effects).process("one"))
+    report = start(stage.process("one"))
 
     assert report.state is RunState.STUCK
     assert [step.phase for step in report.steps] == ["stuck", "waiting", "waiting", "waiting"]
@@ -393,7 +386,7 @@ def test_restart_corosync_stops_if_the_qdevice_does_not_reconnect_on_a_restarted
 
 
 def test_restart_corosync_refuses_an_armed_watchdog_on_a_single_link_even_if_accepted(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3, links=1), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3, links=1))
     for node in stage.world.nodes.values():
         arm_watchdog(node)
 
@@ -405,7 +398,7 @@ def test_restart_corosync_refuses_an_armed_watchdog_on_a_single_link_even_if_acc
 
 
 def test_restart_corosync_on_two_nodes_requires_an_accepted_risk_and_no_armed_watchdog(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(2))
     accept = Accept("RST-W-0002", "", "at night")
 
     assert plan_restart(stage.process("one")).report.refusals[0] == "RST-W-0002:lab"

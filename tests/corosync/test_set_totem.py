@@ -20,9 +20,13 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.write_conf import ConfChangePremise
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
+from pvefleet.facts import fallback
 from tests.support import interrupted_runs, kill_sweep
-from tests.support.conf_stage import ConfStage
+from tests.support.conf_stage import make_conf_stage
 from tests.support.gates import check_name
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.programs.corosync import publish_conf
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.scenarios.corosync_set_totem import (
     RUN,
@@ -30,12 +34,10 @@ from tests.support.scenarios.corosync_set_totem import (
     config_versions,
     configured_token,
     ha_files_during_recovery,
-    make_totem_stage,
     plan_set_totem,
     report_different_ring_id,
     run_set_totem,
 )
-from tests.support.stage import Killed, Process
 
 
 def take_over_run(
@@ -46,7 +48,7 @@ def take_over_run(
 
 @pytest.mark.slow
 def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_files(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
 
     report = run_set_totem(stage.process("one"))
 
@@ -58,7 +60,7 @@ def test_set_totem_applies_the_setting_on_all_nodes_and_leaves_no_temporary_file
 
 @pytest.mark.slow
 def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_change_only(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     run_set_totem(stage.process("one"))
     assert are_link_timers_current(stage.process("two").run_context().observe(SET_TOKEN.reads)).met
     assert [name for name, line in stage.commands_run if line == "corosync-cfgtool -R"] == ["pve01"]
@@ -68,7 +70,7 @@ def test_set_totem_reloads_a_second_time_for_the_link_timers_after_a_token_chang
 
 
 def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
-    report = plan_set_totem(make_totem_stage(tmp_path / "stage").process("one")).report
+    report = plan_set_totem(make_conf_stage(tmp_path / "stage").process("one")).report
 
     assert "+  token: 5000" in report.diff
     assert "-  config_version: 3" in report.diff
@@ -77,7 +79,7 @@ def test_set_totem_plan_shows_the_diff_of_corosync_conf(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(tmp_path: Path) -> None:
-    process = make_totem_stage(tmp_path / "stage").process("one")
+    process = make_conf_stage(tmp_path / "stage").process("one")
 
     report = runs.start(plan_set_totem(process, SetTotem(("netmtu=1400",))), process.run_context(), RUN)
 
@@ -86,12 +88,12 @@ def test_set_totem_suggests_restart_corosync_for_a_setting_that_needs_a_restart(
     assert report.next_command == "fab cluster.restart-corosync"
 
 
-def sweep(directory: Path, check: Callable[[ConfStage, int], None]) -> None:
+def sweep(directory: Path, check: Callable[[Stage, int], None]) -> None:
     """Kill the change at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
-    assert kill_sweep.sweep(directory, make_totem_stage, run_set_totem, check) > 50
+    assert kill_sweep.sweep(directory, make_conf_stage, run_set_totem, check) > 50
 
 
-def check_resume(stage: ConfStage, kill_point: int) -> None:
+def check_resume(stage: Stage, kill_point: int) -> None:
     report = take_over_run(stage.process("two"))
     if report is None:
         assert (configured_token(stage) == "5000") == (config_versions(stage) == {4}), kill_point
@@ -102,7 +104,7 @@ def check_resume(stage: ConfStage, kill_point: int) -> None:
     assert stage.leftover_files() == [], kill_point
 
 
-def check_undo(stage: ConfStage, kill_point: int) -> None:
+def check_undo(stage: Stage, kill_point: int) -> None:
     report = take_over_run(stage.process("two"), runs.undo, sweep="undone")
     if report is not None:
         assert report.state is RunState.UNDONE, (kill_point, report.steps)
@@ -117,7 +119,7 @@ def test_set_totem_killed_at_any_point_completes_when_another_process_resumes_it
 
 
 def test_set_totem_refuses_nodes_with_different_corosync_versions(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     stage.world["pve02"].overrides["corosync-version"] = (0, "Corosync Cluster Engine, version '3.1.7'\n", "")
 
     refusals = plan_set_totem(stage.process("one")).report.refusals
@@ -132,7 +134,7 @@ def test_set_totem_killed_at_any_point_is_reverted_when_another_process_undoes_i
 
 @pytest.mark.slow
 def test_undoing_set_totem_after_the_write_restores_the_old_values_with_a_higher_version(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     written_at: list[int] = []
 
     def kill_after_write(moment: int) -> None:
@@ -155,7 +157,7 @@ def test_undoing_set_totem_after_the_write_restores_the_old_values_with_a_higher
 
 @pytest.mark.slow
 def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollback(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     (edit,) = plan_set_totem(stage.process("one")).premise.edits
 
     def kill_after_write(_moment: int) -> None:
@@ -166,14 +168,12 @@ def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollb
         run_set_totem(stage.process("one", on_kill_point=kill_after_write))
     # Simulate the rollback: the run was not resumed in time, and one node had not received the new file.
     stage.advance_time(60)
-    for path in (stage.record, *(stage.own(name) for name in stage.world.nodes)):
-        path.write_text(edit.revert)
+    stage.world.use_conf(edit.revert)
     for path in (*stage.root.glob("nodes/*/pvefleet/fallback"), *stage.root.glob("nodes/*/systemd/*")):
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-    for path in stage.root.glob("nodes/*/units/*"):
-        path.unlink()
-    stage._reloaded(edit.version + 1)
-    stage.update_world()
+    for name, node in stage.world.nodes.items():
+        node.units.clear()
+        stage.read_source(name, fallback.SOURCES[0])
 
     stopped = take_over_run(stage.process("two"))
     assert stopped is not None
@@ -190,7 +190,7 @@ def test_set_totem_cannot_be_resumed_but_can_be_undone_after_the_automatic_rollb
 
 @pytest.mark.slow
 def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
 
     def kill_after_arming(_moment: int) -> None:
         if len(list(stage.root.glob("nodes/*/pvefleet/fallback/deadline"))) == 3:
@@ -208,7 +208,7 @@ def test_cleaning_set_totem_before_the_write_leaves_only_the_old_configuration(t
 
 @pytest.mark.slow
 def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage", broken=("pve02",))
+    stage = make_conf_stage(tmp_path / "stage", broken=("pve02",))
 
     report = run_set_totem(stage.process("one"))
 
@@ -218,12 +218,10 @@ def test_set_totem_does_not_write_a_file_that_corosync_on_one_node_would_reject(
 
 
 def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     process = stage.process("one")
     plan = plan_set_totem(process)
-    for path in (stage.record, *(stage.own(name) for name in stage.world.nodes)):
-        path.write_text(path.read_text().replace("config_version: 3", "config_version: 7"))
-    stage._reloaded(7)
+    stage.world.use_conf(stage.world.generate_conf(7))
 
     with pytest.raises(Refused, match="has changed since the plan"):
         runs.start(plan, process.run_context(), RUN)
@@ -233,13 +231,13 @@ def test_set_totem_is_refused_if_corosync_conf_changed_since_the_plan(tmp_path: 
 
 
 def test_set_totem_is_refused_while_the_rollback_timer_of_another_change_is_armed(tmp_path: Path) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     directory = stage.node("pve03") / "pvefleet" / "fallback"
-    directory.mkdir()
+    directory.mkdir(parents=True)
     (directory / "plan").write_text("version 9\n")
     (directory / "deadline").write_text("9999999999\n")
-    (stage.node("pve03") / "units" / "pvefleet-fallback.timer").touch()
-    stage.update_world()
+    stage.world["pve03"].units["pvefleet-fallback.timer"] = "active"
+    stage.read_source("pve03", fallback.SOURCES[0])
 
     assert plan_set_totem(stage.process("one")).report.refusals == ("CHG-E-0002:pve03",)
 
@@ -282,7 +280,7 @@ RECHECKED_BY_SCRIPT = {"conf_is_written", "rollback_is_armed"}
 
 
 def test_every_gate_of_the_set_totem_write_has_a_fault_or_is_rechecked_by_the_script(tmp_path: Path) -> None:
-    plan = plan_set_totem(make_totem_stage(tmp_path / "stage").process("one"))
+    plan = plan_set_totem(make_conf_stage(tmp_path / "stage").process("one"))
     (write,) = [step for step in plan.lanes[0].steps if step.id.startswith("write/")]
 
     assert {check_name(check) for check in write.gate} == set(GATE_FAULTS) | RECHECKED_BY_SCRIPT
@@ -293,15 +291,14 @@ def test_every_gate_of_the_set_totem_write_has_a_fault_or_is_rechecked_by_the_sc
 def test_set_totem_writes_corosync_conf_despite_a_fault_only_if_its_gate_is_removed(tmp_path: Path, gate: str) -> None:
     """The fault appears after all rollback timers are armed, so only the gate can stop the write."""
     for dropped in ("", gate):
-        stage = make_totem_stage(tmp_path / f"without-{dropped or 'nothing'}")
+        stage = make_conf_stage(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         plan = plan_set_totem(process, SetTotemWithoutGate(SET_TOKEN.settings, dropped=dropped))
 
-        def inject_fault_after_arming(_moment: int, stage: ConfStage = stage) -> None:
+        def inject_fault_after_arming(_moment: int, stage: Stage = stage) -> None:
             journals = [path.read_text() for path in stage.root.glob("nodes/pve03/pvefleet/runs/*/journal")]
             if any('"arm/4","phase":"done"' in text for text in journals):
                 GATE_FAULTS[gate](stage.world)
-                stage.update_world()
 
         process.on_kill_point = inject_fault_after_arming
         report = runs.start(plan, process.run_context(), RUN)
@@ -316,14 +313,14 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
 
     The step has changed nothing, so the run does not wait for its verification.
     """
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     process = stage.process("one")
-    before = stage.record.read_text()
+    before = stage.world.shared_conf("pve01")
 
     def edit_file_after_gate(_moment: int) -> None:
         journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
         if any('"write/4","phase":"intent"' in text for text in journals):
-            stage.record.write_text(before + "# somebody was here\n")
+            publish_conf(stage, "pve01", before + "# somebody was here\n")
 
     process.on_kill_point = edit_file_after_gate
     report = run_set_totem(process)
@@ -333,11 +330,11 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
     write = next(step for step in report.steps if step.id == "write/4")
     assert (write.phase, write.why.split(": ")[-1]) == (
         "refused",
-        f"{stage.record} has changed since the plan was made",
+        "/etc/pve/corosync.conf has changed since the plan was made",
     )
     assert configured_token(stage) is None
 
-    stage.record.write_text(before)
+    publish_conf(stage, "pve01", before)
     resumed = take_over_run(stage.process("two"))
 
     assert resumed is not None
@@ -349,7 +346,7 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
 @pytest.mark.slow
 @pytest.mark.parametrize("after_step", ["stage/", "arm/", "write/"])
 def test_set_totem_tolerates_a_brief_link_outage_between_its_steps(tmp_path: Path, after_step: str) -> None:
-    stage = make_totem_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     process = stage.process("one")
     down: list[int] = []
 

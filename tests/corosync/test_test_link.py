@@ -14,21 +14,14 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import journal_copies, runs
 from tests.support import kill_sweep
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.scenarios.corosync_test_link import (
-    FAULTS_BY_GATE,
-    LINK,
-    NODE,
-    RUN,
-    LinkStage,
-    make_link_test_stage,
-    plan_link_test,
-    run_link_test,
-)
-from tests.support.stage import Killed
+from tests.support.scenarios.corosync_test_link import FAULTS_BY_GATE, LINK, NODE, RUN, plan_link_test, run_link_test
 
 
-def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
+def assert_link_restored(stage: Stage, kill_point: int) -> None:
     assert stage.world.cut == set(), kill_point
     assert stage.leftover_files() == [], kill_point
     assert not journal_copies.read_runs(stage.process("witness").run_context()).leases, kill_point
@@ -36,17 +29,17 @@ def assert_link_restored(stage: LinkStage, kill_point: int) -> None:
 
 @pytest.mark.slow
 def test_link_failover_test_cuts_the_link_once_and_restores_it(tmp_path: Path) -> None:
-    stage = make_link_test_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
 
     report = run_link_test(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.cuts == 1
+    assert len(stage.commands("^nft -f")) == 1
     assert_link_restored(stage, -1)
 
 
 def test_link_failover_test_is_refused_if_the_other_link_is_down(tmp_path: Path) -> None:
-    stage = make_link_test_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     stage.world.cut.add(("pve03", 0))
 
     assert plan_link_test(stage.process("one")).report.refusals[0] == f"CHG-E-0007:link{LINK}"
@@ -66,18 +59,18 @@ def test_link_failover_test_killed_at_any_point_restores_the_link_on_resume_undo
 ) -> None:
     action, final_state = RECOVERY_ACTIONS[sweep]
 
-    def check(stage: LinkStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), LinkTest, action, sweep=sweep)
         if report is not None:
             assert report.state is final_state, (kill_point, report.steps)
             assert_link_restored(stage, kill_point)
 
-    kill_sweep.sweep(tmp_path, make_link_test_stage, run_link_test, check)
+    kill_sweep.sweep(tmp_path, make_conf_stage, run_link_test, check)
 
 
 @pytest.mark.slow
 def test_timer_restores_the_cut_link_if_a_killed_link_failover_test_is_not_resumed_in_time(tmp_path: Path) -> None:
-    stage = make_link_test_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
 
     def kill_after_cut(_moment: int) -> None:
         if stage.world.cut:
@@ -96,14 +89,14 @@ def test_timer_restores_the_cut_link_if_a_killed_link_failover_test_is_not_resum
 
 
 def test_every_gate_of_the_link_failover_test_has_a_fault_in_the_fault_table(tmp_path: Path) -> None:
-    (lane,) = plan_link_test(make_link_test_stage(tmp_path / "stage").process("one")).lanes
+    (lane,) = plan_link_test(make_conf_stage(tmp_path / "stage").process("one")).lanes
 
     assert {getattr(check, "func", check).__name__ for check in lane.steps[0].gate} == set(FAULTS_BY_GATE)
 
 
 @pytest.mark.parametrize("gate", FAULTS_BY_GATE)
 def test_link_failover_test_cuts_no_link_if_a_fault_appears_after_the_plan(tmp_path: Path, gate: str) -> None:
-    stage = make_link_test_stage(tmp_path / "stage")
+    stage = make_conf_stage(tmp_path / "stage")
     process = stage.process("one")
     plan = plan_link_test(process)
 
@@ -115,4 +108,4 @@ def test_link_failover_test_cuts_no_link_if_a_fault_appears_after_the_plan(tmp_p
     report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.REFUSED
-    assert stage.cuts == 0
+    assert len(stage.commands("^nft -f")) == 0

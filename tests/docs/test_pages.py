@@ -22,7 +22,6 @@ from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.findings.catalogue import CATALOGUE
-from tests.support.in_memory.world import World
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
@@ -177,14 +176,10 @@ def test_example_in_the_procedures_guide_builds_a_corosync_restart_step() -> Non
     assert [step.id for step in lane.steps] == ["restart/pve01"]
 
 
-def test_example_procedure_in_the_contributing_guide_plans_qm_start() -> None:
-    *_, example = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
+def test_example_procedure_in_the_contributing_guide_passes_its_example_test(tmp_path: Path) -> None:
+    examples = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
     names: dict[str, Any] = {"__name__": __name__}
-    exec(compile(example, "example", "exec", dont_inherit=True), names)
-    world = World()
-    world.vm(130, "pve02", "memory: 128\n")
+    for example in examples[-2:]:
+        exec(compile(example, "example", "exec", dont_inherit=True), names)
 
-    procedure = names["Boot"]("130")
-    (lane,) = procedure.lanes(procedure.premise(world.facts(*procedure.reads)))
-
-    assert [(command.node, command.shown) for step in lane.steps for command in step.act] == [("pve02", "qm start 130")]
+    names["test_boot_starts_the_guest_on_its_owner"](tmp_path)

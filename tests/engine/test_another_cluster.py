@@ -21,9 +21,10 @@ from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.section import Section
 from tests.released.changes import CHANGES
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.stage import Killed, Process, Stage, apply_corosync_restart
 
 RUN, NEXT = "20261121-032104-0001", "20261122-032104-0001"
 RESTART = RestartCorosync()
@@ -37,7 +38,7 @@ def start(process: Process, run: str) -> None:
 @pytest.fixture
 def first(tmp_path: Path) -> Stage:
     """Return a cluster in which a run was killed midway."""
-    stage = Stage(tmp_path / "first", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "first", World(3))
     process = stage.process("ours", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process, RUN)
@@ -51,7 +52,7 @@ def second(tmp_path: Path) -> Stage:
     world.key = "b" * 64
     for node in world.nodes.values():
         node.authority = "d" * 64
-    return Stage(tmp_path / "second", world, apply_corosync_restart)
+    return Stage(tmp_path / "second", world)
 
 
 def process_for(stage: Stage, origin: Stage) -> Process:

@@ -19,8 +19,9 @@ from pvefleet.engine import backups as before_runs
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.backup_on_node import KEPT, keep
 from tests.support import join_stage, joining
-from tests.support.conf_stage import ConfStage
-from tests.support.in_memory.world import World
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.node_files import CA_PEM, SECRET, STORAGE_CFG, populate_node_root
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import evidence_expected_votes as expecting
@@ -28,9 +29,8 @@ from tests.support.scenarios import failover as failing_over
 from tests.support.scenarios import joining_create as creating
 from tests.support.scenarios import joining_remove_node as removing
 from tests.support.scenarios import joining_reset_node as resetting
-from tests.support.stage import Process, Stage
-from tests.support.task_queue_shim import python3_shim
 
+BACKUP = r"^python3 -ISB - (?!\S+/out )"
 NAME = "20261121-032104-0001"
 
 
@@ -150,18 +150,12 @@ def test_the_backup_program_runs_in_an_isolated_python_without_pvefleet(node: Pa
     assert backup_names(node) == [NAME]
 
 
-def stage_with_python_shim(directory: Path, text: str) -> ConfStage:
-    """Return an in-memory cluster on whose nodes ``python3`` runs the shell code *text*."""
-
-    def no_effects(_stage: Stage, _name: str, _argv: list[str]) -> None:
-        """Leave the cluster unchanged for every command."""
-
-    stage = ConfStage(directory, World(3), no_effects)
-    (stage.root / "shims/python3").write_text(f"#!/bin/sh\n{text}\n")
-    return stage
+def record_backups(stage: Stage) -> None:
+    """Add each backup, with its name and its reason, to the commands that were run."""
+    stage.before(BACKUP, lambda call: stage.commands_run.append((call.name, f"backup {' '.join(call.argv[3:])}")))
 
 
-def start(stage: ConfStage) -> runs.RunReport:
+def start(stage: Stage) -> runs.RunReport:
     process, procedure = stage.process("one"), SetTotem(("token=5000",))
     return runs.start(
         planning.plan(procedure, process.run_context().observe(procedure.reads), ()), process.run_context(), NAME
@@ -170,7 +164,8 @@ def start(stage: ConfStage) -> runs.RunReport:
 
 @pytest.mark.slow
 def test_every_node_makes_a_backup_named_after_the_run_before_corosync_conf_changes(tmp_path: Path) -> None:
-    stage = stage_with_python_shim(tmp_path / "stage", 'echo "backup $3 $4" >>"$STAGE_ASKED"; cat >/dev/null')
+    stage = make_conf_stage(tmp_path / "stage")
+    record_backups(stage)
 
     report = start(stage)
 
@@ -199,12 +194,13 @@ MEMBERSHIP_CHANGES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process],
 def test_every_membership_change_backs_up_the_nodes_before_any_other_command(tmp_path: Path, name: str) -> None:
     make_stage, start_run, nodes = MEMBERSHIP_CHANGES[name]
     stage = make_stage(tmp_path / "stage")
-    shim = '#!/bin/sh\necho "backup $4" >>"$STAGE_ASKED"; cat >/dev/null\n'
-    (stage.root / "shims/python3").write_text(shim)
+    record_backups(stage)
 
     start_run(stage.process("one"))
 
-    assert stage.commands_run[: len(nodes)] == [(node, f"backup {name}") for node in nodes]
+    assert [(node, line.split()[::2]) for node, line in stage.commands_run[: len(nodes)]] == [
+        (node, ["backup", name]) for node in nodes
+    ]
 
 
 EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunReport]]] = {
@@ -218,13 +214,14 @@ EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.R
 def test_an_emergency_task_succeeds_although_the_disk_is_too_full_for_a_backup(tmp_path: Path, name: str) -> None:
     make_stage, start_run = EMERGENCIES[name]
     stage = make_stage(tmp_path / "stage")
-    (stage.root / "shims/python3").write_text(python3_shim(full=True))
+    stage.fail(BACKUP, "No space left on device", code=1)
 
     assert start_run(stage.process("one")).state is RunState.DONE
 
 
 def test_a_change_is_refused_and_leaves_nothing_behind_if_the_node_backup_fails(tmp_path: Path) -> None:
-    stage = stage_with_python_shim(tmp_path / "stage", 'echo "no backup: No space left on device" >&2; exit 1')
+    stage = make_conf_stage(tmp_path / "stage")
+    stage.fail(BACKUP, "no backup: No space left on device", code=1)
 
     with pytest.raises(Refused, match="No space left on device"):
         start(stage)

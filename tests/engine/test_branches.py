@@ -7,12 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.support import kill_sweep
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Process, Stage, apply_corosync_restart
 
 
 def make_stage(directory: Path) -> Stage:
-    return Stage(directory, World(2), apply_corosync_restart)
+    return Stage(directory, World(2))
 
 
 def write_files(process: Process) -> None:

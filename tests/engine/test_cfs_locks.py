@@ -12,10 +12,9 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
 from pvefleet.ha.manage_resources import RemoveGuests, SetGuests
 from tests.released.changes import CHANGES
-from tests.support.ha_stage import HaCluster, ha_manager_commands
-from tests.support.scenarios import corosync_set_totem
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.ha_manage_guests import make_ha_guests_stage
-from tests.support.stage import Stage
 
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
 
@@ -32,7 +31,7 @@ def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
 @pytest.mark.parametrize("procedure", [SET_RESTARTS, RemoveGuests("102")], ids=["direct", "inside a script"])
 def test_ha_manager_runs_after_the_stale_lock_has_expired(tmp_path: Path, procedure: Any) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    stage.leave_stale_lock("domain-ha", program="ha-manager")
+    stage.leave_stale_lock("domain-ha")
 
     report, messages = run(stage, procedure)
 
@@ -43,7 +42,7 @@ def test_ha_manager_runs_after_the_stale_lock_has_expired(tmp_path: Path, proced
 def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
     change = CHANGES["replication.disable"]
     stage = change.stage(tmp_path)
-    stage.leave_stale_lock("file-replication_cfg", program="pvesr")
+    stage.leave_stale_lock("file-replication_cfg")
 
     report, messages = run(stage, change.procedure)
 
@@ -53,7 +52,7 @@ def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
-    stage = corosync_set_totem.make_totem_stage(tmp_path)
+    stage = make_conf_stage(tmp_path)
     stage.leave_stale_lock("file-corosync_conf")
 
     report, messages = run(stage, SetTotem(("token=5000",)))
@@ -64,7 +63,7 @@ def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path
 
 def test_a_stale_cfs_lock_of_another_subsystem_does_not_delay_a_step(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    stage.leave_stale_lock("file-replication_cfg", program="pvesr")
+    stage.leave_stale_lock("file-replication_cfg")
 
     report, messages = run(stage, SET_RESTARTS)
 
@@ -74,19 +73,22 @@ def test_a_stale_cfs_lock_of_another_subsystem_does_not_delay_a_step(tmp_path: P
 
 def test_a_gate_is_checked_again_after_waiting_for_a_cfs_lock(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     manager = stage.world.ha.manager
-    stage.leave_stale_lock("domain-ha", program="ha-manager")
+    stage.leave_stale_lock("domain-ha")
     stage.call_later(60.0, lambda: manager.update(disarm={"mode": "freeze", "state": "disarmed"}))
 
     report, _ = run(stage, SET_RESTARTS)
 
-    assert (report.state, report.steps[0].why, ha_manager_commands(stage)) == (RunState.REFUSED, "HA is disarmed", [])
+    assert (report.state, report.steps[0].why, stage.commands("^ha-manager")) == (
+        RunState.REFUSED,
+        "HA is disarmed",
+        [],
+    )
 
 
 def test_lock_that_never_expires_fails_the_step_with_the_native_error(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    stage.leave_stale_lock("domain-ha", program="ha-manager", expires_after=100_000.0)
+    stage.leave_stale_lock("domain-ha", expires_after=100_000.0)
 
     report, _ = run(stage, SET_RESTARTS)
 
@@ -94,21 +96,13 @@ def test_lock_that_never_expires_fails_the_step_with_the_native_error(tmp_path: 
     assert "got lock request timeout" in report.steps[0].why
 
 
-def lose_lock_race(stage: Stage, *, times: int) -> Path:
-    """Let pvesr time out although the lock was free just before. Return the file that has a line for each call."""
-    calls, shim = stage.root / "calls", stage.root / "shims" / "pvesr"
-    error = "cfs-lock 'file-replication_cfg' error: got lock request timeout"
-    race = f'echo >>{calls}; [ "$(wc -l <{calls})" -gt {times} ] || {{ echo "{error}" >&2; exit 17; }}'
-    shim.write_text(shim.read_text().replace("\n", f"\n{race}\n", 1))
-    return calls
-
-
 @pytest.mark.parametrize(("timeouts", "state"), [(1, RunState.DONE), (5, RunState.PARTLY)])
 def test_pvesr_gets_a_second_attempt_after_a_lock_timeout(tmp_path: Path, timeouts: int, state: RunState) -> None:
     change = CHANGES["replication.enable"]
     stage = change.stage(tmp_path)
-    calls = lose_lock_race(stage, times=timeouts)
+    # The lock is free during the check, and taken just afterwards.
+    stage.fail("^pvesr", "cfs-lock 'file-replication_cfg' error: got lock request timeout", code=17, times=timeouts)
 
     report, _ = run(stage, change.procedure)
 
-    assert (report.state, calls.read_text().count("\n")) == (state, 2)
+    assert (report.state, len(stage.commands("^pvesr"))) == (state, 2)

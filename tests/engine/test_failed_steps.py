@@ -15,7 +15,7 @@ from pvefleet.engine.run_context import RunContext
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import INCOMPLETE_SCENARIOS, SCENARIOS
 from tests.support.failed_runs import with_failing_commands
-from tests.support.stage import Stage
+from tests.support.in_memory.stage import Stage
 from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]

@@ -28,10 +28,12 @@ from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate_and_failback import Failback
+from tests.support import write_tracking_stage as tracking
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import open_runs
-from tests.support.stage import Killed, Process
 from tests.support.sweep_sampling import SAMPLING, SWEPT
-from tests.support.write_tracking_stage import WriteTrackingStage, make_write_tracking_stage
+from tests.support.write_tracking_stage import make_write_tracking_stage
 
 PROCEDURES: dict[str, Any] = {
     "failover": Failover(FailoverOptions("pve02"), (("pve02", "a test says so"),)),
@@ -53,18 +55,22 @@ class Interleavings(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.directory = Path(tempfile.mkdtemp(prefix="interleavings-"))
-        self.stage: WriteTrackingStage = make_write_tracking_stage(self.directory / "stage")
+        self.stage: Stage = make_write_tracking_stage(self.directory / "stage")
         self.processes = 0
 
     @initialize()
     def begin(self) -> None:
         """Write initial data to the guests' disks."""
-        self.stage.write()
+        tracking.write(self.stage)
 
     def teardown(self) -> None:
         """Count the history for the sweep report, and remove its files."""
         SWEPT["histories of failover and failback"] += 1
         shutil.rmtree(self.directory)
+
+    @property
+    def dead(self) -> bool:
+        return not self.stage.world["pve02"].is_powered
 
     @property
     def isolated(self) -> bool:
@@ -74,23 +80,23 @@ class Interleavings(RuleBasedStateMachine):
     @property
     def moved(self) -> bool:
         """Whether any guest is on a node other than pve02."""
-        return set(self.stage.owners.values()) != {"pve02"}
+        return set(self.stage.world.owners.values()) != {"pve02"}
 
     @property
     def left_open(self) -> bool:
         """Whether any node holds the lease of a run."""
         return any(self.stage.root.glob("nodes/*/pvefleet/lease"))
 
-    @precondition(lambda self: not self.stage.dead and not self.isolated and not self.moved)
+    @precondition(lambda self: not self.dead and not self.isolated and not self.moved)
     @rule(cut=st.integers(0, 3), broken=st.sampled_from([0, 100, 101]), kill=KILL_POINT, events=CONCURRENT_EVENTS)
     def incident(self, cut: int, broken: int, kill: int, events: Mapping[int, str]) -> None:
         """Kill or isolate pve02, and fail over its guests. The guest *broken* fails to start."""
-        self.stage.fails(broken)
+        self.stage.world.obstacles = {("start", broken): "no such bridge"}
         self._write_and_replicate()
-        self.stage.die() if cut else self.stage.isolate()
+        tracking.die(self.stage) if cut else tracking.isolate(self.stage)
         self._change("failover", kill, events)
 
-    @precondition(lambda self: (self.stage.dead or self.isolated) and "pve02" in self.stage.owners.values())
+    @precondition(lambda self: (self.dead or self.isolated) and "pve02" in self.stage.world.owners.values())
     @rule(kill=KILL_POINT, events=CONCURRENT_EVENTS)
     def fail_over_again(self, kill: int, events: Mapping[int, str]) -> None:
         """Start a second failover, as an operator would who does not know about the first."""
@@ -112,7 +118,7 @@ class Interleavings(RuleBasedStateMachine):
 
         self._try(action)
 
-    @precondition(lambda self: self.stage.dead or self.isolated)
+    @precondition(lambda self: self.dead or self.isolated)
     @rule()
     def node_returns(self) -> None:
         """Power on or reconnect pve02. Then let the guests write and the replication schedulers run."""
@@ -122,9 +128,9 @@ class Interleavings(RuleBasedStateMachine):
     @rule()
     def shut_down_and_snapshot_guests(self) -> None:
         """Shut down the guests, and take their nightly snapshot."""
-        self.stage.rest()
+        tracking.rest(self.stage)
 
-    @precondition(lambda self: not self.stage.dead and not self.isolated and self.moved)
+    @precondition(lambda self: not self.dead and not self.isolated and self.moved)
     @rule(name=st.sampled_from(["salvage", "failback"]), kill=KILL_POINT, events=CONCURRENT_EVENTS)
     def salvage_or_fail_back(self, name: str, kill: int, events: Mapping[int, str]) -> None:
         """Run a salvage or a failback after pve02 has returned."""
@@ -132,19 +138,9 @@ class Interleavings(RuleBasedStateMachine):
         self._write_and_replicate()
 
     @invariant()
-    def nothing_runs_twice(self) -> None:
-        """Check that no guest has run on two nodes at any time so far."""
-        assert self.stage.double_starts == []
-
-    @invariant()
     def nothing_is_lost_or_doubled(self) -> None:
-        """Check that each of the two guests has exactly one configuration."""
-        assert sorted(vmid for _, _, vmid in self.stage.cluster.shared.confs) == [100, 101]
-
-    @invariant()
-    def nothing_is_overwritten_silently(self) -> None:
-        """Check that no replication and no migration has silently overwritten data."""
-        assert self.stage.lost_writes == []
+        """Check that each guest has one configuration. The cluster itself notices a second start or lost writes."""
+        assert sorted(vmid for _, _, vmid in self.stage.world.shared.confs) == [100, 101]
 
     def _change(self, name: str, kill: int, events: Mapping[int, str]) -> None:
         procedure, process = PROCEDURES[name], self._process(kill, events)
@@ -161,32 +157,32 @@ class Interleavings(RuleBasedStateMachine):
 
     def _write_and_replicate(self) -> None:
         """Let the guests write, the replication schedulers run, and the guests write again."""
-        self.stage.write()
+        tracking.write(self.stage)
         self.stage.advance_time(60)
-        self.stage.run_replication()
-        self.stage.write()
+        tracking.run_replication(self.stage)
+        tracking.write(self.stage)
 
     def _process(self, kill: int, events: Mapping[int, str]) -> Process:
         self.processes += 1
 
         def trigger_event(kill_point: int) -> None:
             match events.get(kill_point):
-                case "it returns" if self.stage.dead or self.isolated:
+                case "it returns" if self.dead or self.isolated:
                     self._return()
-                case "it dies" if not self.stage.dead:
-                    self.stage.die()
+                case "it dies" if not self.dead:
+                    tracking.die(self.stage)
                 case "time passes":
                     self._write_and_replicate()
                 case "guests rest":
-                    self.stage.rest()
+                    tracking.rest(self.stage)
 
         return self.stage.process(f"number-{self.processes}", kill_at=kill, on_kill_point=trigger_event)
 
     def _return(self) -> None:
-        if self.stage.dead:
-            self.stage.power_on_node()
+        if self.dead:
+            self.stage.power_on("pve02")
         else:
-            self.stage.heal()
+            tracking.heal(self.stage)
 
     def _try(self, action: Callable[[], None]) -> None:
         with contextlib.suppress(Killed, Refused, Superseded):
@@ -200,25 +196,15 @@ def test_undo_of_a_failover_keeps_guest_writes_that_a_later_snapshot_hides() -> 
     history = Interleavings()
     history.begin()
     history.incident(cut=1, broken=101, kill=NEVER, events={})
-    assert history.stage.running_on == {100: "pve03"}, "the undo needs a guest that has run"
+    assert history.stage.world.running_on == {100: "pve03"}, "the undo needs a guest that has run"
 
-    history.stage.write()
+    tracking.write(history.stage)
     history.shut_down_and_snapshot_guests()
     history.take_over(runs.undo, NEVER, {})
     history.node_returns()
 
-    history.nothing_is_overwritten_silently()
-    history.nothing_runs_twice()
+    assert all(job.is_disabled for job in history.stage.world.replication_jobs.values() if job.guest == 100)
     history.teardown()
-
-
-def test_modelled_migration_that_ends_while_a_script_runs_keeps_its_new_owner(tmp_path: Path) -> None:
-    stage = make_write_tracking_stage(tmp_path / "stage")
-    stage.call_later(0.01, lambda: stage.migrated(100, "pve02", "pve03"))
-
-    stage.run_script("pve01", ("true",), "")
-
-    assert (stage.owners[100], stage.running_on[100]) == ("pve03", "pve03")
 
 
 TestInterleavings = pytest.mark.sweep(pytest.mark.timeout(3600)(Interleavings.TestCase))

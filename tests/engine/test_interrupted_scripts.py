@@ -24,7 +24,10 @@ from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
-from tests.support.conf_stage import ConfStage
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios import corosync_refresh_node as refreshing
 from tests.support.scenarios import corosync_set_totem as setting
@@ -34,8 +37,6 @@ from tests.support.scenarios import drain_move_guest as moving
 from tests.support.scenarios import evidence_expected_votes as expecting
 from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.script_kills import kill_script
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Process, Stage
 from tests.support.sweep_sampling import SWEPT, sample_kill_points
 
 
@@ -63,12 +64,12 @@ class Change:
     resumable: bool = True
 
 
-def snapshot_stage(directory: Path, world: SnapshotWorld, *, lock: str = "") -> SnapshotStage:
+def snapshot_stage(directory: Path, world: World, *, lock: str = "") -> Stage:
     """Return an in-memory cluster with guest 100, which has the *lock* that a task left behind."""
-    conf = world.conf(100)
+    conf = world.config(100)
     conf.options |= {"lock": lock} if lock else {}
-    world.write(100, conf)
-    return make_snapshot_stage(directory, world)
+    world.save(100, conf)
+    return Stage(directory, world)
 
 
 def starter_for(procedure: Procedure[Any]) -> Callable[[Process], RunReport]:
@@ -88,7 +89,7 @@ CHANGES = {
     for change in (
         Change(
             SetTotem,
-            setting.make_totem_stage,
+            make_conf_stage,
             setting.run_set_totem,
             "pve01",
             lambda stage: (setting.configured_token(stage), setting.config_versions(stage)) == ("5000", {4}),
@@ -100,13 +101,13 @@ CHANGES = {
             refreshing.run_refresh,
             refreshing.OUTDATED_NODE,
             lambda stage: (
-                stage.own(refreshing.OUTDATED_NODE).read_text() == stage.record.read_text()
+                stage.own(refreshing.OUTDATED_NODE).read_text() == stage.world.shared_conf("pve01")
                 and refreshing.corosync_files(stage) == ["corosync.conf"] * 3
             ),
         ),
         Change(
             LinkTest,
-            testing.make_link_test_stage,
+            make_conf_stage,
             testing.run_link_test,
             testing.NODE,
             lambda stage: not stage.world.cut,
@@ -120,7 +121,7 @@ CHANGES = {
             ),
             starter_for(deleting.prune(Keep(last=3))),
             "pve01",
-            lambda stage: len(stage.guests.snapshots(100)) == 4,
+            lambda stage: len(stage.world.snapshots(100)) == 4,
             resumable=False,
         ),
         Change(
@@ -128,7 +129,7 @@ CHANGES = {
             lambda directory: snapshot_stage(directory, returning.world_with_three_snapshots()),
             starter_for(returning.make_rollback()),
             "pve01",
-            lambda stage: stage.run == ["qm rollback 100 three"],
+            lambda stage: stage.guest_commands == ["qm rollback 100 three"],
         ),
         Change(
             UnlockGuest,
@@ -157,14 +158,14 @@ def test_a_change_recovers_after_its_script_is_interrupted_between_any_two_comma
     tmp_path: Path, name: str, whole_node: bool
 ) -> None:
     change = CHANGES[name]
-    undisturbed: ConfStage = change.staged(tmp_path / "calm")
+    undisturbed: Stage = change.staged(tmp_path / "calm")
     count = kill_script(undisturbed, change.node)
     change.start(undisturbed.process("one"))
     assert count.read_text(), "the change runs no command that can be cut"
 
     resumed = SWEPT.total()
     for number, position in enumerate(sample_kill_points(len(count.read_text()), 3, anchored=True)):
-        stage: ConfStage = change.staged(tmp_path / f"cut-{position}")
+        stage: Stage = change.staged(tmp_path / f"cut-{position}")
         kill_script(stage, change.node, at=position + 1, whole=whole_node)
         first = change.start(stage.process("one"))
         if first.state is not RunState.DONE:

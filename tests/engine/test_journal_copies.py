@@ -11,8 +11,8 @@ from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine import journal_copies
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import FORMAT, Entry, Header
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 RUN = "20261121-032104-0001"
 ACTIVE_RUN_PROGRAM = f"""\
@@ -65,7 +65,7 @@ def test_pruning_local_journals_keeps_open_runs_and_the_runs_of_other_clusters(t
 
 
 def test_a_damaged_local_journal_neither_hides_other_runs_nor_blocks_new_ones(tmp_path: Path) -> None:
-    process = Stage(tmp_path / "stage", World(3), apply_corosync_restart).process("one")
+    process = Stage(tmp_path / "stage", World(3)).process("one")
 
     def write_run(run: str) -> Path:
         journal_copies.write_header(

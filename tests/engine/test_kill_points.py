@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from pvefleet.corosync.restart_corosync import RestartCorosync
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.sweep_sampling import SWEPT
 
 
@@ -32,7 +32,7 @@ def act(stage: Stage) -> None:
 
 def undisturbed(directory: Path, *actions: Callable[[Stage], None]) -> KillPoints:
     """Return the kill points of a run that has one kill point after each action."""
-    stage = Stage(directory, World(2), apply_corosync_restart)
+    stage = Stage(directory, World(2))
     points = KillPoints(stage)
     for action in actions:
         action(stage)
@@ -76,5 +76,5 @@ def test_every_in_memory_kill_sweep_uses_the_shared_checks() -> None:
 def test_resuming_adds_nothing_to_the_sweep_count_when_no_run_is_open(tmp_path: Path) -> None:
     before = SWEPT.total()
 
-    assert resume_open_run(Stage(tmp_path, World(2), apply_corosync_restart).process("two"), RestartCorosync) is None
+    assert resume_open_run(Stage(tmp_path, World(2)).process("two"), RestartCorosync) is None
     assert SWEPT.total() == before

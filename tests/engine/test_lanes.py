@@ -22,10 +22,11 @@ from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from tests.support.in_memory.world import World
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Killed, Process, Stage
 
 RUN = "20261121-032104-0001"
 
@@ -51,12 +52,8 @@ class Crates:
     peak_concurrency: Counter[str] = field(default_factory=Counter)
     started: Counter[str] = field(default_factory=Counter)
 
-    def effects(self, stage: Stage, node: str, argv: list[str]) -> None:
-        if argv == ["watch"]:
-            stage.advance_time(self.seconds)
-        if argv[:2] != ["systemctl", "start"]:
-            return
-        crate = argv[2]
+    def pack(self, call: Call) -> str:
+        stage, node, crate = call.stage, call.name, call.argv[2]
         self.started[crate] += 1
         self.working.add(crate)
         self.failed.discard(crate)
@@ -64,6 +61,7 @@ class Crates:
             self.peak_concurrency[node], sum(node_of(other) == node for other in self.working)
         )
         stage.call_later(self.seconds, lambda: self._end(crate))
+        return ""
 
     def _end(self, crate: str) -> None:
         self.working.discard(crate)
@@ -133,9 +131,7 @@ class Pack(Procedure[Premise]):
                 act=(Command(node_of(crate), ("systemctl", "start", crate), 5.0),),
                 done=(partial(self.crates.is_packed, crate=crate),),
                 settled=(partial(self.crates.has_not_failed, crate=crate),),
-                watch=(Command("pve01", ("/bin/sh", "-c", 'echo watch >>"$STAGE_ASKED"'), 5.0),)
-                if self.watched
-                else (),
+                watch=(Command("pve01", ("sleep", str(self.crates.seconds)), 5.0),) if self.watched else (),
                 timeout=30.0,
                 gate_timeout=self.gate_timeout,
             )
@@ -164,7 +160,8 @@ class PackThenVerify(Pack):
 
 
 def make_stage(directory: Path, crates: Crates) -> Stage:
-    stage = Stage(directory, World(3), crates.effects)
+    stage = Stage(directory)
+    stage.on("^systemctl start", crates.pack)
     Pack.crates = crates
     for crate, seconds in crates.busy.items():
         stage.call_later(seconds, partial(crates.busy.pop, crate))

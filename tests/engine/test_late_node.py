@@ -10,10 +10,10 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.step_execution import superseded_error
 from pvefleet.snapshots.create import CreateSnapshots
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.create_snapshots import RUN, plan_snapshot_creation, world_without_snapshots
-from tests.support.snapshot_stage import make_snapshot_stage
-from tests.support.stage import Killed, Process, Stage
 
 
 def run_with_late_node(process: Process) -> RunReport:
@@ -30,7 +30,7 @@ def lease_file(stage: Stage) -> Path:
 
 
 def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
+    stage = Stage(tmp_path, world_without_snapshots(2))
 
     report = run_with_late_node(stage.process("one"))
 
@@ -43,7 +43,7 @@ def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
 
 
 def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
+    stage = Stage(tmp_path, world_without_snapshots(2))
     process = stage.process("one")
     process.on_kill_point = lambda _kill_point: process.die() if lease_file(stage).exists() else None
     with suppress(Killed):
@@ -59,7 +59,7 @@ def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_pa
 
 
 def test_late_node_with_the_lease_of_another_run_is_left_alone(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path, world_without_snapshots(2))
+    stage = Stage(tmp_path, world_without_snapshots(2))
     lease_file(stage).parent.mkdir(parents=True)
     lease_file(stage).write_text("20261120-000000-0001\t1\tother@laptop\n")
 

@@ -14,15 +14,15 @@ from pvefleet.core.errors import NotNow
 from pvefleet.engine import lease
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 RUNS = ("20261121-032104-0001", "20261121-032104-0002")
 
 
 @pytest.mark.parametrize("closed", [True, False])
 def test_a_leftover_cluster_lock_blocks_a_new_lease_only_while_its_run_is_open(tmp_path: Path, closed: bool) -> None:
-    stage = Stage(tmp_path / "stage", World(1), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(1))
     site = stage.process("one").run_context()
     nodes = list(site.nodes.values())
     first, second = (Lease(run, 1, "somebody@somewhere") for run in RUNS)
@@ -45,7 +45,7 @@ def test_a_leftover_cluster_lock_blocks_a_new_lease_only_while_its_run_is_open(t
 
 
 def test_lease_idle_time_is_the_shortest_time_that_any_node_reports(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
     site = stage.process("one").run_context()
     nodes = list(site.nodes.values())
 

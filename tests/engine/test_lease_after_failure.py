@@ -17,8 +17,8 @@ from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,8 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
     A step whose name contains ``fails`` never reaches its goal. The first word selects the kind of step.
     The steps named *final* form a final lane. With *abort*, the stopped run is then aborted.
     """
-    stage = Stage(directory, World(3), lambda *_: None)
+    stage = Stage(directory, World(3))
+    stage.ignore("^systemctl start")
 
     def build_step(name: str) -> Step:
         def is_done(_facts: ClusterFacts) -> Verdict:

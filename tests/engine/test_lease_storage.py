@@ -18,10 +18,11 @@ from pvefleet.failover.procedure import Failover
 from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
 from tests.released.changes import CHANGES
 from tests.released.journals import RUN, run_until_killed
-from tests.support.failover_stage import FailoverStage, apply_failover_command
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_stage import stage_with_dead_node
+from tests.support.failover_world import make_failover_world
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Killed, Stage, apply_corosync_restart
 from tests.support.stage_operator import StageOperator
 
 FULL, READ_ONLY = "4096 26214400 0 0 6291456 6000000\n", "read-only\n"
@@ -44,10 +45,10 @@ def break_disk(stage: Stage, node: str, answer: str | None = FULL, file: str = "
         stage.world[node].overrides["run-storage"] = (0, answer, "")
 
 
-def failover_stage(directory: Path, replicas: dict[str, int] | None = None) -> FailoverStage:
-    world = FailoverWorld()
+def failover_stage(directory: Path, replicas: dict[str, int] | None = None) -> Stage:
+    world = make_failover_world()
     world.guest(100, replicas or {"pve03": 120})
-    return FailoverStage(directory, world, apply_failover_command)
+    return stage_with_dead_node(directory, world)
 
 
 def plan_of(stage: Stage, procedure: object) -> planning.Planned:
@@ -168,7 +169,7 @@ def test_a_full_node_that_holds_the_lease_of_another_run_is_not_left_out(tmp_pat
 
 
 def test_the_next_node_takes_the_cluster_lock_and_excludes_other_runs(tmp_path: Path) -> None:
-    stage = Stage(tmp_path, World(3), apply_corosync_restart)
+    stage = Stage(tmp_path, World(3))
     context = stage.process("one").run_context()
     nodes, names = list(context.nodes.values()), list(context.nodes)
     break_disk(stage, "pve01")

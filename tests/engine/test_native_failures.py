@@ -23,6 +23,7 @@ from tests.support import restore_stage
 from tests.support.failed_runs import FailedRun, State, cluster_state, leftovers_of
 from tests.support.native_faults import native_call, verb_of
 from tests.support.native_leftovers import Ending
+from tests.support.restore_stage import make_restore
 from tests.support.sweep_sampling import sample_kill_points
 
 pytestmark = pytest.mark.slow
@@ -46,7 +47,7 @@ SCENARIOS = scenarios.SCENARIOS | {
         for action in ("create", "delete", "rollback")
     },
     "guest.restore, container": scenarios.Scenario(
-        restore_stage.damaged_container_world().restore("103"),
+        make_restore(restore_stage.damaged_container_world(), "103"),
         lambda directory: restore_stage.make_restore_stage(directory, restore_stage.damaged_container_world()),
     ),
 }

@@ -14,8 +14,8 @@ from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.review import reads_for, review_run
 from tests.gates.capture import RUN, Scenario
 from tests.gates.scenarios import SCENARIOS
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
-from tests.support.snapshot_stage import make_snapshot_stage
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -23,7 +23,7 @@ POLLS_PER_STEP = 4
 ALL_SCENARIOS = SCENARIOS | {
     "snapshot.rollback, replicated": Scenario(
         make_rollback("two"),
-        lambda path: make_snapshot_stage(path, world_with_three_snapshots(replicated=True, ha=True)),
+        lambda path: Stage(path, world_with_three_snapshots(replicated=True, ha=True)),
     )
 }
 # The nodes carry out an emergency shutdown, and a procedure from the journal cannot be planned again.

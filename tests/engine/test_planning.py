@@ -9,13 +9,13 @@ import pytest
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
     stage.world.cut.add(("pve03", 1))
     return stage
 
@@ -39,7 +39,7 @@ def test_planning_refuses_for_a_persistent_link_failure_within_ten_seconds(stage
 
 
 def test_planning_refuses_an_unaccepted_risk_without_waiting(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(2))
     started = stage.now
 
     assert plan(stage).report.refusals

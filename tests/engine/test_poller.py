@@ -9,14 +9,14 @@ from pvefleet.engine.poller import MAX_CACHE_AGE, Poller
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 BOTH = frozenset({HA, TASKS})
 
 
 def test_cached_facts_are_reused_only_while_fresh_and_for_the_sections_read(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(2))
     poller = Poller(stage.process("one").run_context())
 
     assert poller.cached(frozenset()) is None
@@ -29,7 +29,7 @@ def test_cached_facts_are_reused_only_while_fresh_and_for_the_sections_read(tmp_
 
 
 def test_cached_facts_are_rejected_if_another_run_may_have_acted_since_the_poll_began(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(2), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(2))
     poller = Poller(stage.process("one").run_context())
     facts = poller.poll(BOTH)
     stage.advance_time(0.2)
@@ -39,7 +39,7 @@ def test_cached_facts_are_rejected_if_another_run_may_have_acted_since_the_poll_
 
 
 def test_cached_facts_are_discarded_after_invalidation_or_a_failed_poll(tmp_path: Path) -> None:
-    site = Stage(tmp_path / "stage", World(2), apply_corosync_restart).process("one").run_context()
+    site = Stage(tmp_path / "stage", World(2)).process("one").run_context()
     poller = Poller(site)
 
     poller.poll(BOTH)

@@ -21,9 +21,9 @@ from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.released.changes import CHANGES
 from tests.released.journals import RUN, plan_and_run, run_until_killed
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.power_stage import make_power_stage
-from tests.support.stage import Stage
 from tests.support.stage_operator import StageOperator
 
 STOP_GUESTS = {"guest.stop", "guest.shutdown"}

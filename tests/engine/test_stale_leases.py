@@ -15,8 +15,8 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.logbook import Logbook
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.stale_leases import take_lease
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 OLD, NEW, OWNER, TIME = "20261121-032104-0001", "20261121-032104-0002", "root@workstation", "2026-11-21T03:21:04Z"
 HEADER = Header(FORMAT, OLD, "guest.restore", "lab", "{}", "{}", ("pve01", "pve02"), OWNER, TIME)
@@ -24,7 +24,7 @@ HEADER = Header(FORMAT, OLD, "guest.restore", "lab", "{}", "{}", ("pve01", "pve0
 
 def with_old_lease(directory: Path, state: str | None, epoch: int = 1) -> RunContext:
     """Return a cluster in which pve02 holds the old lease, and only the journal on pve01 has the run's *state*."""
-    stage = Stage(directory, World(2), apply_corosync_restart)
+    stage = Stage(directory, World(2))
     context = stage.process("one").run_context()
     lease.take(Lease(OLD, epoch, OWNER), [context.nodes["pve02"]], context.on_nodes, quorate=())
     if state:

@@ -16,8 +16,8 @@ from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 COMMANDS = tuple(Command(node, ("systemctl", "restart", "corosync"), 5.0) for node in ("pve01", "pve02", "pve01"))
 LEASE = Lease("20261121-032104-0001", 1, "somebody@somewhere")
@@ -25,7 +25,7 @@ LEASE = Lease("20261121-032104-0001", 1, "somebody@somewhere")
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Stage:
-    return Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    return Stage(tmp_path / "stage", World(3))
 
 
 def execute_step(stage: Stage, *, parallel: bool) -> tuple[StepExecution, list[list[str]]]:

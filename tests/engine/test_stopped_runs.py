@@ -15,6 +15,8 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,
@@ -22,45 +24,44 @@ from tests.support.scenarios.snapshots_rollback_guest import (
     plan_rollback,
     world_with_three_snapshots,
 )
-from tests.support.snapshot_stage import SnapshotStage, SnapshotTask, make_snapshot_stage
-from tests.support.stage import Killed
 
 NODES = ["pve01", "pve02", "pve03"]
 
 
-def cluster(directory: Path) -> SnapshotStage:
+def cluster(directory: Path) -> Stage:
     """Return an in-memory cluster in which the rollback of VM 100 fails, and VMs 201 and 202 have stale locks."""
     model = world_with_three_snapshots(ha=True)
     for vmid in (201, 202):
         model.vm(vmid, "pve02", "lock: backup\n")
     model.vm(203, "pve02", "scsi0: local-zfs:vm-203-disk-0,size=4G\n")
-    return make_snapshot_stage(directory, model, fails={100: "I/O error"})
+    model.obstacles["rollback", 100] = "I/O error"
+    return Stage(directory, model)
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> SnapshotStage:
+def stage(tmp_path: Path) -> Stage:
     """Return an in-memory cluster with a failed, open rollback."""
     stage = cluster(tmp_path)
     process = stage.process("rollback")
     assert runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN).state is RunState.STUCK
-    stage.fails.clear()
+    stage.world.obstacles.clear()
     return stage
 
 
-def change(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
+def change(stage: Stage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
     site = stage.process(f"change-{number}").run_context()
     plan = planning.plan(procedure, site.observe(procedure.reads), accepts)
     assert plan.report.refusals == ()
     return runs.start(plan, site, f"20261121-040000-000{number}")
 
 
-def lease_holders(stage: SnapshotStage) -> list[str]:
+def lease_holders(stage: Stage) -> list[str]:
     leases = journal_copies.read_runs(stage.process("reader").run_context()).leases
     return [held.node for held in leases if held.run == RUN]
 
 
 @pytest.mark.slow
-def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resumes(stage: SnapshotStage) -> None:
+def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resumes(stage: Stage) -> None:
     reports = [change(stage, RemoveLock(str(vmid)), number=vmid - 199) for vmid in (201, 202)]
 
     assert [report.state for report in reports] == [RunState.DONE] * 2
@@ -73,22 +74,22 @@ def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resume
 
 
 @pytest.mark.slow
-def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stopped_run(stage: SnapshotStage) -> None:
-    stage.guests.kill("pve03")
+def test_a_dead_lease_holder_does_not_block_unlocking_a_guest_outside_the_stopped_run(stage: Stage) -> None:
+    stage.world.kill("pve03")
 
     assert change(stage, RemoveLock("201")).state is RunState.DONE
     assert lease_holders(stage) == NODES[:2]
 
 
 @pytest.mark.slow
-def test_a_stopped_run_blocks_unlocking_its_own_guest(stage: SnapshotStage) -> None:
+def test_a_stopped_run_blocks_unlocking_its_own_guest(stage: Stage) -> None:
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("100"), Accept("SNT-W-0013", "100", "known"))
 
     assert lease_holders(stage) == NODES
 
 
-def test_a_stopped_run_blocks_a_routine_snapshot_of_an_unrelated_guest(stage: SnapshotStage) -> None:
+def test_a_stopped_run_blocks_a_routine_snapshot_of_an_unrelated_guest(stage: Stage) -> None:
     with pytest.raises(LeaseHeld):
         change(stage, CreateSnapshots("203", "later"))
 
@@ -96,9 +97,9 @@ def test_a_stopped_run_blocks_a_routine_snapshot_of_an_unrelated_guest(stage: Sn
 @pytest.mark.slow
 @pytest.mark.parametrize(("timer", "blocks"), [("pvefleet-fallback", True), ("pvefleet-blackbox", False)])
 def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_does_not(
-    stage: SnapshotStage, timer: str, blocks: bool
+    stage: Stage, timer: str, blocks: bool
 ) -> None:
-    (stage.root / "nodes/pve03/timers").write_text(f"{timer}.timer loaded active waiting A timer\n")
+    stage.world["pve03"].units[f"{timer}.timer"] = "active"
 
     if blocks:
         with pytest.raises(LeaseHeld):
@@ -109,23 +110,23 @@ def test_an_armed_revert_timer_blocks_a_guest_rescue_but_the_black_box_timer_doe
 
 
 @pytest.mark.slow
-def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
-    stage.guests.jobs["pve03"]["other"] = SnapshotTask("other", ["qm", "rollback", "100", "three"], 0, runs=True)
+def test_a_running_task_blocks_a_guest_rescue_during_a_stopped_run(stage: Stage) -> None:
+    stage.world["pve03"].overrides["detached-tasks"] = (0, "task other\nunit active\nsaid works\n", "")
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
 @pytest.mark.slow
-def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stage: SnapshotStage) -> None:
-    stage.guests["pve03"].overrides["detached-tasks"] = (124, "", "")
+def test_an_unreadable_task_list_blocks_a_guest_rescue_during_a_stopped_run(stage: Stage) -> None:
+    stage.world["pve03"].overrides["detached-tasks"] = (124, "", "")
 
     with pytest.raises(LeaseHeld):
         change(stage, RemoveLock("201"))
 
 
 @pytest.mark.slow
-def test_a_resume_that_has_just_taken_the_lease_blocks_unlocking_another_guest(stage: SnapshotStage) -> None:
+def test_a_resume_that_has_just_taken_the_lease_blocks_unlocking_another_guest(stage: Stage) -> None:
     site = stage.process("resume").run_context()
     lease.take(Lease(RUN, 2, site.owner), [site.nodes["pve03"]], site.on_nodes, quorate=())
 
@@ -147,7 +148,7 @@ def test_a_run_whose_process_may_be_alive_blocks_unlocking_another_guest(tmp_pat
         change(stage, RemoveLock("201"))
 
 
-def kill_rollback(directory: Path, workstation: str) -> SnapshotStage:
+def kill_rollback(directory: Path, workstation: str) -> Stage:
     """Return a cluster with an open rollback whose process was killed on *workstation*, and whose task has ended."""
     stage = cluster(directory)
     process = stage.process(workstation, kill_at=20)

@@ -18,8 +18,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.vantage_point import ScriptedVantagePoint
 
@@ -50,7 +50,7 @@ class Cluster:
     """pve04 is off, and only its three peers can probe it."""
 
     def __init__(self, directory: Path, *stalled_seconds: float) -> None:
-        self.stage = Stage(directory, World(4), apply_corosync_restart)
+        self.stage = Stage(directory, World(4))
         self.stage.world.kill("pve04")
         fleet = fleet_for_stage(self.stage, directory)
         self.fleet = replace(fleet, entries=tuple(replace(entry, gateway="bastion") for entry in fleet.entries))

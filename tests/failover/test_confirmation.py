@@ -14,13 +14,14 @@ from pvefleet.engine.planning import Planned
 from pvefleet.failover.decide import StartPolicy
 from pvefleet.findings.failover import REPLICA_DATED_AFTER_FAILURE
 from pvefleet.fleet.environment import Environment
-from tests.support.failover_stage import FailoverStage, apply_failover_command
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_stage import stage_with_dead_node
+from tests.support.failover_world import make_failover_world
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.failover import FAILOVER, make_failover_stage, plan_failover
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> FailoverStage:
+def stage(tmp_path: Path) -> Stage:
     return make_failover_stage(tmp_path / "stage")
 
 
@@ -41,15 +42,15 @@ def is_confirmed_by(plan: Planned, text: str) -> bool:
 
 @pytest.mark.parametrize("age", [4, 208])
 def test_the_confirmation_does_not_depend_on_the_age_of_the_replica(tmp_path: Path, age: int) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": age})
 
-    report = plan_failover(FailoverStage(tmp_path / "stage", world, apply_failover_command).process("one")).report
+    report = plan_failover(stage_with_dead_node(tmp_path / "stage", world).process("one")).report
 
     assert report.confirmation == "pve02 is off, accept data loss"
 
 
-def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: FailoverStage) -> None:
+def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: Stage) -> None:
     report = plan_failover(stage.process("one")).report
 
     assert max(row.lost_at_most or 0 for row in report.guests) == 720
@@ -60,7 +61,7 @@ def test_the_failover_impact_shows_the_upper_bound_of_the_data_loss(stage: Failo
     )
 
 
-def test_the_failover_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
+def test_the_failover_impact_names_guests_that_stay_stopped(stage: Stage) -> None:
     failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=StartPolicy.NONE))
 
     assert plan_failover(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
@@ -79,20 +80,20 @@ def test_the_failover_impact_names_guests_that_stay_stopped(stage: FailoverStage
     ],
 )
 def test_the_confirmation_text_of_release_0_2_is_accepted_only_for_the_planned_data_loss(
-    stage: FailoverStage, text: str, accepted: bool
+    stage: Stage, text: str, accepted: bool
 ) -> None:
     assert is_confirmed_by(plan_failover(stage.process("one")), text) is accepted
 
 
-def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_is_known(stage: FailoverStage) -> None:
+def test_the_release_0_2_confirmation_has_the_exact_loss_if_the_power_off_time_is_known(stage: Stage) -> None:
     plan = plan_failover(stage.process("one"), replace(FAILOVER, wish=replace(FAILOVER.wish, died=stage.now - 3600)))
 
     assert is_confirmed_by(plan, "pve02 is off, lose 120 s")
 
 
-def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage: FailoverStage) -> None:
-    stage.cluster.guest(103, {"pve03": -40})
-    stage.cluster.ha.lrm_statuses.pop("pve02")
+def test_a_failover_with_unknown_data_loss_needs_its_own_confirmation_text(stage: Stage) -> None:
+    stage.world.guest(103, {"pve03": -40})
+    stage.world.ha.lrm_statuses.pop("pve02")
 
     plan = plan_failover(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
 

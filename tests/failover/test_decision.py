@@ -18,24 +18,25 @@ from pvefleet.findings.failover import (
     HA_NOT_RECOVERING,
 )
 from tests.support.failover_stage import make_proof
-from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 
 @pytest.fixture
-def world() -> FailoverWorld:
-    return FailoverWorld()
+def world() -> World:
+    return make_failover_world()
 
 
-def decide(world: FailoverWorld, *accepted: str, lost: str = "pve02", **options: object) -> Decision:
-    return decide_failover(world.failover_facts(), FailoverOptions(lost, **options), frozenset(accepted))  # type: ignore[arg-type]
+def decide(world: World, *accepted: str, lost: str = "pve02", **options: object) -> Decision:
+    return decide_failover(failover_facts(world), FailoverOptions(lost, **options), frozenset(accepted))  # type: ignore[arg-type]
 
 
 def reasons_to_stay(decision: Decision) -> dict[int, str]:
     return {guest.vmid: guest.why for guest in decision.staying}
 
 
-def test_failover_moves_guests_to_their_replicas_and_leaves_guests_without_one(world: FailoverWorld) -> None:
+def test_failover_moves_guests_to_their_replicas_and_leaves_guests_without_one(world: World) -> None:
     world.guest(100, {"pve03": 120})
     world.guest(101, {"pve01": 300, "pve03": 120}, disks=2)
     world.guest(102, {})
@@ -50,7 +51,7 @@ def test_failover_moves_guests_to_their_replicas_and_leaves_guests_without_one(w
     assert reasons_to_stay(decision) == {102: "no other node can run the guest"}
 
 
-def test_failover_rolls_disks_back_to_their_common_snapshot_after_a_partial_replication(world: FailoverWorld) -> None:
+def test_failover_rolls_disks_back_to_their_common_snapshot_after_a_partial_replication(world: World) -> None:
     world.guest(100, {"pve03": 900}, disks=2)
     world.replicated(100, 0, 10, "pve03")
 
@@ -60,7 +61,7 @@ def test_failover_rolls_disks_back_to_their_common_snapshot_after_a_partial_repl
 
 
 def test_failover_does_not_silently_roll_back_unreplicated_data_of_a_former_owner(
-    world: FailoverWorld,
+    world: World,
 ) -> None:
     """pve03 owned the guest, failed and returned. Replication to it is disabled, and a snapshot holds its writes."""
     world.guest(100, {"pve03": 60})
@@ -74,7 +75,7 @@ def test_failover_does_not_silently_roll_back_unreplicated_data_of_a_former_owne
     assert reasons_to_stay(decide(world)) == {100: "the replica on pve03 was modified after the last replication"}
 
 
-def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes(world: FailoverWorld) -> None:
+def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes(world: World) -> None:
     snapshots = "[late]\nsnaptime: 1\n\n[early]\nsnaptime: 1\nvmstate: local-zfs:vm-100-state-early\n"
     world.vm(100, "pve02", f"scsi0: local-zfs:vm-100-disk-0,size=8G\n\n{snapshots}")
     world.job("100-0", "pve03", on="pve02", exists=False)
@@ -94,7 +95,7 @@ def test_failover_lists_changes_made_after_the_last_replication_with_their_fixes
 
 
 def test_missing_snippets_block_a_failover_or_leave_the_guest_stopped_if_accepted(
-    world: FailoverWorld,
+    world: World,
 ) -> None:
     snippets = (
         "hookscript: local:snippets/tell.pl\ncicustom: user=local:snippets/user.yaml,meta=nas:snippets/meta.yaml\n"
@@ -114,14 +115,14 @@ def test_missing_snippets_block_a_failover_or_leave_the_guest_stopped_if_accepte
     )
 
 
-def test_failover_reports_differing_replica_ages_and_settings_tied_to_the_dead_node(world: FailoverWorld) -> None:
+def test_failover_reports_differing_replica_ages_and_settings_tied_to_the_dead_node(world: World) -> None:
     world.guest(100, {"pve03": 900})
     world.guest(101, {"pve03": 60})
     own = "line nodes/pve02/host.fw\t[RULES]\tIN DROP -dest pve02\n"
     mentioned = f"folder pve02\nline jobs.cfg\tvzdump: nightly\tnode pve02\n{own}"
     for name in ("pve01", "pve03"):
         world[name].overrides["mentions"] = (0, mentioned, "")
-    facts = replace(world.failover_facts(), proofs=(make_proof("pve02"),))
+    facts = replace(failover_facts(world), proofs=(make_proof("pve02"),))
 
     findings = {finding.code: finding for finding in failover_findings(facts, FailoverOptions("pve02"))}
 
@@ -129,7 +130,7 @@ def test_failover_reports_differing_replica_ages_and_settings_tied_to_the_dead_n
     assert findings["FOV-I-0016"].evidence == ("/etc/pve/jobs.cfg, vzdump: nightly: node pve02",)
 
 
-def test_a_guest_on_shared_storage_fails_over_without_loss_where_the_storage_is_active(world: FailoverWorld) -> None:
+def test_a_guest_on_shared_storage_fails_over_without_loss_where_the_storage_is_active(world: World) -> None:
     world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
     inactive = "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0%\n"
     for name in ("pve01", "pve03"):
@@ -146,7 +147,7 @@ def test_a_guest_on_shared_storage_fails_over_without_loss_where_the_storage_is_
     assert (guest.target, guest.lost, guest.moment) == ("pve03", 0, None)
 
 
-def test_mixed_shared_and_replicated_disks_block_a_failover_until_accepted(world: FailoverWorld) -> None:
+def test_mixed_shared_and_replicated_disks_block_a_failover_until_accepted(world: World) -> None:
     """The disks on shared storage are current, but the replicated disk is two minutes behind."""
     shared = (
         "scsi1: nas:100/vm-100-disk-1.qcow2\nefidisk0: nas:100/vm-100-disk-2.qcow2\nide2: nas:100/vm-100-cloudinit\n"
@@ -162,8 +163,8 @@ def test_mixed_shared_and_replicated_disks_block_a_failover_until_accepted(world
     assert [guest.target for guest in decide(world, f"{DISK_TIMES_DIFFER}:100").going] == ["pve03"]
 
 
-def test_failover_reserves_memory_for_the_guests_that_ha_recovers(world: FailoverWorld) -> None:
-    free = {node.name: node.memory for node in candidate_nodes(world.failover_facts(), FailoverOptions("pve02"))}
+def test_failover_reserves_memory_for_the_guests_that_ha_recovers(world: World) -> None:
+    free = {node.name: node.memory for node in candidate_nodes(failover_facts(world), FailoverOptions("pve02"))}
     gib = int(free["pve03"] / 2**30) + 1
     world.guest(100, {"pve03": 1}, f"onboot: 1\nmemory: {(gib - 2) * 1024}\n")
     assert [guest.vmid for guest in decide(world).going] == [100]
@@ -175,7 +176,7 @@ def test_failover_reserves_memory_for_the_guests_that_ha_recovers(world: Failove
     assert reasons_to_stay(decide(world))[100].startswith("not enough capacity on pve03")
 
 
-def test_the_start_policy_selects_onboot_all_or_no_guests_after_a_failover(world: FailoverWorld) -> None:
+def test_the_start_policy_selects_onboot_all_or_no_guests_after_a_failover(world: World) -> None:
     world.guest(100, {"pve03": 1})
     world.guest(101, {"pve03": 1}, "onboot: 0\n")
 
@@ -187,7 +188,7 @@ def test_the_start_policy_selects_onboot_all_or_no_guests_after_a_failover(world
     assert started == {StartPolicy.ONBOOT: {100}, StartPolicy.ALL: {100, 101}, StartPolicy.NONE: set()}
 
 
-def test_a_passed_through_device_blocks_a_failover_or_leaves_the_vm_stopped_if_accepted(world: FailoverWorld) -> None:
+def test_a_passed_through_device_blocks_a_failover_or_leaves_the_vm_stopped_if_accepted(world: World) -> None:
     world.guest(100, {"pve03": 1}, "onboot: 1\nhostpci0: 0000:01:00.0\n")
     assert reasons_to_stay(decide(world)) == {100: "hostpci0 is a passed-through host device"}
 
@@ -196,7 +197,7 @@ def test_a_passed_through_device_blocks_a_failover_or_leaves_the_vm_stopped_if_a
     assert guest.start is False
 
 
-def test_a_vm_with_a_mapped_device_fails_over_only_to_a_node_that_has_the_mapping(world: FailoverWorld) -> None:
+def test_a_vm_with_a_mapped_device_fails_over_only_to_a_node_that_has_the_mapping(world: World) -> None:
     world.guest(100, {"pve03": 1}, "onboot: 1\nhostpci0: mapping=gpu\n")
     assert reasons_to_stay(decide(world)) == {
         100: "hostpci0 uses the resource mapping gpu, which has no device on pve03"
@@ -206,7 +207,7 @@ def test_a_vm_with_a_mapped_device_fails_over_only_to_a_node_that_has_the_mappin
     assert [guest.start for guest in decide(world).going] == [True]
 
 
-def test_a_hibernated_vm_fails_over_only_if_accepted_and_then_stays_stopped(world: FailoverWorld) -> None:
+def test_a_hibernated_vm_fails_over_only_if_accepted_and_then_stays_stopped(world: World) -> None:
     hibernated = "onboot: 1\nlock: suspended\nvmstate: local-zfs:vm-100-state-suspend\n"
     world.guest(100, {"pve03": 1}, hibernated)
     assert reasons_to_stay(decide(world)) == {
@@ -218,7 +219,7 @@ def test_a_hibernated_vm_fails_over_only_if_accepted_and_then_stays_stopped(worl
     assert (guest.start, guest.unlock) == (False, "suspended")
 
 
-def test_failover_leaves_an_ha_guest_to_ha_unless_it_is_ignored_or_no_crm_is_active(world: FailoverWorld) -> None:
+def test_failover_leaves_an_ha_guest_to_ha_unless_it_is_ignored_or_no_crm_is_active(world: World) -> None:
     world.guest(100, {"pve03": 1})
     world.ha.resources = "vm: 100\n\tstate started\n\n"
     world.ha.manager = {"master_node": "pve01", "node_status": {}, "service_status": {}}
@@ -243,7 +244,7 @@ NOT_RECOVERED_BY_HA = {
 
 @pytest.mark.parametrize("states", NOT_RECOVERED_BY_HA)
 def test_an_ha_guest_that_ha_does_not_recover_fails_over_once_that_is_accepted(
-    world: FailoverWorld, states: tuple[str, str]
+    world: World, states: tuple[str, str]
 ) -> None:
     """The CRM is active but does not recover the guest. The guest starts if its requested HA state is started."""
     wanted, state = states
@@ -256,10 +257,10 @@ def test_an_ha_guest_that_ha_does_not_recover_fails_over_once_that_is_accepted(
     assert (guest.ha, guest.start) == ("vm:100", wanted == "started")
 
 
-def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: FailoverWorld) -> None:
+def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: World) -> None:
     world.guest(100, {"pve03": 900})
     world.add("vm:100", "pve02", state="error", exists=False)
-    facts = replace(world.failover_facts(), proofs=(make_proof("pve02"),))
+    facts = replace(failover_facts(world), proofs=(make_proof("pve02"),))
 
     codes = {
         finding.code
@@ -270,14 +271,14 @@ def test_failover_reports_all_risks_of_an_unrecovered_ha_guest_at_once(world: Fa
     assert codes == {HA_NOT_RECOVERING, DATA_LOSS_EXCEEDS_RPO}
 
 
-def test_failover_skips_a_guest_that_already_runs_on_another_node(world: FailoverWorld) -> None:
+def test_failover_skips_a_guest_that_already_runs_on_another_node(world: World) -> None:
     world.guest(100, {"pve03": 1})
     world["pve01"].unconfigured_vms.add(100)
 
     assert reasons_to_stay(decide(world)) == {100: "the guest is already running on pve01"}
 
 
-def test_failover_with_a_target_option_uses_only_that_node_despite_a_newer_replica(world: FailoverWorld) -> None:
+def test_failover_with_a_target_option_uses_only_that_node_despite_a_newer_replica(world: World) -> None:
     world.guest(100, {"pve01": 600, "pve03": 1})
 
     (guest,) = decide(world, to="pve01").going
@@ -294,7 +295,7 @@ def test_failover_with_a_target_option_uses_only_that_node_despite_a_newer_repli
     assert reasons_to_stay(decide(world, to="pve01")) == {101: "no other node can run the guest"}
 
 
-def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: FailoverWorld) -> None:
+def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: World) -> None:
     world.guest(100, {"pve03": 1})
     world["pve03"].overrides["zfs-snapshots"] = (124, "", "")
 
@@ -306,21 +307,21 @@ def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: Fa
     assert [doubt.why for doubt in decision.doubts[100]] == ["could not read the ZFS replicas on pve03"]
 
 
-def test_failover_reenables_replication_to_another_replica_only_if_it_is_unmodified(world: FailoverWorld) -> None:
+def test_failover_reenables_replication_to_another_replica_only_if_it_is_unmodified(world: World) -> None:
     world.guest(100, {"pve03": 60, "pve01": 400})
     going = decide(world).going
-    assert jobs_to_disable(world.failover_facts(), going).held == ("100-1",)
+    assert jobs_to_disable(failover_facts(world), going).held == ("100-1",)
 
     for modify_replica in (
         lambda: world.pools.volume("pve01", "vm-100-disk-0", written=4096),
         lambda: world.pools.snapshot("vm-100-disk-0", "before-the-update", 50, "pve01"),
     ):
         modify_replica()
-        assert jobs_to_disable(world.failover_facts(), going).stopped == ("100-0", "100-1")
+        assert jobs_to_disable(failover_facts(world), going).stopped == ("100-0", "100-1")
         world.pools.volume("pve01", "vm-100-disk-0", written=0)
 
 
-def set_membership_history(world: FailoverWorld, node: str, *formed: tuple[int, str]) -> None:
+def set_membership_history(world: World, node: str, *formed: tuple[int, str]) -> None:
     """Set the corosync membership history of *node*. Each entry has the seconds before NOW and the member IDs."""
     lines = [
         f"{int(NOW) - age}.000000 {node} corosync[9]:   [QUORUM] Members[{len(ids.split())}]: {ids}\n"
@@ -329,16 +330,16 @@ def set_membership_history(world: FailoverWorld, node: str, *formed: tuple[int, 
     world[node].overrides["memberships"] = (0, "".join(reversed(lines)), "")
 
 
-def test_an_earlier_isolation_of_a_survivor_does_not_reduce_the_estimated_data_loss(world: FailoverWorld) -> None:
+def test_an_earlier_isolation_of_a_survivor_does_not_reduce_the_estimated_data_loss(world: World) -> None:
     world.guest(100, {"pve03": 120})
     set_membership_history(world, "pve01", (9000, "1 2 3"), (5000, "1"), (500, "1 3"))
     set_membership_history(world, "pve03", (9000, "1 2 3"), (5000, "2 3"), (SECONDS_SINCE_FAILURE, "3"), (500, "1 3"))
 
-    assert left_membership_at(world.failover_facts(), "pve02") == int(NOW) - SECONDS_SINCE_FAILURE
+    assert left_membership_at(failover_facts(world), "pve02") == int(NOW) - SECONDS_SINCE_FAILURE
     assert [guest.lost for guest in decide(world).going] == [120]
 
 
-def test_a_known_power_off_time_makes_the_data_loss_of_a_failover_exact(world: FailoverWorld) -> None:
+def test_a_known_power_off_time_makes_the_data_loss_of_a_failover_exact(world: World) -> None:
     """The node was isolated ten minutes ago and powered off five minutes ago, so its guests wrote in between."""
     world.guest(100, {"pve03": 120})
     assert reasons_to_stay(decide(world, most_lost=300)) == {
@@ -354,7 +355,7 @@ def test_a_known_power_off_time_makes_the_data_loss_of_a_failover_exact(world: F
     assert died_early.lost == 120, "the node was a cluster member until it left"
 
 
-def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(world: FailoverWorld) -> None:
+def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(world: World) -> None:
     """The LRM used the same clock, so its last status update is dated an hour after the failure."""
     world.guest(100, {"pve03": 120 - 3600})
     world.ha.lrm_ages["pve02"] = SECONDS_SINCE_FAILURE - 3600 + 4
@@ -364,7 +365,7 @@ def test_a_fast_clock_on_the_dead_node_does_not_make_its_replica_seem_newer(worl
     assert guest.lost == 120 - 4
 
 
-def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_of_life(world: FailoverWorld) -> None:
+def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_of_life(world: World) -> None:
     """Replication names its snapshot when it starts, and the peers need some seconds to notice a dead node."""
     world.vm(100, "pve02", "scsi0: local-zfs:vm-100-disk-0,size=4G\nonboot: 1\n", status="running")
     world.job("100-0", "pve03", on="pve02", exists=False)
@@ -382,26 +383,26 @@ def test_the_minimum_data_loss_spans_from_the_replica_snapshot_to_the_last_sign_
     assert with_known_time.lost == 33, "the estimate is never below the real loss"
 
 
-def test_data_loss_is_unknown_if_a_replica_postdates_the_failure_and_no_lrm_status_exists(world: FailoverWorld) -> None:
+def test_data_loss_is_unknown_if_a_replica_postdates_the_failure_and_no_lrm_status_exists(world: World) -> None:
     world.guest(100, {"pve03": -40})
     del world.ha.lrm_statuses["pve02"]
 
     assert "cannot be calculated" in reasons_to_stay(decide(world))[100]
 
 
-def test_lowered_expected_votes_and_pmxcfs_local_mode_count_as_forced_quorum(world: FailoverWorld) -> None:
-    assert not is_quorum_forced(world.failover_facts())
+def test_lowered_expected_votes_and_pmxcfs_local_mode_count_as_forced_quorum(world: World) -> None:
+    assert not is_quorum_forced(failover_facts(world))
 
     world.expected = 2
-    assert is_quorum_forced(world.failover_facts())
+    assert is_quorum_forced(failover_facts(world))
 
     world.expected = None
     world["pve03"].overrides["members"] = (0, '{"nodename": "pve03", "version": 3}', "")
-    assert is_quorum_forced(world.failover_facts()), "pmxcfs in local mode"
+    assert is_quorum_forced(failover_facts(world)), "pmxcfs in local mode"
 
 
 def test_failover_facts_are_collected_with_one_round_trip_per_node(
-    monkeypatch: pytest.MonkeyPatch, world: FailoverWorld
+    monkeypatch: pytest.MonkeyPatch, world: World
 ) -> None:
     world.guest(100, {"pve03": 120})
     contacted: list[str] = []
@@ -412,6 +413,6 @@ def test_failover_facts_are_collected_with_one_round_trip_per_node(
         return outcome(name, work)
 
     monkeypatch.setattr(world, "_outcome", counted)
-    world.failover_facts()
+    failover_facts(world)
 
     assert contacted == ["pve01", "pve02", "pve03"]

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from tests.support.failover_stage import FailoverStage, apply_failover_command
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_stage import stage_with_dead_node
+from tests.support.failover_world import make_failover_world
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.failover import plan_failover, run_failover
 from tests.support.stage_operator import StageOperator
 
@@ -16,14 +17,14 @@ SHARED_DISKS = "scsi0: ceph:vm-100-disk-0,size=4G\nscsi1: ceph:vm-100-disk-1,siz
 INCONSISTENT = "disks may be inconsistent after an interrupted rollback: VM 100"
 
 
-def stage_with_lock(directory: Path, lock: str, *, with_replicated_guest: bool = False) -> FailoverStage:
-    world = FailoverWorld()
+def stage_with_lock(directory: Path, lock: str, *, with_replicated_guest: bool = False) -> Stage:
+    world = make_failover_world()
     world.vm(
         100, "pve02", f"lock: {lock}\nonboot: 1\nparent: good\n{SHARED_DISKS}\n[good]\n{SHARED_DISKS}snaptime: 1\n"
     )
     if with_replicated_guest:
         world.guest(101, {"pve03": 60})
-    return FailoverStage(directory, world, apply_failover_command)
+    return stage_with_dead_node(directory, world)
 
 
 def test_the_plan_does_not_claim_that_a_guest_with_an_interrupted_rollback_loses_nothing(tmp_path: Path) -> None:
@@ -48,9 +49,9 @@ def test_a_guest_with_an_interrupted_rollback_is_moved_locked_and_the_advice_lea
 
     report = run_failover(stage.process("one"))
 
-    assert (report.state, stage.running_on) == (RunState.DONE, {101: "pve03"})
-    assert stage.owners[100] != "pve02"
-    assert "lock: rollback" in stage.cluster.shared.confs[stage.owners[100], "qemu", 100]
+    assert (report.state, stage.world.running_on) == (RunState.DONE, {101: "pve03"})
+    assert stage.world.owners[100] != "pve02"
+    assert "lock: rollback" in stage.world.shared.confs[stage.world.owners[100], "qemu", 100]
     assert any(line.endswith("fab guest.list 100") for line in report.next)
     operator = StageOperator(stage, monkeypatch)
     operator.type("fab guest.list 100")

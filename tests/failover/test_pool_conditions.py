@@ -22,51 +22,52 @@ from pvefleet.migration.migrate_and_failback import Failback, Switchover
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob
-from tests.support.failover_stage import FailoverStage, make_failback_stage, make_proof
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_stage import make_failback_stage, make_proof
+from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import DATA, GIB
 from tests.support.in_memory.state.storages import ALL_STORAGES
-from tests.support.replication_stage import add_replicas
+from tests.support.in_memory.world import World
 
 DISK = "vm-100-disk-0"
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> FailoverStage:
+def stage(tmp_path: Path) -> Stage:
     """VMs 100 and 101 were failed over to pve03. pve02 is back, with unreplicated data of VM 100."""
     return make_failback_stage(tmp_path)
 
 
 @pytest.fixture
-def world() -> FailoverWorld:
+def world() -> World:
     """pve02 is down, and its VM 100 has a replica on pve03."""
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": 120})
     return world
 
 
-def plan(stage: FailoverStage, procedure: Any, *accepts: Accept) -> PlanReport:
-    return planning.plan(procedure, stage.cluster.facts(*procedure.reads), accepts).report
+def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
+    return planning.plan(procedure, stage.world.facts(*procedure.reads), accepts).report
 
 
-def run(stage: FailoverStage, procedure: Any, name: str = "one") -> RunReport:
+def run(stage: Stage, procedure: Any, name: str = "one") -> RunReport:
     site = stage.process(name).run_context()
     planned = planning.plan(procedure, site.observe(procedure.reads), ())
     assert planned.report.refusals == ()
     return runs.start(planned, site, f"20261121-032104-{name}")
 
 
-def decide(world: FailoverWorld, *accepted: str) -> Decision:
+def decide(world: World, *accepted: str) -> Decision:
     return decide_failover(world.facts(*Failover.reads), FailoverOptions("pve02"), frozenset(accepted))
 
 
-def salvaged(stage: FailoverStage) -> list[str]:
-    return sorted(name.split("-", 2)[2] for name in stage.cluster.pools.volumes["pve02"] if "/salvage-" in name)
+def salvaged(stage: Stage) -> list[str]:
+    return sorted(name.split("-", 2)[2] for name in stage.world.pools.volumes["pve02"] if "/salvage-" in name)
 
 
-def add_disk(stage: FailoverStage, vmid: int) -> None:
-    stage.cluster.shared.confs["pve03", "qemu", vmid] += f"scsi1: local-zfs:vm-{vmid}-disk-1,size=4G\n"
+def add_disk(stage: Stage, vmid: int) -> None:
+    stage.world.shared.confs["pve03", "qemu", vmid] += f"scsi1: local-zfs:vm-{vmid}-disk-1,size=4G\n"
 
 
 @pytest.mark.parametrize("node", ["pve02", "pve03"], ids=["target", "owner"])
@@ -75,9 +76,9 @@ def add_disk(stage: FailoverStage, vmid: int) -> None:
     "procedure", [Salvage("pve02"), EnableJob("100-0"), DeleteJob("100-0"), Failback("pve02", "100")], ids=repr
 )
 def test_an_unavailable_pool_is_not_read_as_empty(
-    stage: FailoverStage, procedure: Any, node: str, state: str, command: str
+    stage: Stage, procedure: Any, node: str, state: str, command: str
 ) -> None:
-    stage.cluster.pools.unavailable[node, "rpool"] = state
+    stage.world.pools.unavailable[node, "rpool"] = state
 
     report = plan(stage, procedure)
 
@@ -86,16 +87,16 @@ def test_an_unavailable_pool_is_not_read_as_empty(
     assert f"zpool {command} rpool" in repr(report)
 
 
-def test_a_reinstalled_node_with_an_empty_pool_has_nothing_to_lose(stage: FailoverStage) -> None:
-    stage.cluster.pools.volumes["pve02"] = {}
+def test_a_reinstalled_node_with_an_empty_pool_has_nothing_to_lose(stage: Stage) -> None:
+    stage.world.pools.volumes["pve02"] = {}
 
     for procedure in (Salvage("pve02"), EnableJob("100-0"), DeleteJob("100-0"), Failback("pve02", "100")):
         assert plan(stage, procedure).refusals == ()
 
 
 @pytest.mark.slow
-def test_an_unavailable_pool_does_not_block_guests_in_another_pool(stage: FailoverStage) -> None:
-    world = stage.cluster
+def test_an_unavailable_pool_does_not_block_guests_in_another_pool(stage: Stage) -> None:
+    world = stage.world
     for node in world.nodes:
         world[node].overrides["replication-storages"] = (0, f"{ALL_STORAGES}zfspool: tank\n\tpool tank\n", "")
     world.vm(102, "pve03", "scsi0: tank:vm-102-disk-0,size=4G\n")
@@ -112,25 +113,25 @@ def test_an_unavailable_pool_does_not_block_guests_in_another_pool(stage: Failov
 
 @pytest.mark.parametrize(("node", "is_safe"), [("pve02", False), ("pve01", True)])
 def test_an_unavailable_pool_blocks_the_removal_of_a_replication_target_only(
-    stage: FailoverStage, node: str, is_safe: bool
+    stage: Stage, node: str, is_safe: bool
 ) -> None:
-    stage.cluster.pools.unavailable[node, "rpool"] = ""
+    stage.world.pools.unavailable[node, "rpool"] = ""
 
-    assert last_copy.data_survives_node_removal(stage.cluster.failover_facts(), nodes=(node,)).met is is_safe
+    assert last_copy.data_survives_node_removal(failover_facts(stage.world), nodes=(node,)).met is is_safe
 
 
-def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(stage: FailoverStage) -> None:
-    stage.cluster.pools.unavailable["pve03", "rpool"] = "SUSPENDED"
+def test_switchover_from_an_unavailable_pool_needs_a_stopped_guest_and_consent(stage: Stage) -> None:
+    stage.world.pools.unavailable["pve03", "rpool"] = "SUSPENDED"
     switchover = Switchover("pve02", "101")
     assert "still running on pve03" in plan(stage, switchover).guests[0].why
 
-    stage.cluster["pve03"].vms[101] = "stopped"
+    stage.world["pve03"].vms[101] = "stopped"
 
     assert plan(stage, switchover).refusals == ("FOV-W-0026:pve03",)
     assert plan(stage, switchover, Accept("FOV-W-0026", "pve03", "the disks are dead")).refusals == ()
 
 
-def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world: FailoverWorld) -> None:
+def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world: World) -> None:
     world.guest(101, {"pve01": 60, "pve03": 300})
     world.pools.unavailable["pve01", "rpool"] = "SUSPENDED"
     facts = replace(world.facts(*Failover.reads), proofs=(make_proof("pve02"),))
@@ -143,7 +144,7 @@ def test_failover_holds_back_only_the_guest_that_may_have_a_newer_replica(world:
 
 
 @pytest.mark.parametrize("files", ["unchanged", ""])
-def test_failover_uses_a_replica_whose_files_may_only_have_been_read(world: FailoverWorld, files: str) -> None:
+def test_failover_uses_a_replica_whose_files_may_only_have_been_read(world: World, files: str) -> None:
     replica = world.pools.volume("pve03", DISK, written=442368)
     replica.size, replica.files = None, files
 
@@ -153,7 +154,7 @@ def test_failover_uses_a_replica_whose_files_may_only_have_been_read(world: Fail
     assert ("reading files or mounting" in failover_row(guest, "pve02").why) is not bool(files)
 
 
-def test_failover_names_the_snapshots_that_its_rollback_destroys(world: FailoverWorld) -> None:
+def test_failover_names_the_snapshots_that_its_rollback_destroys(world: World) -> None:
     world.pools.volume("pve03", DISK).snapshots.insert(0, ("older", 1, 9000))
     world.pools.snapshot(DISK, "autosnap_hourly", 1, "pve03")
 
@@ -164,7 +165,7 @@ def test_failover_names_the_snapshots_that_its_rollback_destroys(world: Failover
     assert "older" not in why
 
 
-def test_failover_reports_a_small_change_of_a_replica(world: FailoverWorld) -> None:
+def test_failover_reports_a_small_change_of_a_replica(world: World) -> None:
     replica = world.pools.volume("pve03", DISK, written=65536)
     replica.size, replica.files = None, "changed"
 
@@ -174,19 +175,19 @@ def test_failover_reports_a_small_change_of_a_replica(world: FailoverWorld) -> N
 
 @pytest.mark.parametrize("snapshot", ["manual", f"__replicate_101-0_{int(NOW) - 60}__"])
 def test_an_unreplicated_snapshot_needs_salvage_and_blocks_enabling_its_replication_job(
-    stage: FailoverStage, snapshot: str
+    stage: Stage, snapshot: str
 ) -> None:
-    stage.cluster.pools.snapshot("vm-101-disk-0", snapshot, 60, "pve02")
+    stage.world.pools.snapshot("vm-101-disk-0", snapshot, 60, "pve02")
 
     assert plan(stage, Salvage("pve02", "101")).steps
     assert plan(stage, EnableJob("101-0")).refusals == ("JOB-E-0005:101-0",)
 
 
 @pytest.mark.slow
-def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage: FailoverStage) -> None:
-    stage.cluster.pools.volume("pve02", "vm-101-disk-1")
-    stage.cluster.pools.volume("pve02", "vm-101-disk-2")
-    stage.cluster.vm(200, "pve02", "scsi0: local-zfs:vm-101-disk-2,size=4G\n")
+def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage: Stage) -> None:
+    stage.world.pools.volume("pve02", "vm-101-disk-1")
+    stage.world.pools.volume("pve02", "vm-101-disk-2")
+    stage.world.vm(200, "pve02", "scsi0: local-zfs:vm-101-disk-2,size=4G\n")
     assert plan(stage, EnableJob("101-0")).refusals == ("JOB-E-0005:101-0",)
 
     run(stage, Salvage("pve02", "101"))
@@ -194,16 +195,16 @@ def test_salvage_saves_a_detached_disk_but_not_one_that_another_guest_uses(stage
     assert salvaged(stage) == ["vm-101-disk-0", "vm-101-disk-1"]
 
 
-def test_salvage_reports_a_disk_that_never_reached_the_new_owner(stage: FailoverStage) -> None:
+def test_salvage_reports_a_disk_that_never_reached_the_new_owner(stage: Stage) -> None:
     add_disk(stage, 101)
-    stage.cluster.pools.volume("pve02", "vm-101-disk-1", written=4096)
+    stage.world.pools.volume("pve02", "vm-101-disk-1", written=4096)
 
     assert "pve02 may have the last copy" in plan(stage, Salvage("pve02", "101")).refusals[0]
 
 
-def test_salvage_leaves_the_only_disk_of_a_guest_without_replication(stage: FailoverStage) -> None:
-    stage.cluster.vm(200, "pve03", "scsi0: local-zfs:vm-200-disk-0,size=4G\n")
-    stage.cluster.pools.volume("pve02", "vm-200-disk-0", written=4096)
+def test_salvage_leaves_the_only_disk_of_a_guest_without_replication(stage: Stage) -> None:
+    stage.world.vm(200, "pve03", "scsi0: local-zfs:vm-200-disk-0,size=4G\n")
+    stage.world.pools.volume("pve02", "vm-200-disk-0", written=4096)
 
     report = plan(stage, Salvage("pve02", "200"))
 
@@ -211,18 +212,16 @@ def test_salvage_leaves_the_only_disk_of_a_guest_without_replication(stage: Fail
 
 
 @pytest.mark.parametrize("procedure", [RunJob("101-0"), Switchover("pve02", "101")], ids=repr)
-def test_a_pruned_snapshot_left_on_the_replica_is_reported_but_does_not_block(
-    stage: FailoverStage, procedure: Any
-) -> None:
-    stage.cluster.cfg = (stage.cluster.cfg or "").replace("\tdisable\n", "")
-    stage.cluster.pools.volume("pve02", "vm-101-disk-0").snapshots.insert(0, ("auto-daily", 1, 900))
+def test_a_pruned_snapshot_left_on_the_replica_is_reported_but_does_not_block(stage: Stage, procedure: Any) -> None:
+    stage.world.cfg = (stage.world.cfg or "").replace("\tdisable\n", "")
+    stage.world.pools.volume("pve02", "vm-101-disk-0").snapshots.insert(0, ("auto-daily", 1, 900))
 
     report = plan(stage, procedure)
 
     assert (report.refusals, [finding.code for finding in report.findings]) == ((), ["JOB-I-0014"])
 
 
-def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(world: FailoverWorld) -> None:
+def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(world: World) -> None:
     world.pools.free["pve03"] = 0
     assert not decide(world).going
 
@@ -232,17 +231,17 @@ def test_a_thick_replica_fails_over_in_a_full_pool_because_of_its_reservation(wo
 
 
 @pytest.mark.slow
-def test_salvage_releases_a_reservation_and_its_undo_restores_it(stage: FailoverStage) -> None:
-    volume, salvage = stage.cluster.pools.volume("pve02", DISK, reservation=4 * GIB), Salvage("pve02")
-    (lane,) = salvage.lanes(salvage.premise(stage.cluster.failover_facts()))
+def test_salvage_releases_a_reservation_and_its_undo_restores_it(stage: Stage) -> None:
+    volume, salvage = stage.world.pools.volume("pve02", DISK, reservation=4 * GIB), Salvage("pve02")
+    (lane,) = salvage.lanes(salvage.premise(failover_facts(stage.world)))
 
     assert (run(stage, salvage).state, volume.reservation) == (RunState.DONE, 0)
     assert lane.steps[0].undo is not None
     assert lane.steps[0].undo.act[0].argv[-2:] == (f"{DATA}/{DISK}", str(4 * GIB))
 
 
-def test_a_replica_that_does_not_fit_is_refused_with_a_remedy(stage: FailoverStage) -> None:
-    pools = stage.cluster.pools
+def test_a_replica_that_does_not_fit_is_refused_with_a_remedy(stage: Stage) -> None:
+    pools = stage.world.pools
     pools.volumes["pve02"], pools.free["pve02"] = {}, GIB
     pools.volume("pve02", f"salvage-1-{DISK}", reservation=4 * GIB)
 
@@ -250,7 +249,7 @@ def test_a_replica_that_does_not_fit_is_refused_with_a_remedy(stage: FailoverSta
     assert plan(stage, Failback("pve02", "100")).guests[0].why.endswith(f"refreservation=none {DATA}/salvage-1-{DISK}")
 
 
-def test_failover_does_not_start_a_guest_whose_encryption_key_is_not_loaded(world: FailoverWorld) -> None:
+def test_failover_does_not_start_a_guest_whose_encryption_key_is_not_loaded(world: World) -> None:
     world.guest(101, {"pve03": 120})
     world.pools.volume("pve03", DISK).locked = True
 
@@ -260,24 +259,24 @@ def test_failover_does_not_start_a_guest_whose_encryption_key_is_not_loaded(worl
     assert [guest.start for guest in decide(world, "FOV-W-0029:100").going] == [False, True]
 
 
-def test_failback_needs_the_zfs_encryption_key_loaded_on_its_target(stage: FailoverStage) -> None:
-    stage.cluster.pools.volume("pve02", "vm-101-disk-0").locked = True
+def test_failback_needs_the_zfs_encryption_key_loaded_on_its_target(stage: Stage) -> None:
+    stage.world.pools.volume("pve02", "vm-101-disk-0").locked = True
 
     assert "zfs load-key" in plan(stage, Failback("pve02", "101")).guests[0].why
 
 
 @pytest.mark.slow
-def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(stage: FailoverStage) -> None:
+def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(stage: Stage) -> None:
     add_disk(stage, 100)
-    add_replicas(stage.cluster, 100, "pve02", "pve03", disk=1)
-    stage.refuses("zfs rename.*disk-1")
+    stage.world.add_replicas(100, "pve02", "pve03", disk=1)
+    busy = stage.fail("zfs rename.*disk-1")
 
     report = run(stage, Salvage("pve02"))
 
     assert salvaged(stage) == []
     assert "run the command again" in repr(report.steps)
     assert "guest.salvage pve02" in repr(report.next)
-    stage.refuses("nothing")
+    busy.remove()
     report = run(stage, Salvage("pve02"), "two")
     assert salvaged(stage) == [DISK, "vm-100-disk-1"]
     assert "vgchange -an" in repr(report.next)
@@ -285,11 +284,11 @@ def test_salvage_of_a_busy_volume_keeps_the_disks_together_and_can_be_repeated(s
 
 @pytest.mark.parametrize(("selector", "suggested"), [("100", "100"), ("100,101", "101"), ("@all", "@all,-100")])
 def test_the_salvage_hint_for_an_unreadable_owner_never_suggests_an_empty_selection(
-    stage: FailoverStage, selector: str, suggested: str
+    stage: Stage, selector: str, suggested: str
 ) -> None:
-    stage.cluster["pve03"].overrides["zfs-datasets"] = (124, "", "")
+    stage.world["pve03"].overrides["zfs-datasets"] = (124, "", "")
 
     with pytest.raises(Refused) as refusal:
-        Salvage("pve02", selector).premise(stage.cluster.failover_facts())
+        Salvage("pve02", selector).premise(failover_facts(stage.world))
 
     assert refusal.value.hint.endswith(f"--guests {suggested}")

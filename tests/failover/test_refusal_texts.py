@@ -22,7 +22,7 @@ def test_failover_in_a_split_cluster_advises_checking_links_instead_of_forcing_q
 
 def test_failover_of_a_running_node_is_refused_and_advises_a_drain(tmp_path: Path) -> None:
     stage = make_failover_stage(tmp_path / "stage")
-    stage.power_on_node()
+    stage.power_on("pve02")
 
     (finding,) = plan_failover(stage.process("one")).report.blocking_findings
 

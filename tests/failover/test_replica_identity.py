@@ -17,10 +17,11 @@ from pvefleet.findings.failover import REPLICA_OF_UNKNOWN_GUEST
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.node_fit import can_recover
 from pvefleet.migration.migrate_and_failback import Switchover
-from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
-from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
+from tests.support.failover_stage import make_failback_stage, stage_with_dead_node
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import DAY, HOUR
+from tests.support.in_memory.world import World
 from tests.support.scenarios.failover import FAILOVER, disabled_jobs, plan_failover, run_failover
 from tests.support.stage_operator import StageOperator
 
@@ -39,17 +40,17 @@ def registered(age: int) -> str:
     return f"meta: rtime={(FAILED_AT - age) * 1000},uid={'a' * 20}\nonboot: 1\n"
 
 
-def world_with(text: str, *, replica_age: int, has_job: bool = True) -> FailoverWorld:
+def world_with(text: str, *, replica_age: int, has_job: bool = True) -> World:
     """Return a cluster whose dead node has VM 100, with a replica on pve03."""
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": replica_age}, text)
     if not has_job:
         world.cfg = ""
     return world
 
 
-def decide(world: FailoverWorld, *accepted: str, to: str = "") -> Decision:
-    return decide_failover(world.failover_facts(), FailoverOptions("pve02", to), frozenset(accepted))
+def decide(world: World, *accepted: str, to: str = "") -> Decision:
+    return decide_failover(failover_facts(world), FailoverOptions("pve02", to), frozenset(accepted))
 
 
 def risks(decision: Decision) -> list[str]:
@@ -69,7 +70,7 @@ def test_a_guest_does_not_start_from_the_replica_of_a_destroyed_guest(gap: int, 
 
 
 def test_a_guest_starts_from_its_own_replica_beside_that_of_a_destroyed_guest() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve01": 60}, created(HOUR))
     world.replicated(100, 0, DAY, "pve03")
 
@@ -111,11 +112,11 @@ def test_a_replica_that_may_belong_to_an_earlier_guest_needs_an_acceptance(
 
 @pytest.mark.slow
 def test_a_container_without_a_job_needs_an_acceptance_and_blocks_no_other_guest(tmp_path: Path) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.ct(100, "pve02", "rootfs: local-zfs:subvol-100-disk-0,size=4G\n")
     world.pools.snapshot("subvol-100-disk-0", f"__replicate_100-0_{FAILED_AT - HOUR}__", HOUR, "pve03")
     world.guest(101, {"pve03": 60})
-    stage = FailoverStage(tmp_path, world, apply_failover_command)
+    stage = stage_with_dead_node(tmp_path, world)
 
     plan = plan_failover(stage.process("one"))
 
@@ -123,11 +124,11 @@ def test_a_container_without_a_job_needs_an_acceptance_and_blocks_no_other_guest
     (finding,) = (finding for finding in plan.report.findings if finding.code == REPLICA_OF_UNKNOWN_GUEST)
     assert finding.commands == (f"fab guest.failover pve02 --accept {ACCEPTED}='why'",)
     report = run_failover(stage.process("two"), FAILOVER, Accept(REPLICA_OF_UNKNOWN_GUEST, "100", "checked"))
-    assert (report.state, stage.owners) == (RunState.DONE, {100: "pve03", 101: "pve03"})
+    assert (report.state, stage.world.owners) == (RunState.DONE, {100: "pve03", 101: "pve03"})
 
 
 def test_a_job_that_has_a_replica_on_its_target_does_not_explain_one_on_another_node() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve01": 60})
     world.replicated(100, 0, DAY, "pve03")
 
@@ -144,7 +145,7 @@ def test_the_plan_points_out_an_old_replica_unless_the_guest_is_known_to_be_olde
 
 @pytest.mark.parametrize(("guest_age", "fits"), [(HOUR, False), (2 * DAY, True)])
 def test_forecasts_do_not_count_the_replica_of_a_destroyed_guest(guest_age: int, fits: bool) -> None:
-    facts = world_with(created(guest_age), replica_age=DAY).failover_facts()
+    facts = failover_facts(world_with(created(guest_age), replica_age=DAY))
     (guest,) = guest_inventory(facts).guests
 
     drill = decide_failover(facts, FailoverOptions("pve02"), hypothetical=True)
@@ -154,13 +155,13 @@ def test_forecasts_do_not_count_the_replica_of_a_destroyed_guest(guest_age: int,
 
 def plan_switchover(directory: Path, text: str, *accepts: Accept, has_job: bool) -> planning.Planned:
     """Plan the recovery of VM 100, whose node is online but has lost the disk, from a replica that is a day old."""
-    world = FailoverWorld()
+    world = make_failover_world()
     world["pve02"].unreachable, world["pve02"].corosync = None, "running"
     world.vm(100, "pve02", text + DISK)
     world.replicated(100, 0, DAY, "pve03")
     if has_job:
         world.job("100-0", "pve03", on="pve02", exists=False, synced=None)
-    context = FailoverStage(directory, world, apply_failover_command, dead=set()).process("one").run_context()
+    context = stage_with_dead_node(directory, world).process("one").run_context()
     return planning.plan(Switchover("pve03", "100"), context.observe(Switchover.reads), accepts)
 
 
@@ -199,7 +200,7 @@ def test_the_replica_on_the_former_target_of_a_job_has_its_true_age() -> None:
 
 
 def test_a_guest_whose_disks_have_changed_since_the_replication_stays_in_place() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": 60}, "scsi1: local-zfs:vm-100-disk-1,size=4G\n")
     world.guest(101, {"pve03": 60}, "scsi1: local-zfs:vm-101-disk-1,replicate=0,size=4G\n")
     world.replicated(101, 1, 30 * DAY, "pve03")
@@ -217,7 +218,7 @@ def test_a_replica_in_an_unavailable_pool_is_neither_salvaged_nor_overwritten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: str, state: str
 ) -> None:
     stage = make_failback_stage(tmp_path)
-    stage.cluster.pools.unavailable = {(node, "rpool"): state}
+    stage.world.pools.unavailable = {(node, "rpool"): state}
     operator = StageOperator(stage, monkeypatch)
 
     operator.change(Salvage("pve02"))

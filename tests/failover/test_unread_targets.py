@@ -10,8 +10,8 @@ from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
-from tests.support.failover_stage import FailoverStage, apply_failover_command
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_stage import stage_with_dead_node
+from tests.support.failover_world import make_failover_world
 
 TIMED_OUT = (124, "", "")
 FAILOVER = Failover(FailoverOptions("pve02"))
@@ -19,16 +19,11 @@ FAILOVER = Failover(FailoverOptions("pve02"))
 
 @pytest.mark.parametrize("source", ["room-storages", "room-machinery"])
 def test_failover_goes_ahead_once_the_unread_source_is_accepted(tmp_path: Path, source: str) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.vm(100, "pve02", "scsi0: nas:100/vm-100-disk-0.qcow2\nonboot: 1\n")
     for node in ("pve01", "pve03"):
         world[node].overrides[source] = TIMED_OUT
-    facts = (
-        FailoverStage(tmp_path / "stage", world, apply_failover_command)
-        .process("plan")
-        .run_context()
-        .observe(FAILOVER.reads)
-    )
+    facts = stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context().observe(FAILOVER.reads)
 
     refused = planning.plan(FAILOVER, facts, ()).report
     accepted = planning.plan(FAILOVER, facts, [Accept("FOV-W-0026", "", "the nodes are busy")]).report
@@ -40,15 +35,10 @@ def test_failover_goes_ahead_once_the_unread_source_is_accepted(tmp_path: Path, 
 
 @pytest.mark.parametrize(("source", "target"), [("room-machinery", "pve03"), ("zfs-snapshots", "pve01")])
 def test_failover_does_not_silently_take_an_older_replica(tmp_path: Path, source: str, target: str) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve01": 600, "pve03": 60})
     world["pve03"].overrides[source] = TIMED_OUT
-    facts = (
-        FailoverStage(tmp_path / "stage", world, apply_failover_command)
-        .process("plan")
-        .run_context()
-        .observe(FAILOVER.reads)
-    )
+    facts = stage_with_dead_node(tmp_path / "stage", world).process("plan").run_context().observe(FAILOVER.reads)
 
     report = planning.plan(FAILOVER, facts, ()).report
 

@@ -14,7 +14,6 @@ from tests.findings.cases.cluster import boot_removed_node
 from tests.findings.change_cases.case import answers, kill, set_on
 from tests.findings.change_cases.hosts import acme_accounts
 from tests.findings.change_cases.membership import add_bmc
-from tests.support.drain_stage import DrainWorld
 from tests.support.in_memory.world import World
 from tests.support.node_restore_stage import RebuildWorld
 from tests.support.restore_point_world import RestorePointWorld
@@ -59,12 +58,12 @@ def _stop_crashed_vm(world: World) -> None:
         node.overrides.pop("machine-states", None)
 
 
-def _unlock_guests(world: DrainWorld) -> None:
+def _unlock_guests(world: World) -> None:
     confs = world.shared.confs
     confs |= {key: text.replace("lock: backup\n", "") for key, text in confs.items()}
 
 
-def _clear_drain_blockers(world: DrainWorld) -> None:
+def _clear_drain_blockers(world: World) -> None:
     _unlock_guests(world)
     for service in world.ha.manager["service_status"].values():
         service |= {"state": "started", "running": 1}

@@ -16,8 +16,9 @@ from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.replication import REPLICATION
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import make_failover_world
 from tests.support.fleets import WorldEnvironment, fleet_of
+from tests.support.in_memory.world import World
 from tests.support.outages import OutageWorld
 from tests.support.runbooks import with_a_recovered_guest
 
@@ -29,17 +30,17 @@ CAUTION = re.compile(r"[Kk]eep pve02 powered off|Before you power pve02 on")
 INVITATION = re.compile(r"power it on|power supply of pve02|[Bb]ring pve02 back")
 
 
-def run_report(task: str, world: FailoverWorld, state: Path) -> Any:
+def run_report(task: str, world: World, state: Path) -> Any:
     fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(state)}, False))
     return ns[task].body(SimpleNamespace(fleet=fleet, as_json=False), **OPTIONS.get(task, {}))
 
 
-def node_down(task: str, world: FailoverWorld, state: Path) -> Finding:
+def node_down(task: str, world: World, state: Path) -> Finding:
     (finding,) = (finding for finding in run_report(task, world, state).findings if finding.code == "NOD-E-0001")
     return finding
 
 
-def recovered(*, job_disabled: bool, keeps_guests: bool) -> FailoverWorld:
+def recovered(*, job_disabled: bool, keeps_guests: bool) -> World:
     """Return a cluster in which the return of pve02 overwrites data, by replication or else by an HA failback."""
     world = with_a_recovered_guest(prefers_dead_node=job_disabled, job_disabled=job_disabled)
     world.vm(130, "pve01", "memory: 128\nparent: a\n\n[a]\nmemory: 64\nsnaptime: 1700000000\n")
@@ -94,7 +95,7 @@ def test_node_why_says_that_the_risk_of_powering_on_was_not_checked() -> None:
 
 @pytest.mark.parametrize("task", ["cluster.status", "ha.status", "replication.status"])
 def test_a_report_that_finds_no_job_to_the_dead_node_advises_powering_it_on(task: str, tmp_path: Path) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world["pve02"].vms.clear()
     world["pve02"].containers.clear()
 
@@ -104,7 +105,7 @@ def test_a_report_that_finds_no_job_to_the_dead_node_advises_powering_it_on(task
     assert not CAUTION.search(fix)
 
 
-def awaiting_recovery() -> FailoverWorld:
+def awaiting_recovery() -> World:
     """Return a cluster in which the only guest of the dead pve02 is an HA resource."""
     world = recovered(job_disabled=False, keeps_guests=False)
     world.vm(140, "pve02", "memory: 128\n")

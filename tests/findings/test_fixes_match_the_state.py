@@ -18,20 +18,20 @@ from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.status.reports import links_report, status_report
 from pvefleet.status.sections import STATUS_SECTIONS
-from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.drain_stage import make_drain_world, make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.state.replication import DAY
+from tests.support.in_memory.world import World
 from tests.support.pasting import refusals_for_command
-from tests.support.power_stage import PowerWorld
 
-Change = Callable[[DrainWorld], object]
+Change = Callable[[World], object]
 ZFS_DISK = "scsi0: local-zfs:vm-{}-disk-0\n"
 
 
-def cluster_with_minor_faults() -> PowerWorld:
+def cluster_with_minor_faults() -> World:
     """Return a cluster with many small faults whose fixes are changes."""
-    world = PowerWorld()
+    world = make_empty_world()
     world.job("100-0", "pve03", synced=None)
     world.job("101-0", "pve03", disable=True)
     world.job("102-0", "pve03", schedule="sat 22:00", synced=7 * DAY)
@@ -49,13 +49,13 @@ def kill(*names: str) -> Change:
     return lambda world: [world.kill(name) for name in names]
 
 
-def open_run(world: DrainWorld) -> None:
+def open_run(world: World) -> None:
     lease = 'lease 20261121-032104-0001\t1\tops@desk\nheader {"procedure": "ha.add"}\nsaid\nquiet 7200\n'
     for node in world.nodes.values():
         node.overrides["held-run"] = (0, lease, "")
 
 
-def all_findings(world: DrainWorld) -> list[Finding]:
+def all_findings(world: World) -> list[Finding]:
     facts = world.facts(*STATUS_SECTIONS, *DRILL_SECTIONS, RUNS)
     return [
         *status_report(facts).findings,
@@ -156,14 +156,14 @@ def test_fix_for_a_locked_guest_in_a_cluster_shutdown_plan_is_accepted_while_a_n
 
 
 def test_fix_for_a_missed_rto_does_not_advise_replication_if_the_guest_has_a_replica() -> None:
-    world = PowerWorld()
+    world = make_empty_world()
     world.guest(200, {"pve03": 60})
 
     assert "already has a replica" in fix_of(all_findings(world), "DRL-W-0005")
 
 
 def test_fix_for_a_dead_node_advises_manual_failover_only_if_it_has_non_ha_guests() -> None:
-    world = PowerWorld()
+    world = make_empty_world()
     world.vm(105, "pve03", ZFS_DISK.format(105))
     world.add("vm:105", "pve03")
     world.kill("pve03")
@@ -186,7 +186,7 @@ def test_migration_fix_advises_disabling_failback_only_for_a_non_strict_affinity
 
 
 def test_fix_for_a_refused_ssh_connection_advises_starting_sshd_at_the_console() -> None:
-    world = PowerWorld()
+    world = make_empty_world()
     world["pve03"].unreachable = UnreachableReason.REFUSED
 
     assert "Start sshd at the console" in fix_of(links_report(world.facts(*STATUS_SECTIONS)).findings, "NOD-W-0002")
@@ -202,7 +202,7 @@ def test_fix_for_a_refused_ssh_connection_advises_starting_sshd_at_the_console()
 def test_corosync_restart_advises_qdevice_setup_if_none_exists_and_a_status_check_if_it_is_broken(
     device: QDeviceModel | None, command: str
 ) -> None:
-    world = DrainWorld(2)
+    world = make_empty_world(2)
     world.device = device
     findings = tuple(RestartCorosync().findings(world.facts(*RestartCorosync.reads)))
 

@@ -24,7 +24,7 @@ from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Section
 from tests.gates.source import trace_lanes
-from tests.support.stage import Stage
+from tests.support.in_memory.stage import Stage
 
 RUN = "20261121-032104-0001"
 DONE = "done"
@@ -75,7 +75,7 @@ class State:
 
     @classmethod
     def copy_from(cls, stage: Stage) -> State:
-        return cls(deepcopy(stage.world), stage.proofs, stage.logins, stage.qnetd())
+        return cls(deepcopy(stage.world), stage.proofs, stage.logins, stage.world.qnetd_facts())
 
     def poll(self, step: Step) -> ClusterFacts:
         """Read only what *step* declares, through the real parsers."""

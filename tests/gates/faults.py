@@ -19,10 +19,9 @@ from tests.support.boot_answers import MISSING_DISK
 from tests.support.failover_stage import make_proof
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.guests import Copy
-from tests.support.in_memory.state.pools import DATA, Pools
+from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.world import World
 from tests.support.pending_imports import add_import
-from tests.support.replication_stage import add_replicas
 from tests.support.task_logs import add_task
 
 TIMED_OUT = (124, "", "")
@@ -229,14 +228,10 @@ def qnetd_serves_another_cluster(state: State) -> None:
 
 @contextmanager
 def _ha(state: State) -> Iterator[World]:
-    """Yield the HA state for editing. A cluster that does not simulate HA gets one resource."""
-    if isinstance(state.world, World):
-        yield state.world
-        return
-    world = World(len(state.world.nodes))
-    world.add("vm:100", "pve01")
-    yield world
-    _answer(state, "ha-files", world.answer("pve01", "ha-files")[1])
+    """Yield the HA state for editing. A cluster without HA gets one resource."""
+    if not (state.world.ha.manager or state.world.ha.resources):
+        state.world.add("vm:100", "pve01", exists=False)
+    yield state.world
 
 
 def _set_service(state: State, vmid: int, /, **values: object) -> None:
@@ -301,7 +296,7 @@ def ha_resource_is_in_error(state: State, vmid: int) -> None:
 
 def ha_state_is_set(state: State, vmid: int, requested: str) -> None:
     kind = "ct" if _place(state, vmid)[1] == "lxc" else "vm"
-    state.world.apply_ha_manager(["ha-manager", "set", f"{kind}:{vmid}", "--state", requested])
+    state.world.set_ha_options(f"{kind}:{vmid}", state=requested)
 
 
 def ha_rules_are_edited(state: State) -> None:
@@ -325,8 +320,7 @@ def ha_group_is_created(state: State, name: str) -> None:
 
 def _place(state: State, vmid: int) -> tuple[str, str, int]:
     """Return the node, the type and the VMID. A guest without a configuration counts as a VM."""
-    places = state.world.shared.confs if isinstance(state.world, World) else ()
-    return next((place for place in places if place[2] == vmid), ("", "qemu", vmid))
+    return state.world.place(vmid) or ("", "qemu", vmid)
 
 
 def guest_runs_on(state: State, node: str, vmid: int) -> None:
@@ -343,11 +337,8 @@ def guest_stops(state: State, vmid: int) -> None:
 
 def guest_config_is_on(state: State, node: str, vmid: int) -> None:
     """Move the configuration to *node*, or create it there."""
-    if isinstance(state.world, World):
-        confs, place = state.world.shared.confs, _place(state, vmid)
-        confs[node, place[1], vmid] = confs.pop(place, "memory: 512\n")
-    else:
-        state.world[node].vms[vmid] = "stopped"
+    confs, place = state.world.shared.confs, _place(state, vmid)
+    confs[node, place[1], vmid] = confs.pop(place, "memory: 512\n")
 
 
 def guest_list_differs(state: State, node: str) -> None:
@@ -411,7 +402,7 @@ def disk_is_written(state: State, node: str, vmid: int) -> None:
 
 
 def replica_is_created(state: State, node: str, vmid: int) -> None:
-    add_replicas(state.world, vmid, node)
+    state.world.add_replicas(vmid, node)
 
 
 def disk_is_destroyed(state: State, node: str, vmid: int) -> None:
@@ -429,14 +420,8 @@ def replica_loses_snapshots(state: State, node: str, vmid: int) -> None:
 
 def has_last_copy(state: State, node: str) -> None:
     """pve01 owns VM 199, whose disk exists only on *node*."""
-    if isinstance(state.world, World):
-        state.world.vm(199, "pve01", "scsi0: local-zfs:vm-199-disk-0,size=4G\n")
-        disks_appear(state, node, 199)
-        return
-    guest_config_is_on(state, "pve01", 199)
-    pools = Pools()
-    pools.volume(node, "vm-199-disk-0")
-    state.world[node].overrides |= {"zfs-datasets": pools.datasets(node), "zfs-snapshots": pools.snapshots(node)}
+    state.world.vm(199, "pve01", "scsi0: local-zfs:vm-199-disk-0,size=4G\n")
+    disks_appear(state, node, 199)
 
 
 def shared_disks_are_missing(state: State) -> None:
@@ -444,10 +429,10 @@ def shared_disks_are_missing(state: State) -> None:
 
 
 def snapshots_are_deleted(state: State, vmid: int) -> None:
-    conf = state.world.conf(vmid)
+    conf = state.world.config(vmid)
     conf.snapshots.clear()
     del conf.options["parent"]
-    state.world.write(vmid, conf)
+    state.world.save(vmid, conf)
 
 
 def snapshot_gets_keep_line(state: State, vmid: int, snapshot: str) -> None:

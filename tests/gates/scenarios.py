@@ -28,10 +28,12 @@ from tests.support import (
     trial_stage,
 )
 from tests.support.failover_stage import make_proof
+from tests.support.in_memory.programs import corosync
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import vm_config
-from tests.support.replication_stage import add_replicas, apply_pvesr
+from tests.support.restore_stage import make_restore
 from tests.support.scenarios import disarmed_ha, failover, joining_remove_node, joining_remove_with_guests
-from tests.support.stage import Stage
+from tests.support.site_stage import disarm
 
 Setup = Callable[[Any], object]
 
@@ -72,8 +74,8 @@ def _after_drain(stage: Any) -> None:
         "home", "vm:103", "pve02", strict=True, more="\tdisable 1\n\tcomment [suspended by pvefleet for pve02]\n"
     )
     stage.world.vm(111, "pve01", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
-    stage.apply_maintenance("pve02", begins=True)
-    stage.advance_time(drain_stage.CRM_ROUND_SECONDS)
+    stage.run("pve01", "ha-manager crm-command node-maintenance enable pve02")
+    stage.advance_time(60)
 
 
 def _with_ceph(stage: Any) -> None:
@@ -88,17 +90,17 @@ def _with_leftover_noout(stage: Any) -> None:
 
 def _with_pinned_guest_on_updated_node(stage: Any) -> None:
     stage.world.vm(105, "pve03", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
-    for name in ("lists", "mirror"):
-        (stage.own("pve03") / "apt" / name).write_text("")
-    stage.update_world("pve03")
+    stage.world["pve03"].packages.pending = stage.world["pve03"].packages.mirror = ""
 
 
 def _with_ha_guest_on_dead_node(stage: Any) -> None:
+    """No CRM is running, so HA does not recover the guest."""
     stage.world.ha.resources = "vm: 100\n\tstate started\n\n"
+    stage.world.stop_crms()
 
 
 def _with_enabled_job(stage: Any) -> None:
-    apply_pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
+    stage.run("pve03", "pvesr enable 101-0")
 
 
 def _with_guest_without_disks(stage: Any) -> None:
@@ -107,7 +109,7 @@ def _with_guest_without_disks(stage: Any) -> None:
     world.vm(105, "pve03", "onboot: 1\n" + "".join(f"scsi{n}: local-zfs:vm-105-disk-{n},size=4G\n" for n in (0, 1)))
     world.job("105-0", "pve02", on="pve03", exists=False)
     for disk, age in ((0, 300), (1, 300), (0, 100)):
-        add_replicas(world, 105, "pve02", disk=disk, age=age)
+        world.add_replicas(105, "pve02", disk=disk, age=age)
 
 
 def _with_resource_without_recovery_node(stage: Any) -> None:
@@ -143,22 +145,23 @@ def _with_unsupported_disk(stage: Any) -> None:
 
 def _with_incomplete_join(stage: Any) -> None:
     stage.world.standalone_nodes.discard("pve03")
-    stage.world.expected += 1
-    stage.rewrite()
+    corosync.publish_conf(stage, "pve01", stage.world.generate_conf(4), delay=0)
 
 
 def _removal_with_two_jobs(directory: Path) -> Stage:
     stage: Any = joining_remove_with_guests.make_drain_and_remove_stage(directory)
     stage.world.vm(106, "pve02", "memory: 512\nscsi0: local-zfs:vm-106-disk-0,size=4G\n", status="running")
     stage.world.job("106-0", "pve03", on="pve02", exists=False)
-    add_replicas(stage.world, 106, "pve02", "pve03")
+    stage.world.add_replicas(106, "pve02", "pve03")
     return stage
 
 
 def _restore_from_dead_node() -> Scenario:
     world = restore_stage.damaged_world()
     world.kill("pve02")
-    return replace(variant("guest.restore", _with_dead_nodes("pve02")), procedure=world.restore("101", to="pve03"))
+    return replace(
+        variant("guest.restore", _with_dead_nodes("pve02")), procedure=make_restore(world, "101", to="pve03")
+    )
 
 
 def _without_backup(name: str, make_procedure: Callable[[Any, str], Any]) -> Scenario:
@@ -187,15 +190,11 @@ def _node_restore(*setups: Setup, **options: Any) -> Scenario:
 
 def _with_surviving_replica(stage: Any) -> None:
     stage.world.job("102-0", "pve02", on="pve01")
-    add_replicas(stage.world, 102, "pve01", "pve02")
-    effects = stage.effects
-    stage.effects = lambda *command: (effects(*command), apply_pvesr(*command))
+    stage.world.add_replicas(102, "pve01", "pve02")
 
 
 def _at_two_sites(make_world: Callable[[], standby.SiteWorld], arguments: str) -> Scenario:
-    return Scenario(
-        standby.procedure_of(make_world(), arguments), lambda path: standby.make_standby_stage(path, make_world())
-    )
+    return Scenario(standby.procedure_of(make_world(), arguments), lambda path: Stage(path, make_world()))
 
 
 def _with_held_original() -> standby.SiteWorld:
@@ -212,7 +211,7 @@ def _choice_of_restored_backup() -> Scenario:
     command, world = "guest.restore 100 --from prod --start none", standby.site_lost()
 
     def make_stage(path: Path) -> Stage:
-        stage = standby.make_standby_stage(path, standby.site_lost())
+        stage = Stage(path, standby.site_lost())
         standby.run_standby_command(stage.process("earlier"), command)
         stage.commands_run.clear()
         return stage
@@ -243,11 +242,14 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
         EmergencyShutdown(("pve01", "pve02", "pve03"), 300, run=RUN), site_stage.make_site_stage
     ),
     "cluster.shutdown, HA disarmed, Ceph": variant(
-        "cluster.shutdown", lambda stage: stage.disarm("ignore"), _with_ceph
+        "cluster.shutdown", lambda stage: disarm(stage, "ignore"), _with_ceph
     ),
     "cluster.start, Ceph": variant("cluster.start", _with_leftover_noout, ceph=CephBefore(False, (0, 1), ("pve01",))),
     "guest.failback, unreplicated data accepted": variant(
-        "guest.failback", guests="100", accepted=(f"{UNREPLICATED_DATA}:100",)
+        "guest.failback",
+        lambda stage: stage.may_lose_data.add(100),
+        guests="100",
+        accepted=(f"{UNREPLICATED_DATA}:100",),
     ),
     "guest.failover, HA guest, disks out of step": variant(
         "guest.failover",
@@ -256,7 +258,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
         accepted=(f"{HA_NOT_RECOVERING}:100",),
     ),
     "guest.restore, dead node": _restore_from_dead_node(),
-    "guest.restore, no backup": _without_backup("guest.restore", restore_stage.RestoreWorld.restore),
+    "guest.restore, no backup": _without_backup("guest.restore", restore_stage.make_restore),
     "guest.restore --from": _at_two_sites(standby.site_lost, "guest.restore 100 --from prod"),
     "guest.restore --from, held guest": _at_two_sites(_with_held_original, "guest.restore 100 --from prod"),
     "guest.restore --from, restored guest": _choice_of_restored_backup(),

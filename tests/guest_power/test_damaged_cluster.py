@@ -22,11 +22,13 @@ from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.released import clusters
 from tests.support import drain_stage, power_stage, restore_stage
+from tests.support.drain_stage import make_empty_world
 from tests.support.host_storage import mount_share
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import vm_config
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage
+from tests.support.restore_stage import make_restore
 
 RUN = "20261121-032104-0001"
 DAMAGED = "pve03"
@@ -43,18 +45,11 @@ def of(build: Callable[[Path], Stage], procedure: Procedure[Any]) -> Scenario:
 
 def restore(directory: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
     stage = restore_stage.make_restore_stage(directory)
-    return stage, lambda: stage.restore_world.restore("101")
+    return stage, lambda: make_restore(stage.world, "101")
 
 
 def migrate_through_ha(directory: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
-    def crm_moves(stage: Stage, _node: str, argv: list[str]) -> None:
-        assert isinstance(stage, drain_stage.DrainStage)
-        stage.migrate_by_ha(argv[3], argv[4])
-
-    stage = drain_stage.DrainStage(directory, drain_stage.make_drain_world(), crm_moves)
-    journalctl = stage.root / "shims" / "journalctl"
-    journalctl.write_text("#!/bin/sh\necho \"service 'vm:103': state changed from 'started' to 'migrate'\"\n")
-    journalctl.chmod(0o755)
+    stage = drain_stage.make_drain_stage(directory)
     return stage, lambda: Migrate("pve01", "103")
 
 
@@ -226,7 +221,7 @@ def test_guest_ownership_checks_are_not_met_while_pmxcfs_is_stopped_on_a_node(tm
 def test_guest_restore_is_refused_if_a_node_that_may_hold_the_guests_data_cannot_be_read(
     damage: Damage, vmid: int, reason: str, tmp_path: Path
 ) -> None:
-    world = restore_stage.RestoreWorld()
+    world = make_empty_world()
     world.vm(100, DAMAGED, vm_config(100))
     world.vm(101, "pve01", vm_config(101))
     world.job("101-0", DAMAGED)
@@ -234,7 +229,7 @@ def test_guest_restore_is_refused_if_a_node_that_may_hold_the_guests_data_cannot
     stage = restore_stage.make_restore_stage(tmp_path, world)
     damage(world)
 
-    assert reason in outcome(stage, lambda: world.restore(str(vmid)))
+    assert reason in outcome(stage, lambda: make_restore(world, str(vmid)))
 
 
 @pytest.mark.parametrize("node", ["pve01", DAMAGED])
@@ -244,7 +239,7 @@ def test_guest_restore_to_a_new_vmid_is_refused_if_listing_zfs_datasets_times_ou
     stage = restore_stage.make_restore_stage(tmp_path)
     stage.world[node].overrides["zfs-datasets"] = TIMED_OUT
 
-    assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: stage.restore_world.restore("100", as_id=900))
+    assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: make_restore(stage.world, "100", as_id=900))
 
 
 @pytest.mark.slow
@@ -253,19 +248,18 @@ def test_guest_restore_keeps_the_replica_on_a_node_without_pmxcfs_and_leaves_rep
 ) -> None:
     stage = restore_stage.make_restore_stage(tmp_path)
     stage.world["pve02"].pmxcfs = "stopped"
-    replica = stage.data("pve02")
+    replica = stage.world.pools.origins("pve02")
 
-    assert outcome(stage, lambda: stage.restore_world.restore("100")) == ""
-    assert stage.data("pve02") == replica
-    assert "disable" in (stage.restore_world.cfg or "")
+    assert outcome(stage, lambda: make_restore(stage.world, "100")) == ""
+    assert stage.world.pools.origins("pve02") == replica
+    assert "disable" in (stage.world.cfg or "")
 
 
 def test_migration_without_a_target_is_refused_if_the_storage_of_the_replica_node_cannot_be_read(
     tmp_path: Path,
 ) -> None:
     stage, build = COMMANDS["migrate to any node"](tmp_path)
-    assert isinstance(stage, drain_stage.DrainStage)
-    stage.cluster.job("100-0", DAMAGED, on="pve02", exists=False)
+    stage.world.job("100-0", DAMAGED, on="pve02", exists=False)
     hung_share(stage.world)
 
     assert "FOV-W-0026:pve03" in outcome(stage, build)

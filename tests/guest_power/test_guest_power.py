@@ -27,18 +27,18 @@ from pvefleet.guest_power.procedures import (
 from pvefleet.guest_power.steps import power_waves
 from pvefleet.guests.startup import Startup
 from tests.support import kill_sweep
-from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.power_stage import make_power_stage, stage_with_paused_vm, stage_with_stopped_guests
-from tests.support.stage import Process
 from tests.support.task_logs import add_task
 
 RUN = "20261121-032104-0001"
 
 
-def plan(stage: DrainStage, procedure: ChangePower, *accepts: Accept) -> PlanReport:
+def plan(stage: Stage, procedure: ChangePower, *accepts: Accept) -> PlanReport:
     return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
 
 
@@ -48,23 +48,23 @@ def run(process: Process, procedure: ChangePower) -> RunReport:
     return runs.start(planned, process.run_context(), RUN)
 
 
-def commands(stage: DrainStage) -> list[str]:
+def commands(stage: Stage) -> list[str]:
     return [line for _, line in stage.commands_run]
 
 
-def running(stage: DrainStage) -> list[int]:
-    return [vmid for vmid in (100, 101, 102, 103) if stage.statuses(vmid)[vmid] == "running"]
+def running(stage: Stage) -> list[int]:
+    return [vmid for vmid in (100, 101, 102, 103) if stage.world.statuses(vmid)[vmid] == "running"]
 
 
 def failures(report: RunReport) -> dict[str, str]:
     return {step.id: step.why for step in report.steps if step.phase in ("stuck", "refused")}
 
 
-def add_to_config(stage: DrainStage, text: str) -> None:
-    stage.cluster.shared.confs["pve01", "qemu", 100] += text
+def add_to_config(stage: Stage, text: str) -> None:
+    stage.world.shared.confs["pve01", "qemu", 100] += text
 
 
-def lose_quorum(stage: DrainStage, survivor: str = "pve01") -> None:
+def lose_quorum(stage: Stage, survivor: str = "pve01") -> None:
     for name in stage.world.nodes.keys() - {survivor}:
         stage.world.kill(name)
     stage.world[survivor].pmxcfs = "read-only"
@@ -91,13 +91,8 @@ def test_startup_delay_affects_only_later_guests_with_the_same_node_and_order() 
 @pytest.mark.slow
 def test_guest_start_follows_the_startup_order_and_waits_for_the_startup_delay(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
-    times, effects = list[float](), stage.effects
-
-    def timed(*arguments: Any) -> None:
-        times.append(stage.now)
-        effects(*arguments)
-
-    stage.effects = timed
+    times = list[float]()
+    stage.before("^(qm|pct) start", lambda _: times.append(stage.now))
 
     assert run(stage.process("one"), StartGuests("@all")).state is RunState.DONE
     assert commands(stage) == ["qm start 101", "pct start 102", "ha-manager set vm:103 --state started", "qm start 100"]
@@ -128,7 +123,7 @@ def test_guest_shutdown_uses_the_reverse_startup_order_and_its_undo_starts_the_g
 @pytest.mark.slow
 def test_failed_guest_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
-    stage.fails(101)
+    stage.world.obstacles["start", 101] = "no such bridge"
     add_task(stage.world["pve01"], "qmstart", 101, "no such bridge", "bridge 'vmbr9' does not exist")
 
     report = run(stage.process("one"), StartGuests("@all"))
@@ -141,7 +136,7 @@ def test_failed_guest_start_quotes_the_task_log_and_later_guests_still_start(tmp
 @pytest.mark.slow
 def test_failed_guest_start_reports_its_own_error_instead_of_that_of_an_older_task(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
-    stage.fails(100)
+    stage.world.obstacles["start", 100] = "no such bridge"
     add_task(stage.world["pve01"], "qmstart", 100, "volume does not exist")
 
     assert failures(run(stage.process("one"), StartGuests("100"))) == {"start/100": "no such bridge (exit status 255)"}
@@ -150,7 +145,7 @@ def test_failed_guest_start_reports_its_own_error_instead_of_that_of_an_older_ta
 @pytest.mark.slow
 def test_guest_shutdown_that_times_out_leaves_the_guest_running_and_suggests_guest_stop(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
-    stage.shuts_down_in(100, 9000)
+    stage.world.shutdown_seconds[100] = 9000
 
     report = run(stage.process("one"), ShutDownGuests("100,101"))
 
@@ -178,7 +173,7 @@ def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effec
 ) -> None:
     stage = make_power_stage(tmp_path)
     stage.world.qemu_states[101] = "io-error"  # type: ignore[attr-defined]
-    stage.effects = lambda *_: None
+    stage.ignore()
 
     assert run(stage.process("one"), procedure).exit_code is ExitCode.NEEDS_HANDS
 
@@ -186,7 +181,7 @@ def test_guest_reboot_and_resume_fail_if_the_qm_command_exits_0_without_an_effec
 @pytest.mark.slow
 def test_guest_stop_of_an_ha_guest_fails_within_a_minute_if_the_crm_drops_the_request(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
-    stage.effects = lambda *_: None
+    stage.ignore()
 
     assert "still started" in failures(run(stage.process("one"), StopGuests("103")))["stop/103"]
     assert stage.now - NOW < 60
@@ -210,48 +205,48 @@ def test_guest_power_commands_have_nothing_to_do_for_guests_in_the_target_state(
 
 def test_guest_shutdown_still_plans_to_shut_down_a_crashed_guest_that_ha_would_restart(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
-    stage.statuses(103)[103] = "stopped"
+    stage.world.statuses(103)[103] = "stopped"
 
     assert [step.id for step in plan(stage, ShutDownGuests("103")).steps] == ["shutdown/103"]
 
 
-def ha_error(stage: DrainStage) -> None:
-    stage.manager["service_status"]["vm:103"]["state"] = "error"  # type: ignore[index]
+def ha_error(stage: Stage) -> None:
+    stage.world.ha.manager["service_status"]["vm:103"]["state"] = "error"  # type: ignore[index]
 
 
-def disarm(mode: str) -> Callable[[DrainStage], None]:
-    return lambda stage: stage.manager.update(disarm={"mode": mode, "state": "disarmed"})
+def disarm(mode: str) -> Callable[[Stage], None]:
+    return lambda stage: stage.world.ha.manager.update(disarm={"mode": mode, "state": "disarmed"})
 
 
-def ssh_down(stage: DrainStage) -> None:
+def ssh_down(stage: Stage) -> None:
     stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
-def split(stage: DrainStage) -> None:
+def split(stage: Stage) -> None:
     for part, node in enumerate(stage.world.nodes.values()):
         node.partition = part
 
 
-def stale_lock(stage: DrainStage) -> None:
+def stale_lock(stage: Stage) -> None:
     add_to_config(stage, "lock: backup\n")
 
 
-def stale_lock_and_dead_node(stage: DrainStage) -> None:
+def stale_lock_and_dead_node(stage: Stage) -> None:
     stale_lock(stage)
     stage.world.kill("pve03")
 
 
-def stale_lock_without_quorum(stage: DrainStage) -> None:
+def stale_lock_without_quorum(stage: Stage) -> None:
     stale_lock(stage)
     lose_quorum(stage)
 
 
-def backing_up(stage: DrainStage) -> None:
+def backing_up(stage: Stage) -> None:
     add_to_config(stage, "lock: backup\n")
-    stage.cluster.task("pve01", "vzdump", 100)
+    stage.world.task("pve01", "vzdump", 100)
 
 
-OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str]] = [
+OBSTACLES: list[tuple[Any, Callable[[Stage], object], ChangePower, str, str]] = [
     (
         stage_with_stopped_guests,
         lambda stage: stage.world.kill("pve01"),
@@ -400,7 +395,7 @@ def test_guest_start_refuses_a_guest_that_begins_running_on_another_node_during_
 @pytest.mark.slow
 def test_guest_shutdown_refuses_a_guest_that_is_added_to_ha_during_the_run(tmp_path: Path) -> None:
     stage = make_power_stage(tmp_path)
-    stage.call_later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
+    stage.call_later(5.0, lambda: stage.world.add("vm:101", "pve01", exists=False))
 
     report = run(stage.process("one"), ShutDownGuests("101,103"))
 
@@ -422,7 +417,7 @@ def test_guest_shutdown_refuses_a_guest_that_is_added_to_ha_during_the_run(tmp_p
 def test_killed_guest_power_command_completes_on_resume_without_repeating_a_native_command(
     build: Any, procedure: ChangePower, expected: list[int], tmp_path: Path
 ) -> None:
-    def check(stage: DrainStage, _moment: int) -> None:
+    def check(stage: Stage, _moment: int) -> None:
         if report := resume_open_run(stage.process("two"), type(procedure)):
             assert (report.state, running(stage)) == (RunState.DONE, expected), report.steps
         assert len(commands(stage)) == len(set(commands(stage)))

@@ -12,22 +12,22 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
 from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.migration.migrate_and_failback import Migrate
-from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.task_logs import add_task
 
 
-def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
+def plan(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
     return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
-def run_task(stage: DrainStage, kind: str, vmid: int, *, age: int = 300) -> str:
+def run_task(stage: Stage, kind: str, vmid: int, *, age: int = 300) -> str:
     """Add a running task, and return the command that ends it."""
-    node = stage.owners[vmid]
+    node = stage.world.owners[vmid]
     upid = f"UPID:{node}:00000BAD:00001234:{int(NOW) - age:08X}:{kind}:{vmid}:root@pam:"
-    stage.cluster.tasks[node] = [upid]
+    stage.world.tasks[node] = [upid]
     return f"pvesh delete /nodes/{node}/tasks/{upid}"
 
 
@@ -46,14 +46,14 @@ def test_running_task_blocks_a_guest_power_command_until_the_task_is_ended(
     build: Any, kind: str, procedure: Any, tmp_path: Path
 ) -> None:
     stage = build(tmp_path)
-    node, end = stage.owners[int(procedure.guests)], run_task(stage, kind, int(procedure.guests))
+    node, end = stage.world.owners[int(procedure.guests)], run_task(stage, kind, int(procedure.guests))
 
     report = plan(stage, procedure)
 
     (finding,) = report.findings
     assert f"a {kind[2:]} task has been running on {node} for 5m" in finding.message
     assert (report.next_command, fix_problem(finding)) == (f"on {node}: {end}", "")
-    stage.cluster.tasks.clear()
+    stage.world.tasks.clear()
     assert plan(stage, procedure).refusals == ()
 
 
@@ -112,7 +112,7 @@ def test_guest_start_that_hits_a_lock_timeout_names_the_task_that_holds_the_lock
     end = run_task(stage, "qmstart", 100)
     error = "can't lock file '/var/lock/qemu-server/lock-100.conf' - got timeout"
     add_task(stage.world["pve01"], "qmstart", 100, error)
-    (stage.root / "shims" / "qm").write_text(f'#!/bin/sh\necho "{error}" >&2\nexit 255\n')
+    stage.fail("^qm start", error)
     site = stage.process("one").run_context()
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")

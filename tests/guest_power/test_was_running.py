@@ -25,7 +25,7 @@ from pvefleet.guest_power.was_running import SECTIONS, Choice, Skipped, choose_g
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
-from tests.support.power_stage import PowerWorld, make_power_stage, stage_with_stopped_guests
+from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 from tests.support.scenarios import failover
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -84,7 +84,7 @@ def index(*tasks: TaskRow, status: str = "OK") -> str:
 def rebooted(directory: Path, records: Sequence[Record], history: str = "", extent: str = "complete") -> World:
     """Return a cluster that booted ten minutes ago. VM 101 has onboot, and *history* holds the tasks of pve01."""
     stage, box = stage_with_stopped_guests(directory / "stage"), black_box(directory / "box", records)
-    stage.cluster.shared.confs["pve01", "qemu", 101] += "onboot: 1\n"
+    stage.world.shared.confs["pve01", "qemu", 101] += "onboot: 1\n"
     for node in stage.world.nodes.values():
         node.uptime = UPTIME
         node.overrides["boot-records"] = (0, box, "")
@@ -276,7 +276,6 @@ def test_guest_state_record_counts_a_paused_vm_as_running_but_not_a_vm_in_prelau
     tmp_path: Path,
 ) -> None:
     world = make_power_stage(tmp_path).world
-    assert isinstance(world, PowerWorld)
     world.qemu_states |= {100: "prelaunch", 101: "paused"}
 
     summary = next(black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS)))

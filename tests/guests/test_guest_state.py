@@ -20,8 +20,8 @@ from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise, guests_as_promised, verification_step
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage
 from tests.support.task_logs import add_task
 
 RUNNING = GuestPromise(100, "qemu", running=True)
@@ -228,7 +228,8 @@ class Verify(Procedure[GuestPromise]):
 
 
 def run(directory: Path, world: World, *events: tuple[float, Callable[[], None]]) -> tuple[Stage, RunReport]:
-    stage = Stage(directory, world, lambda *_: None)
+    stage = Stage(directory, world)
+    stage.ha.is_frozen = True
     for seconds, event in events:
         stage.call_later(seconds, event)
     site = stage.process("one").run_context()

@@ -22,8 +22,9 @@ from pvefleet.ha.recover import RecoverGuest
 from pvefleet.ha.rule_request import RuleRequest
 from tests.released.changes import CHANGES, Change
 from tests.released.journals import plan_and_run
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios import joining_remove_with_guests as remove_with_guests
-from tests.support.stage import Process, Stage
 
 LEAVE_GUESTS_ALONE = {
     "certificates only": (
@@ -83,45 +84,22 @@ class Scenario:
     Attributes:
         vmid: the guest.
         stopped: the guest is stopped before the run.
-        ha_moves_to: the node to which HA moves the guest once the run has changed its rules.
     """
 
     change: Change
     vmid: int
     stopped: bool = False
-    ha_moves_to: str = ""
 
     def stage(self, directory: Path) -> Stage:
         stage = self.change.stage(directory)
         if self.stopped:
             set_status(stage, self.vmid, "stopped")
-        if self.ha_moves_to:
-            effects = stage.effects
-
-            def effects_and_move(_stage: Stage, node: str, argv: list[str]) -> None:
-                effects(stage, node, argv)
-                stage.call_later(10.0, lambda: ha_moves(stage, self.vmid, self.ha_moves_to))
-
-            stage.effects = effects_and_move
         return stage
 
 
 def released(name: str, vmid: int, procedure: Any = None, **options: Any) -> Scenario:
     """Return a scenario on the cluster that the compatibility tests use for the procedure."""
     return Scenario(replace(CHANGES[name], procedure=procedure or CHANGES[name].procedure), vmid, **options)
-
-
-def disarmed_and_restarting(directory: Path) -> Stage:
-    """Return an in-memory cluster with HA disarmed. Once armed, HA starts VM 100 if that VM has stopped."""
-    stage = CHANGES["ha.arm"].stage(directory)
-    effects = stage.effects
-
-    def effects_and_start(_stage: Stage, node: str, argv: list[str]) -> None:
-        effects(stage, node, argv)
-        stage.call_later(26.0, lambda: set_status(stage, 100, "running"))
-
-    stage.effects = effects_and_start
-    return stage
 
 
 def without_rules(directory: Path) -> Stage:
@@ -146,16 +124,16 @@ SCENARIOS = (
     released("guest.stop", 102),
     released("guest.switchover", 101),
     released("ha.add", 102, stopped=True),
-    released("ha.add-group", 101, ha_moves_to="pve03"),
-    Scenario(Change(AddRule("shop", ON_PVE03), without_rules, ""), 101, ha_moves_to="pve03"),
-    Scenario(replace(CHANGES["ha.arm"], stage=disarmed_and_restarting), 100, stopped=True),
+    released("ha.add-group", 101),
+    Scenario(Change(AddRule("shop", ON_PVE03), without_rules, ""), 101),
+    released("ha.arm", 100, stopped=True),
     released("ha.enable", 100),
     released("ha.migrate", 100),
     released("ha.recover", 100, RecoverGuest("100", "restart")),
     released("ha.relocate", 100),
     released("ha.set", 101, SetGuests("101", "stopped")),
-    released("ha.set-group", 101, SetGroup("web", RuleRequest(add_guests="101")), ha_moves_to="pve01"),
-    released("ha.set-rule", 101, SetRule("web", RuleRequest(prefer=(("pve03",),))), ha_moves_to="pve03"),
+    released("ha.set-group", 101, SetGroup("web", RuleRequest(add_guests="101"))),
+    released("ha.set-rule", 101, SetRule("web", RuleRequest(prefer=(("pve03",),)))),
     released("node.drain", 103),
     released("node.reboot", 103),
     released("node.shutdown", 103),
@@ -173,14 +151,6 @@ def state_of(stage: Stage, vmid: int) -> tuple[str, str]:
 def set_status(stage: Stage, vmid: int, status: str) -> None:
     node = stage.world[state_of(stage, vmid)[0]]
     (node.vms if vmid in node.vms else node.containers)[vmid] = status
-
-
-def ha_moves(stage: Stage, vmid: int, target: str) -> None:
-    world: Any = stage.world
-    source = state_of(stage, vmid)[0]
-    world.shared.confs[target, "qemu", vmid] = world.shared.confs.pop((source, "qemu", vmid))
-    world[target].vms[vmid] = world[source].vms.pop(vmid)
-    world.ha.manager["service_status"][f"vm:{vmid}"]["node"] = target
 
 
 def guest_commands(stage: Stage) -> int:
@@ -207,7 +177,7 @@ def test_every_procedure_either_leaves_guests_alone_or_has_a_verification_scenar
 @pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.change.procedure.name)
 def test_a_run_fails_and_names_a_guest_that_ends_in_the_wrong_state(scenario: Scenario, tmp_path: Path) -> None:
-    """The guest reaches its planned state and loses it after the run's last guest command. HA does not notice."""
+    """The guest reaches its planned state and loses it after the run's last guest command. HA cannot correct that."""
     vmid = scenario.vmid
     healthy = scenario.stage(tmp_path / "healthy")
     assert plan_and_run(healthy.process("one"), scenario.change).state is RunState.DONE
@@ -218,12 +188,12 @@ def test_a_run_fails_and_names_a_guest_that_ends_in_the_wrong_state(scenario: Sc
 
     def flip_the_state() -> None:
         nonlocal flipped
-        if state_of(stage, vmid) == planned and guest_commands(stage) >= guest_commands(healthy):
-            set_status(stage, vmid, "stopped" if planned[1] == "running" else "running")
-            flipped = True
         if flipped:
             # The remaining polls can only time out, so simulate fewer of them.
             stage.advance_time(600.0)
+        if state_of(stage, vmid) == planned and guest_commands(stage) >= guest_commands(healthy):
+            set_status(stage, vmid, "stopped" if planned[1] == "running" else "running")
+            flipped = True
 
     report = plan_and_run(before_each_poll(stage.process("one"), flip_the_state), scenario.change)
 

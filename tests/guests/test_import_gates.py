@@ -14,9 +14,9 @@ from pvefleet.guests.gates import guest_owners
 from pvefleet.ha.manage_resources import AddGuests
 from tests.released.changes import CHANGES
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.stage import Stage
 from tests.support.pending_imports import add_import
 from tests.support.scenarios import ha_manage_guests
-from tests.support.stage import Stage
 
 CASES = {
     **CHANGES,

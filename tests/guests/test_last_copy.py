@@ -17,7 +17,6 @@ from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
-from tests.support.replication_stage import add_replicas
 
 DISK = f"{DATA}/vm-100-disk-0"
 SECOND_DISK = (("pve01", "qemu", 100), "scsi1: local-zfs:vm-100-disk-1,size=4G\n")
@@ -28,7 +27,7 @@ def world() -> World:
     """Return a cluster model in which guest 100 has its disk on pve01 and a replica on pve02."""
     world = make_storage_world(3)
     world.job("100-0", "pve02")
-    add_replicas(world, 100, "pve01", "pve02")
+    world.add_replicas(100, "pve01", "pve02")
     return world
 
 
@@ -45,7 +44,7 @@ def add_second_disk_on(*nodes: str) -> Callable[[World], None]:
 
     def inject_fault(world: World) -> None:
         world.shared.confs[SECOND_DISK[0]] += SECOND_DISK[1]
-        add_replicas(world, 100, *nodes, disk=1)
+        world.add_replicas(100, *nodes, disk=1)
 
     return inject_fault
 
@@ -53,13 +52,13 @@ def add_second_disk_on(*nodes: str) -> Callable[[World], None]:
 def replace_disk_with_unrelated_volume(world: World) -> None:
     """Simulate that the VMID belonged to another guest before, or that the disk was recreated manually."""
     remove_disk_from("pve01")(world)
-    add_replicas(world, 100, "pve01", age=HOUR)
+    world.add_replicas(100, "pve01", age=HOUR)
 
 
 def replace_disk_with_old_version(world: World) -> None:
     remove_disk_from("pve01", "pve02")(world)
-    add_replicas(world, 100, "pve01", "pve02", age=9 * DAY)
-    add_replicas(world, 100, "pve02", age=HOUR)
+    world.add_replicas(100, "pve01", "pve02", age=9 * DAY)
+    world.add_replicas(100, "pve02", age=HOUR)
 
 
 def roll_back_guest(world: World) -> None:
@@ -67,15 +66,15 @@ def roll_back_guest(world: World) -> None:
     world.shared.confs[SECOND_DISK[0]] += "parent: before\n\n[before]\nsnaptime: 1\n"
     remove_disk_from("pve01", "pve02")(world)
     world.pools.snapshot("vm-100-disk-0", "before", 9 * DAY, "pve01", "pve02")
-    add_replicas(world, 100, "pve02", age=HOUR)
+    world.add_replicas(100, "pve02", age=HOUR)
 
 
 def keep_only_two_replicas(age: int) -> Callable[[World], None]:
     def inject_fault(world: World) -> None:
         remove_disk_from("pve01", "pve02")(world)
-        add_replicas(world, 100, "pve02", "pve03", age=HOUR)
+        world.add_replicas(100, "pve02", "pve03", age=HOUR)
         if age < HOUR:
-            add_replicas(world, 100, "pve02", age=age)
+            world.add_replicas(100, "pve02", age=age)
 
     return inject_fault
 

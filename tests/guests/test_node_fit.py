@@ -31,7 +31,8 @@ from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.migration.migrate_and_failback import Migrate
 from pvefleet.runbooks import drill
 from pvefleet.runbooks.drill_report import DrillMethod
-from tests.support.drain_stage import DrainWorld, with_storages
+from tests.support.drain_stage import make_empty_world, with_storages
+from tests.support.in_memory.world import World
 
 UNKNOWN_CODE = "FOV-W-0026"
 TIMED_OUT = (124, "", "")
@@ -103,8 +104,8 @@ CASES = {
 }
 
 
-def make_world(case: Case, *, under_ha: bool) -> DrainWorld:
-    world = with_storages(DrainWorld())
+def make_world(case: Case, *, under_ha: bool) -> World:
+    world = with_storages(make_empty_world())
     add, disk = (world.vm, "scsi0") if case.kind == "vm" else (world.ct, "rootfs")
     add(
         100,
@@ -119,11 +120,11 @@ def make_world(case: Case, *, under_ha: bool) -> DrainWorld:
     return world
 
 
-def make_plan(procedure: Any, world: DrainWorld) -> PlanReport:
+def make_plan(procedure: Any, world: World) -> PlanReport:
     return planning.plan(procedure, world.facts(*procedure.reads), ()).report
 
 
-def answer_of_plan(procedure: Any, world: DrainWorld) -> str:
+def answer_of_plan(procedure: Any, world: World) -> str:
     report = make_plan(procedure, world)
     (row,) = report.guests
     assert bool(report.refusals) == (not row.target or UNKNOWN_CODE in {finding.code for finding in report.findings})

@@ -12,7 +12,6 @@ from pvefleet.guests.replica_fit import PlannedReplica, replica_fit_findings, ru
 from tests.support.in_memory.state.pools import GIB
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.replication_stage import add_replicas
 
 DISK = "vm-100-disk-0"
 REPLICA = PlannedReplica("100-0", "pve01", "pve02")
@@ -22,7 +21,7 @@ def make_world(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> World:
     """Return a cluster model in which guest 100 and its only volume are on pve01."""
     world = make_storage_world(3)
     world.vm(100, "pve01", disks)
-    add_replicas(world, 100, "pve01")
+    world.add_replicas(100, "pve01")
     return world
 
 
@@ -46,7 +45,7 @@ def another_volume(world: World) -> None:
 
 
 def a_former_source(world: World) -> None:
-    add_replicas(world, 100, "pve02")
+    world.add_replicas(100, "pve02")
     world.pools.volume("pve02", DISK, written=4096)
 
 
@@ -125,7 +124,7 @@ def test_a_guest_with_missing_excluded_or_non_zfs_disks_gets_a_replication_findi
 def test_replicas_that_fit_separately_can_exceed_the_free_space_of_the_target_together() -> None:
     world = make_world()
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0\n")
-    add_replicas(world, 101, "pve01")
+    world.add_replicas(101, "pve01")
     world.pools.free["pve02"] = 6 * GIB
     other = PlannedReplica("101-0", "pve01", "pve02")
 
@@ -135,7 +134,7 @@ def test_replicas_that_fit_separately_can_exceed_the_free_space_of_the_target_to
 
 def test_an_existing_replica_needs_no_free_space_on_the_target() -> None:
     world = make_world()
-    add_replicas(world, 100, "pve02")
+    world.add_replicas(100, "pve02")
     world.pools.free["pve02"] = 0
 
     assert codes(world) == []

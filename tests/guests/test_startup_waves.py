@@ -5,9 +5,9 @@ from __future__ import annotations
 from pvefleet.cluster_power.cluster_steps import start_step
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups, start_groups
 from pvefleet.guests.startup import Startup
+from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.state.backups import vm_config
 from tests.support.restore_plans import plan
-from tests.support.restore_stage import RestoreWorld
 
 GUESTS = (
     ClusterGuest(100, "qemu", "pve01", startup=Startup(1, 30)),
@@ -30,7 +30,7 @@ def test_shutdown_groups_ignore_the_startup_delays_of_guests() -> None:
 
 
 def test_a_restore_waits_for_the_delay_of_a_guest_without_an_order() -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     world.backup(100, vm_config(100, "onboot: 1\nstartup: up=30\n"))
     world.backup(101, vm_config(101, "onboot: 1\n"))
 

@@ -23,8 +23,9 @@ from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import make_storage_world
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
-from tests.support.snapshot_stage import SnapshotWorld, make_snapshot_stage
 
 
 @pytest.mark.parametrize(
@@ -42,11 +43,11 @@ from tests.support.snapshot_stage import SnapshotWorld, make_snapshot_stage
 def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     tmp_path: Path, procedure: RemoveLock, lock: str, dead: str, codes: list[str]
 ) -> None:
-    world = SnapshotWorld()
+    world = make_storage_world()
     world.vm(100, "pve01", f"lock: {lock}\n")
     if dead:
         world.kill(dead)
-    facts = make_snapshot_stage(tmp_path, world).process("plan").run_context().observe(procedure.reads)
+    facts = Stage(tmp_path, world).process("plan").run_context().observe(procedure.reads)
 
     report = planning.plan(procedure, facts, ()).report
 
@@ -54,26 +55,26 @@ def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
 
 
 def test_guest_unlock_detects_a_clone_task_on_another_node_that_holds_the_lock(tmp_path: Path) -> None:
-    world = SnapshotWorld()
+    world = make_storage_world()
     world.vm(100, "pve01", "lock: clone\n")
     world.vm(101, "pve02")
     world.task("pve02", "qmclone", 101)
-    facts = make_snapshot_stage(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
+    facts = Stage(tmp_path, world).process("plan").run_context().observe(RemoveLock.reads)
 
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
 
 def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_path: Path) -> None:
-    world = SnapshotWorld()
+    world = make_storage_world()
     world.vm(100, "pve01", "lock: migrate\n")
-    site = make_snapshot_stage(tmp_path, world).process("one").run_context()
+    site = Stage(tmp_path, world).process("one").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
     world.kill("pve03")
 
     with pytest.raises(Refused):
         runs.start(plan, site, "20261121-032104-0001")
 
-    assert world.conf(100).options["lock"] == "migrate"
+    assert world.config(100).options["lock"] == "migrate"
 
 
 @pytest.mark.parametrize(
@@ -90,7 +91,7 @@ def test_guest_unlock_keeps_a_migration_lock_if_a_node_fails_after_planning(tmp_
 def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
     tmp_path: Path, lock: str, dead: tuple[str, ...], condition: str
 ) -> None:
-    world = SnapshotWorld()
+    world = make_storage_world()
     world.vm(100, "pve01", f"lock: {lock}\n")
     for name in dead:
         world.kill(name)
@@ -98,7 +99,7 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
         candidate for candidate in list_guests(fleet_of(world), "@all").findings if candidate.code == "GST-W-0004"
     )
     procedure = RemoveLock("100")
-    site = make_snapshot_stage(tmp_path, world).process("one").run_context()
+    site = Stage(tmp_path, world).process("one").run_context()
 
     plan = planning.plan(procedure, site.observe(procedure.reads), ())
 
@@ -107,12 +108,12 @@ def test_the_fix_for_a_stale_lock_either_works_or_names_its_precondition(
     assert bool(plan.report.refusals) is bool(condition)
     if not condition:
         assert runs.start(plan, site, "20261121-032104-0001").state is RunState.DONE
-        assert "lock" not in world.conf(100).options
+        assert "lock" not in world.config(100).options
 
 
 def console(directory: Path, vmid: str, options: str = "") -> Console:
     stage = make_power_stage(directory)
-    stage.cluster.shared.confs["pve01", "qemu", 100] += options
+    stage.world.shared.confs["pve01", "qemu", 100] += options
     facts = stage.process("plan").run_context().observe(frozenset({GUESTS, GUEST_CONFIGS}))
     return console_of(select_single_guest(facts, vmid))
 

@@ -17,14 +17,17 @@ from pvefleet.ha.recover import RecoverGuest
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
 from pvefleet.snapshots.rollback import RollbackGuest
-from tests.support import drain_stage, failover_stage, snapshot_stage
-from tests.support.failover_world import FailoverWorld
+from tests.support import drain_stage, failover_stage
+from tests.support.failover_stage import stage_with_dead_node
+from tests.support.failover_world import make_failover_world
+from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
 from tests.support.scenarios.ha_recover import stage_with_ha_error
 from tests.support.scenarios.snapshots_rollback_guest import world_with_three_snapshots as with_snapshots
-from tests.support.stage import Killed, Process, Stage
 from tests.support.task_logs import add_task
 
 RUN = "20261121-032104-0001"
@@ -61,6 +64,18 @@ def crash(stage: Stage, node: str, vmid: int) -> None:
     (owner.vms if vmid in owner.vms else owner.containers)[vmid] = "stopped"
 
 
+def leave_partner_behind(stage: Stage, state: str) -> None:
+    """Tie VM 101 to VM 100. When VM 100 arrives on pve03, VM 101 stays on pve02 in this HA state."""
+    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
+    stage.world.obstacles["migrate", 101] = "migration aborted"
+
+    def stay() -> None:
+        stage.ha.is_frozen = True
+        services(stage)["vm:101"].update(state=state, running=1)
+
+    when(stage, lambda: services(stage)["vm:100"]["node"] == "pve03", stay)
+
+
 def services(stage: Stage) -> Any:
     return stage.world.ha.manager["service_status"]  # type: ignore[attr-defined]
 
@@ -71,13 +86,7 @@ def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(proc
     stage = failover_stage.make_failback_stage(tmp_path)
     target = stage.world[procedure.to]
     add_task(target, "qmstart", 101, "start failed: QEMU exited with code 1", NO_BRIDGE)
-    migrated = stage.migrated
-
-    def arrives_and_crashes(vmid: int, source: str, node: str) -> None:
-        migrated(vmid, source, node)
-        crash(stage, node, vmid)
-
-    stage.migrated = arrives_and_crashes  # type: ignore[assignment]
+    stage.after("^qm migrate", lambda _: crash(stage, target.name, 101))
 
     reason = failure(stage, run(stage.process("one"), procedure))
 
@@ -89,16 +98,13 @@ def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(proc
 @pytest.mark.slow
 def test_guest_migrate_detects_a_guest_that_crashes_while_another_guest_still_migrates(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
-    migrate = stage.migrate
 
-    def slow_container(vmid: int, source: str, target: str) -> None:
-        migrate(vmid, source, target)
-        if vmid == 102:
-            seconds, arrival = stage._due.pop()
-            stage._due.append((seconds + 60, arrival))
-            stage.call_later(30.0, lambda: crash(stage, "pve01", 100))
+    def slow_container(call: Call) -> Work:
+        stage.call_later(30.0, lambda: crash(stage, "pve01", 100))
+        yield 60.0
+        return (yield from call.proceed())
 
-    stage.migrate = slow_container  # type: ignore[method-assign]
+    stage.on("^pct migrate 102", slow_container)
 
     report = run(stage.process("one"), Migrate("pve01", "100,102"))
 
@@ -114,7 +120,7 @@ def test_a_single_migration_has_no_separate_verification_step(tmp_path: Path) ->
 @pytest.mark.slow
 def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path: Path) -> None:
     stage = drain_stage.make_drain_stage(tmp_path)
-    stage.cluster.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
+    stage.world.shared.confs["pve02", "lxc", 102] += "startup: order=1,down=600\n"
 
     assert run(stage.process("one"), Migrate("pve01", "102")).state is RunState.DONE
     assert ("pve02", "pct migrate 102 pve01 --restart 1 --timeout 600") in stage.commands_run
@@ -122,24 +128,21 @@ def test_a_restart_migration_uses_the_shutdown_timeout_of_the_container(tmp_path
 
 @pytest.mark.slow
 def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_skipped(tmp_path: Path) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": 120})
     conf = "memory: 512\nonboot: 1\nstartup: order=1\nrootfs: nas:101/vm-101-disk-0.raw,size=4G\n"
     world.ct(101, "pve02", conf, status="running")
-    stage = failover_stage.FailoverStage(
-        tmp_path, drain_stage.with_storages(world), failover_stage.apply_failover_command
-    )  # type: ignore[arg-type]
+    stage = stage_with_dead_node(tmp_path, drain_stage.with_storages(world))
 
-    def container_dies_and_the_operator_starts_the_vm(node: str, vmid: int) -> None:
-        del world[node].vms[vmid], world["pve02"].containers[vmid]
-        world[node].containers[vmid] = "stopped"
+    def container_dies_and_the_operator_starts_the_vm(call: Call) -> None:
+        call.node.containers[101] = "stopped"
         world["pve03"].vms[100] = "running"
 
-    stage.run_guest = container_dies_and_the_operator_starts_the_vm  # type: ignore[method-assign]
+    stage.after("^pct start", container_dies_and_the_operator_starts_the_vm)
 
     report = run(stage.process("one"), Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),)))
 
-    node = stage.owners[101]
+    node = stage.world.owners[101]
     assert failure(stage, report) == f"CT 101 is stopped on {node}, expected running on {node}"
 
 
@@ -147,14 +150,13 @@ def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_ski
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_path: Path) -> None:
     stage = managed(tmp_path)
-    service = services(stage)["vm:100"]
 
     def start_fails() -> None:
         crash(stage, "pve03", 100)
-        service["state"] = "error"
+        services(stage)["vm:100"]["state"] = "error"
         add_task(stage.world["pve03"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
 
-    when(stage, lambda: service["node"] == "pve03", start_fails)
+    when(stage, lambda: services(stage)["vm:100"]["node"] == "pve03", start_fails)
 
     reason = failure(stage, run(stage.process("one"), kind("100", "pve03")))
 
@@ -167,12 +169,7 @@ def test_an_ha_move_that_ends_in_error_quotes_the_failed_start(kind: Any, tmp_pa
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_an_ha_move_fails_if_a_guest_with_positive_affinity_ends_in_error(kind: Any, tmp_path: Path) -> None:
     stage = managed(tmp_path)
-    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
-    when(
-        stage,
-        lambda: services(stage)["vm:100"]["node"] == "pve03",
-        lambda: services(stage)["vm:101"].update(state="error"),
-    )
+    leave_partner_behind(stage, "error")
 
     assert failure(stage, run(stage.process("one"), kind("100", "pve03"))).startswith("VM 101 is running on pve02")
 
@@ -180,7 +177,7 @@ def test_an_ha_move_fails_if_a_guest_with_positive_affinity_ends_in_error(kind: 
 @pytest.mark.slow
 def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_behind(tmp_path: Path) -> None:
     stage = managed(tmp_path)
-    stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")  # type: ignore[attr-defined]
+    leave_partner_behind(stage, "started")
 
     reason = failure(stage, run(stage.process("one"), MigrateGuest("100", "pve03")))
 
@@ -191,7 +188,6 @@ def test_an_ha_move_fails_promptly_if_ha_leaves_a_guest_with_positive_affinity_b
 @pytest.mark.slow
 def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: Path) -> None:
     stage = managed(tmp_path)
-    service = services(stage)["vm:100"]
     process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         run(process, MigrateGuest("100", "pve03"))
@@ -199,9 +195,10 @@ def test_the_undo_of_an_ha_move_fails_if_the_guest_is_down_afterwards(tmp_path: 
 
     def start_fails() -> None:
         crash(stage, "pve02", 100)
-        stage.call_later(10.0, lambda: service.update(state="error"))
+        stage.ha.is_frozen = True
+        stage.call_later(10.0, lambda: services(stage)["vm:100"].update(state="error"))
 
-    when(stage, lambda: service["node"] == "pve02", start_fails)
+    when(stage, lambda: services(stage)["vm:100"]["node"] == "pve02", start_fails)
 
     report = resume_open_run(stage.process("two"), MigrateGuest, runs.undo, sweep="undone")
 
@@ -253,12 +250,19 @@ def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp
 @pytest.mark.parametrize("started_by", ["option", "memory", "ha"])
 def test_a_rollback_fails_if_the_guest_does_not_start(started_by: str, tmp_path: Path) -> None:
     world = with_snapshots(ha=started_by == "ha")
+    if started_by == "ha":
+        world.set_ha_options("vm:100", max_relocate="0")
     if started_by == "memory":
-        conf = world.conf(100)
+        conf = world.config(100)
         conf.snapshots["three"]["vmstate"] = "local:100/vm-100-state-three.raw"
-        world.write(100, conf)
+        world.save(100, conf)
     add_task(world["pve01"], "qmstart", 100, "start failed: QEMU exited with code 1", NO_BRIDGE)
-    stage = snapshot_stage.make_snapshot_stage(tmp_path, world, cannot_start={100})
+    stage = Stage(tmp_path, world)
+    if started_by == "memory":
+        # With the RAM state, the start is part of the rollback task, which would fail with it.
+        stage.after("^qm rollback", lambda _: crash(stage, "pve01", 100))
+    else:
+        world.obstacles["start", 100] = "no such bridge"
 
     reason = failure(stage, run(stage.process("one"), RollbackGuest("100", "three", int(NOW), started_by == "option")))
 

@@ -23,9 +23,9 @@ from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs
 from tests.support.gates import check_name
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.scenarios.disarmed_ha import ARM, RUN, native_commands, stage_with_armed_ha, stage_with_disarmed_ha
-from tests.support.stage import Stage
+from tests.support.scenarios.disarmed_ha import ARM, RUN, stage_with_armed_ha, stage_with_disarmed_ha
 
 
 def make_proof(node: str, *, suffices: bool = True) -> Proof:
@@ -91,7 +91,6 @@ def plan_arming(stage: Stage, procedure: ArmHa) -> planning.Planned:
 @pytest.mark.slow
 def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that_node(tmp_path: Path) -> None:
     stage = stage_with_disarmed_ha(tmp_path / "stage")
-    assert isinstance(stage.world, World)
     stage.world.add("vm:101", "pve03", state="freeze")
     stage.world.die("pve03")
     refused = plan_arming(stage, ArmHa()).report.refusals
@@ -102,7 +101,7 @@ def test_ha_arm_proceeds_with_a_node_confirmed_down_and_names_the_guests_of_that
     report = runs.start(plan, stage.process("two").run_context(), RUN)
 
     assert plan.report.confirmation == "pve03 is off"
-    assert (report.state, native_commands(stage)[-1]) == (RunState.DONE, ARM)
+    assert (report.state, stage.commands()[-1]) == (RunState.DONE, ARM)
     assert "vm:101" in report.next[0]
 
 
@@ -116,21 +115,14 @@ def test_undo_clean_and_resume_do_not_arm_ha_while_a_node_is_isolated(
     process = stage.process("one")
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
-    def isolate_after_restart(
-        stage: Stage, name: str, argv: list[str], before: Callable[..., None] = stage.effects
-    ) -> None:
-        before(stage, name, argv)
-        if argv[:2] == ["systemctl", "restart"]:
-            stage.call_later(3.0, lambda: cut_off(stage.world))  # type: ignore[arg-type]
-
-    stage.effects = isolate_after_restart
+    stage.after("^systemctl restart", lambda _: stage.call_later(3.0, lambda: cut_off(stage.world)))
     assert runs.start(plan, process.run_context(), RUN).state is RunState.STUCK
 
     report = interrupted_runs.resume_open_run(stage.process("two"), RestartCorosync, action)  # type: ignore[arg-type]
 
     assert report is not None
     assert report.state not in (RunState.DONE, RunState.UNDONE, RunState.CLEANED)
-    assert ARM not in native_commands(stage)
+    assert ARM not in stage.commands()
 
 
 def test_ha_arm_reads_node_down_evidence_but_ha_disarm_does_not() -> None:

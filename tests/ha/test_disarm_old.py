@@ -18,23 +18,28 @@ from pvefleet.ha import systemd_services
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs, kill_sweep
 from tests.support.gates import check_name
-from tests.support.stage import Process, Stage
-from tests.support.stopped_ha_stage import (
-    CRM_UNIT,
-    LRM_UNIT,
-    StoppableHaWorld,
-    apply_ha_service_command,
-    make_stopped_ha_stage,
-)
+from tests.support.in_memory.node import CRM, LRM
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
+from tests.support.stopped_ha_stage import make_stopped_ha_stage
 
+SAVED_STATES = "ha/pvefleet-states"
 RUN = "20261121-032104-0001"
 NODES = ("pve02", "pve03", "pve01")
 """The nodes in the order in which their services are stopped. The CRM master comes last."""
 
 
-def world(stage: Stage) -> StoppableHaWorld:
-    assert isinstance(stage.world, StoppableHaWorld)
-    return stage.world
+def unit_states(stage: Stage) -> set[str]:
+    return {stage.world.unit_state(name, unit) for name in NODES for unit in (CRM, LRM)}
+
+
+def disabled_units(stage: Stage) -> list[set[str]]:
+    return [node.disabled_units for node in stage.world.nodes.values()]
+
+
+def has_saved_states(stage: Stage) -> bool:
+    return SAVED_STATES in stage.world.shared.files
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
@@ -55,13 +60,11 @@ def disarmed_stage(directory: Path) -> Stage:
 
 
 def is_disarmed(stage: Stage) -> bool:
-    model = world(stage)
-    return set(model.states.values()) == {"inactive"} and not model.armed and not model.enabled
+    return unit_states(stage) == {"inactive"} and not stage.world.armed and disabled_units(stage) == [{CRM, LRM}] * 3
 
 
 def is_armed(stage: Stage) -> bool:
-    model = world(stage)
-    return set(model.states.values()) == {"active"} and "pve02" in model.armed and len(model.enabled) == 6
+    return unit_states(stage) == {"active"} and "pve02" in stage.world.armed and not any(disabled_units(stage))
 
 
 @pytest.mark.slow
@@ -70,9 +73,9 @@ def test_disarm_before_9_2_stops_the_lrms_first_and_the_crm_master_last(tmp_path
 
     assert is_disarmed(stage)
     assert stage.commands_run == [
-        *((node, f"systemctl stop --no-block {LRM_UNIT}") for node in NODES),
-        *((node, f"systemctl disable --now {LRM_UNIT}") for node in NODES),
-        *((node, f"systemctl disable --now {CRM_UNIT}") for node in NODES),
+        *((node, f"systemctl stop --no-block {LRM}") for node in NODES),
+        *((node, f"systemctl disable --now {LRM}") for node in NODES),
+        *((node, f"systemctl disable --now {CRM}") for node in NODES),
     ]
     assert planned(stage.process("two"), DisarmHa()).report.steps == ()
 
@@ -87,7 +90,7 @@ def test_arm_before_9_2_starts_the_ha_services_in_reverse_order(tmp_path: Path) 
     assert is_armed(stage)
     reversed_nodes = NODES[::-1]
     assert stage.commands_run == [
-        (node, f"systemctl enable --now {unit}") for unit in (CRM_UNIT, LRM_UNIT) for node in reversed_nodes
+        (node, f"systemctl enable --now {unit}") for unit in (CRM, LRM) for node in reversed_nodes
     ]
     assert planned(stage.process("three"), ArmHa()).report.steps == ()
 
@@ -105,7 +108,7 @@ def test_disarm_uses_the_crm_command_only_if_no_node_is_older_than_9_2(tmp_path:
     (step,) = planned(stage.process("one"), DisarmHa()).report.steps
     assert step.commands == ("pve01: ha-manager crm-command disarm-ha freeze",)
 
-    world(stage)["pve03"].version = "8.4.14"
+    stage.world["pve03"].version = "8.4.14"
     (step,) = planned(stage.process("one"), DisarmHa()).report.steps
     assert len(step.commands) == 9
 
@@ -123,11 +126,13 @@ def test_ha_disarmed_by_stopping_services_can_be_armed_after_an_upgrade_to_9_2(t
 @pytest.mark.slow
 def test_ha_services_stay_stopped_on_a_node_that_reboots_while_ha_is_disarmed(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
-    world(stage).boot("pve02")
+    stage.power_off("pve02")
+    stage.power_on("pve02")
+    stage.advance_time(60)
     assert is_disarmed(stage)
 
 
-FAULTS: dict[str, tuple[Callable[[StoppableHaWorld], object], str]] = {
+FAULTS: dict[str, tuple[Callable[[World], object], str]] = {
     "dead": (lambda model: model.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
     "cut off": (
         lambda model: setattr(model["pve03"], "partition", 2),
@@ -160,7 +165,7 @@ FAULTS: dict[str, tuple[Callable[[StoppableHaWorld], object], str]] = {
 def test_disarm_before_9_2_is_refused_when_stopping_the_services_could_fence_a_node(tmp_path: Path, fault: str) -> None:
     stage = make_stopped_ha_stage(tmp_path / "stage")
     inject_fault, why = FAULTS[fault]
-    inject_fault(world(stage))
+    inject_fault(stage.world)
     assert planned(stage.process("one"), DisarmHa()).report.refusals == (f"ha/disarm: {why}",)
 
 
@@ -173,7 +178,7 @@ def test_each_disarm_gate_check_is_the_only_one_that_detects_its_fault(tmp_path:
     }
     for gate, fault in fault_by_check.items():
         stage = make_stopped_ha_stage(tmp_path / gate)
-        FAULTS[fault][0](world(stage))
+        FAULTS[fault][0](stage.world)
         plan = planned(stage.process("one"), DisarmHa())
         (step,) = (step for lane in plan.lanes for step in lane.steps)
         failed_checks = [check_name(check) for check in step.gate if not check(plan.facts).met]
@@ -183,23 +188,23 @@ def test_each_disarm_gate_check_is_the_only_one_that_detects_its_fault(tmp_path:
 @pytest.mark.slow
 def test_an_lrm_that_does_not_stop_keeps_the_crm_running_and_undo_arms_ha_again(tmp_path: Path) -> None:
     stage = make_stopped_ha_stage(tmp_path / "stage")
-    world(stage).stuck.add("pve02")
-
-    # The script that stops a CRM is tested separately. This stub refuses in the same way.
-    def refuse_to_stop_crm(stage: Stage, name: str, argv: list[str]) -> None:
-        if argv[-1] != CRM_UNIT or argv[1] != "disable":
-            apply_ha_service_command(stage, name, argv)
-
-    stage.effects = refuse_to_stop_crm
+    stuck = stage.on(
+        f"^systemctl (stop|disable) .*{LRM}",
+        lambda call: call.node.units.update({LRM: "deactivating"}) or "",
+        node="pve02",
+    )
+    # The script that stops a CRM is tested separately. This hook refuses in the same way.
+    stage.fail(f"^systemctl disable --now {CRM}")
     report = run(stage, DisarmHa())
 
     assert report.state is RunState.STUCK
     assert "pve-ha-lrm on pve02 is deactivating" in report.steps[0].why
     assert "ha-manager set SID --state ignored" in report.next[0]
-    assert world(stage).managers
+    assert stage.world.is_active("pve01", CRM)
 
-    world(stage).stuck.clear()
-    world(stage).end("pve02")
+    stuck.remove()
+    stage.ha.stop_lrm("pve02", "restart")
+    stage.advance_time(30)
     undone = interrupted_runs.resume_open_run(stage.process("two"), DisarmHa, runs.undo)
     assert undone is not None
     assert undone.state is RunState.UNDONE
@@ -233,13 +238,13 @@ def test_the_crm_stop_script_proceeds_only_if_no_lrm_renews_its_lock(
 
 def requested_states(stage: Stage) -> list[str]:
     """Return the requested states of the HA resources."""
-    return [line.split()[1] for line in world(stage).ha.resources.splitlines() if line.startswith("\tstate")]
+    return [line.split()[1] for line in stage.world.ha.resources.splitlines() if line.startswith("\tstate")]
 
 
 def with_stopped_resource(directory: Path) -> Stage:
     """Return an in-memory cluster that also has the HA resource vm:101, with the requested state stopped."""
     stage = make_stopped_ha_stage(directory)
-    world(stage).add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
+    stage.world.add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
     return stage
 
 
@@ -248,12 +253,17 @@ def test_disarm_in_ignore_mode_before_9_2_ignores_resources_until_arm_restores_t
     stage = with_stopped_resource(tmp_path / "stage")
 
     assert run(stage, DisarmHa("ignore")).state is RunState.DONE
-    assert (is_disarmed(stage), requested_states(stage), world(stage).keeps) == (True, ["ignored", "ignored"], True)
+    assert (is_disarmed(stage), requested_states(stage), has_saved_states(stage)) == (
+        True,
+        ["ignored", "ignored"],
+        True,
+    )
 
     # The saved states also list vm:102, as if the operator had removed it from HA in the meantime.
-    (stage.root / "ha" / "pvefleet-states").write_text("vm:100 started\nvm:101 stopped\nvm:102 started\n")
+    stage.world.shared.files[SAVED_STATES] = "vm:100 started\nvm:101 stopped\nvm:102 started\n"
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
-    assert (is_armed(stage), requested_states(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
+    stage.advance_time(30)
+    assert (is_armed(stage), requested_states(stage), has_saved_states(stage)) == (True, ["started", "stopped"], False)
 
 
 @pytest.mark.sweep
@@ -311,7 +321,7 @@ def test_arm_before_9_2_can_be_resumed_from_every_kill_point(tmp_path: Path) -> 
 @pytest.mark.slow
 def test_arm_by_another_operator_lists_the_crm_commands_queued_while_ha_was_disarmed(tmp_path: Path) -> None:
     stage = disarmed_stage(tmp_path / "stage")
-    world(stage).ha.commands = "stop vm:100 60\n"
+    stage.world.ha.commands = "stop vm:100 60\n"
 
     plan = planned(stage.process("two"), ArmHa())
 
@@ -331,16 +341,16 @@ def test_arm_before_9_2_is_refused_while_a_node_is_isolated(tmp_path: Path) -> N
 def test_failed_ha_services_do_not_count_as_disarmed_but_a_cleanly_stopped_lrm_does(tmp_path: Path) -> None:
     stage = make_stopped_ha_stage(tmp_path / "stage")
     for name in stage.world.nodes:
-        world(stage).states[name, LRM_UNIT] = world(stage).states[name, CRM_UNIT] = "failed"
+        stage.world[name].units |= {LRM: "failed", CRM: "failed"}
     assert not systemd_services.are_ha_services_stopped(stage.world.facts(HA)).met
     assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
-    world(stage).states["pve02", LRM_UNIT], world(stage).ha.lrm_statuses["pve02"]["mode"] = "inactive", "restart"
+    stage.world["pve02"].units[LRM], stage.world.ha.lrm_statuses["pve02"]["mode"] = "inactive", "restart"
     assert len(planned(stage.process("one"), ArmHa()).report.steps) == 1
 
 
 def test_ha_services_in_an_unknown_state_count_as_neither_stopped_nor_safe_to_stop() -> None:
-    model = StoppableHaWorld()
+    model = World()
     model["pve02"].overrides["ha-units"] = (124, "", "")
     facts = model.facts(HA)
     why = "the state of the HA services on pve02 is unknown"

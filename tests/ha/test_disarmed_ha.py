@@ -12,16 +12,16 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import interrupted_runs, kill_sweep
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.scenarios.disarmed_ha import (
     ARM,
     DISARM,
     RUN,
-    native_commands,
     stage_with_armed_ha,
     stage_with_disarmed_ha,
 )
-from tests.support.stage import Process, Stage, apply_corosync_restart
 
 RESTART = "systemctl restart corosync"
 
@@ -38,7 +38,6 @@ def start(process: Process) -> RunReport:
 
 
 def is_armed(stage: Stage) -> bool:
-    assert isinstance(stage.world, World)
     return "disarm" not in stage.world.ha.manager
 
 
@@ -54,15 +53,15 @@ def test_a_corosync_restart_with_disarm_ha_disarms_first_and_arms_last(tmp_path:
     report = start(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert native_commands(stage) == [DISARM, RESTART, RESTART, RESTART, ARM]
+    assert stage.commands() == [DISARM, RESTART, RESTART, RESTART, ARM]
     assert is_armed(stage)
 
 
 @pytest.mark.slow
 def test_a_corosync_restart_does_not_disarm_ha_when_no_watchdog_is_armed(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
     start(stage.process("one"))
-    assert native_commands(stage) == [RESTART] * 3
+    assert stage.commands() == [RESTART] * 3
 
 
 @pytest.mark.slow
@@ -71,7 +70,7 @@ def test_a_corosync_restart_leaves_ha_disarmed_if_it_was_disarmed_before(tmp_pat
 
     start(stage.process("one"))
 
-    assert native_commands(stage) == [RESTART] * 3
+    assert stage.commands() == [RESTART] * 3
     assert not is_armed(stage)
 
 
@@ -90,11 +89,11 @@ def test_ha_stays_disarmed_after_ha_disarm_until_ha_arm_is_run(tmp_path: Path) -
     stage = stage_with_armed_ha(tmp_path / "stage")
 
     report = runs.start(plan_procedure(stage, DisarmHa()), stage.process("two").run_context(), RUN)
-    assert (report.state, native_commands(stage), is_armed(stage)) == (RunState.DONE, [DISARM], False)
+    assert (report.state, stage.commands(), is_armed(stage)) == (RunState.DONE, [DISARM], False)
     assert plan_procedure(stage, DisarmHa()).report.steps == ()
 
     report = runs.start(plan_procedure(stage, ArmHa()), stage.process("three").run_context(), f"{RUN[:-1]}2")
-    assert (report.state, native_commands(stage), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
+    assert (report.state, stage.commands(), is_armed(stage)) == (RunState.DONE, [DISARM, ARM], True)
 
 
 def test_ha_arm_is_refused_while_an_unreachable_node_is_not_confirmed_down(tmp_path: Path) -> None:
@@ -117,6 +116,6 @@ def test_ha_is_armed_after_a_killed_corosync_restart_is_resumed_undone_or_cleane
         )
         assert report is None or str(report.state) == ("done" if outcome == "resumed" else outcome), kill_point
         assert is_armed(stage), kill_point
-        assert native_commands(stage).count(DISARM) <= 1, kill_point
+        assert stage.commands().count(DISARM) <= 1, kill_point
 
     kill_sweep.sweep(tmp_path, stage_with_armed_ha, start, check)

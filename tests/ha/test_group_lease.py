@@ -15,7 +15,7 @@ from tests.support.scenarios.ha_manage_rules import RUN, plan_rule_change
 @pytest.mark.slow
 def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> None:
     stage = pve8_stage_with_group(tmp_path)
-    (stage.root / "shims" / "ha-manager").write_text("#!/bin/sh\necho 'update group failed' >&2; exit 255\n")
+    stage.fail("^ha-manager", "update group failed")
     process = stage.process("change")
 
     report = runs.start(

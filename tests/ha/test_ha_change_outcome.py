@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, SetGuests
-from tests.support.ha_stage import HaCluster
+from tests.support.in_memory.world import World
 from tests.support.scenarios.ha_manage_guests import CONF, make_ha_guests_stage, plan_ha_change, run
 
 
@@ -27,7 +27,6 @@ def test_the_plan_of_an_ha_stop_announces_that_ha_stops_a_vm_by_force(tmp_path: 
 
 def test_the_plan_of_an_ha_stop_announces_no_forced_stop_for_a_container(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.ct(110, "pve01", "hostname: dns\n", status="running")
     stage.world.add("ct:110", "pve01")
 
@@ -39,7 +38,6 @@ def test_the_plan_of_an_ha_stop_announces_no_forced_stop_for_a_container(tmp_pat
 
 def test_plan_names_a_longer_shutdown_timeout_that_ha_ignores(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.vm(110, "pve01", f"{CONF}startup: down=600\n", status="running")
     stage.world.add("vm:110", "pve01")
 
@@ -56,13 +54,11 @@ def test_an_ha_settings_change_fails_when_the_guest_does_not_end_in_the_planned_
     tmp_path: Path, procedure: Any, status: str
 ) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    usual_effects = stage.effects
-
-    def leave_guest_in_wrong_state(*arguments: Any) -> None:
-        usual_effects(*arguments)
-        stage.call_later(15.0, lambda: stage.world["pve03"].vms.update({102: status}))
-
-    stage.effects = leave_guest_in_wrong_state
+    world = stage.world
+    wrong = World(3)
+    wrong.vm(102, "pve03", status=status)
+    processes = {"guest-processes": wrong.answer("pve03", "guest-processes")}
+    stage.after("^ha-manager", lambda _: stage.call_later(5.0, lambda: world["pve03"].overrides.update(processes)))
 
     report = run(stage, procedure)
 

@@ -7,11 +7,13 @@ other guests.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from lab.pve.ha import section
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import runs
 from pvefleet.engine.acceptance import Accept
@@ -19,15 +21,13 @@ from pvefleet.failover.procedure import Failover
 from pvefleet.findings.failover import HA_NOT_RECOVERING
 from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import kill_sweep
-from tests.support.failover_stage import FailoverStage
-from tests.support.in_memory.state.ha import put_in_error_state
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios import failover as failing
 from tests.support.scenarios import snapshots_rollback_guest as returning
 from tests.support.script_kills import kill_script
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Process, Stage
 from tests.support.sweep_sampling import SWEPT, sample_kill_points
 
 pytestmark = pytest.mark.slow
@@ -40,24 +40,22 @@ ACCEPT = Accept(HA_NOT_RECOVERING, "100", "HA has given it up")
 def add_resource_in_error(world: World, node: str, *, managed: bool) -> None:
     """Add guest 100 as an HA resource in error state. With *managed*, an active CRM can clear the error."""
     world.add("vm:100", node, state="error", running=False, exists=False, **OPTIONS)
-    world.ha.manager_age = 4 if managed else 4000
+    if not managed:
+        world.stop_crms(seconds=4000)
 
 
-def failover_stage(directory: Path, *, managed: bool) -> FailoverStage:
+def failover_stage(directory: Path, *, managed: bool) -> Stage:
     """Return an in-memory cluster in which guest 100 of the dead node is in HA error state."""
     stage = failing.make_failover_stage(directory)
-    add_resource_in_error(stage.cluster, "pve02", managed=managed)
-    put_in_error_state(stage.root, "vm:100", rounds=2 if managed else None)
+    add_resource_in_error(stage.world, "pve02", managed=managed)
     return stage
 
 
-def rollback_stage(directory: Path, *, managed: bool) -> SnapshotStage:
+def rollback_stage(directory: Path, *, managed: bool) -> Stage:
     """Return an in-memory cluster in which the guest to roll back is in HA error state."""
-    world: SnapshotWorld = returning.world_with_three_snapshots()
+    world: World = returning.world_with_three_snapshots()
     add_resource_in_error(world, "pve01", managed=managed)
-    stage = make_snapshot_stage(directory, world)
-    put_in_error_state(stage.root, "vm:100", rounds=2 if managed else None)
-    return stage
+    return Stage(directory, world)
 
 
 def fail_over(process: Process) -> RunReport:
@@ -69,15 +67,15 @@ def roll_back(process: Process) -> RunReport:
 
 
 def ha_commands_run(stage: Stage) -> list[str]:
-    """Return the ha-manager commands that were accepted."""
-    return [line.removeprefix("ha-manager ") for _, line in stage.commands_run if line.startswith("ha-manager")]
+    """Return the ha-manager commands without the retries."""
+    return [line.removeprefix("ha-manager ") for line, _ in groupby(stage.commands("^ha-manager"))]
 
 
 RELEASE_COMMANDS = {
-    True: ["set vm:100 --state disabled", "set vm:100 --state ignored"],
-    False: ["remove vm:100 --purge 0"],
+    True: ["set vm:100 --state ignored", "set vm:100 --state disabled", "set vm:100 --state ignored"],
+    False: ["set vm:100 --state ignored", "remove vm:100 --purge 0"],
 }
-"""The commands that release the resource, by whether a CRM is active."""
+"""The commands that release the resource, by whether a CRM is active. The first attempt is rejected."""
 
 
 @pytest.mark.parametrize("managed", [True, False])
@@ -90,7 +88,7 @@ def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: 
     report = fail_over(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert stage.running_on == {100: "pve03", 101: "pve03"}
+    assert stage.world.running_on == {100: "pve03", 101: "pve03"}
     assert ha_commands_run(stage) == RELEASE_COMMANDS[managed]
     line = "ha-manager add vm:100 --state started --max_restart=3 --failback=0 '--comment=the one db'"
     assert any(note.endswith(line) for note in report.next) is not managed
@@ -99,21 +97,23 @@ def test_a_failover_releases_and_starts_an_ha_resource_in_error_state(tmp_path: 
 @pytest.mark.parametrize("managed", [True, False])
 def test_undoing_a_failover_restores_the_ha_resource_with_all_its_options(tmp_path: Path, managed: bool) -> None:
     stage = failover_stage(tmp_path / "stage", managed=managed)
-    stage.fails(100, 101)
+    stage.world.obstacles = {("start", vmid): "no such bridge" for vmid in (100, 101)}
     fail_over(stage.process("one"))
 
     report = resume_open_run(stage.process("two"), Failover, runs.undo, sweep="undone")
 
     assert report is not None
     assert report.state is RunState.UNDONE
-    assert stage.cluster.ha.resources == CONFIGURED
+    assert section.parse(stage.world.ha.resources) == section.parse(CONFIGURED)
 
 
 def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others(tmp_path: Path) -> None:
     """The resource enters error state after planning, and no CRM can clear the error. It is not removed from HA."""
     stage = failing.make_failover_stage(tmp_path / "stage")
-    stage.cluster.ha.resources = CONFIGURED
-    put_in_error_state(stage.root, "vm:100", rounds=None)
+    stage.world.ha.resources = CONFIGURED
+    stage.world.stop_crms()
+    in_error = {"service_status": {"vm:100": {"node": "pve02", "state": "error", "uid": "uid100"}}}
+    stage.before("^ha-manager", lambda _: stage.world.ha.manager.update(in_error), times=1)
 
     report = fail_over(stage.process("one"))
 
@@ -122,7 +122,7 @@ def test_a_failover_skips_a_guest_that_ha_does_not_release_and_starts_the_others
         "guest 100 was not moved from pve02: could not release vm:100 from HA: service 'vm:100' in error state"
         in failing.step_reasons(report)
     )
-    assert (stage.running_on, stage.owners[100]) == ({101: "pve03"}, "pve02")
+    assert (stage.world.running_on, stage.world.owners[100]) == ({101: "pve03"}, "pve02")
     assert not any("rollback" in line and "vm-100-" in line for _, line in stage.commands_run)
     cleaned = resume_open_run(stage.process("two"), Failover, runs.undo, sweep="undone")
     assert cleaned is not None
@@ -135,9 +135,9 @@ def test_a_rollback_of_a_guest_in_ha_error_state_restores_its_ha_configuration(t
     report = roll_back(stage.process("one"))
 
     assert report.state is RunState.DONE
-    assert stage.run == ["qm rollback 100 three"]
-    assert ha_commands_run(stage)[:-1] == RELEASE_COMMANDS[managed]
-    assert stage.guests.ha.resources == CONFIGURED
+    assert stage.guest_commands == ["qm rollback 100 three"]
+    assert ha_commands_run(stage)[: len(RELEASE_COMMANDS[managed])] == RELEASE_COMMANDS[managed]
+    assert section.parse(stage.world.ha.resources) == section.parse(CONFIGURED)
 
 
 @pytest.mark.sweep
@@ -145,11 +145,11 @@ def test_a_rollback_of_a_guest_in_ha_error_state_restores_its_ha_configuration(t
 def test_a_rollback_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_point(
     tmp_path: Path, managed: bool
 ) -> None:
-    def resume_and_check(stage: SnapshotStage, kill_point: int) -> None:
+    def resume_and_check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), RollbackGuest)
         assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
-        assert stage.run == ["qm rollback 100 three"] or report is None, kill_point
-        assert stage.guests.ha.resources == CONFIGURED, kill_point
+        assert stage.guest_commands == ["qm rollback 100 three"] or report is None, kill_point
+        assert section.parse(stage.world.ha.resources) == section.parse(CONFIGURED), kill_point
 
     kill_sweep.sweep(
         tmp_path, lambda directory: rollback_stage(directory, managed=managed), roll_back, resume_and_check
@@ -161,16 +161,15 @@ def test_a_rollback_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_
 def test_a_failover_of_a_guest_in_ha_error_state_can_be_resumed_from_every_kill_point(
     tmp_path: Path, managed: bool
 ) -> None:
-    def resume_and_check(stage: FailoverStage, kill_point: int) -> None:
+    def resume_and_check(stage: Stage, kill_point: int) -> None:
         failing.assert_resume_completes_failover(stage, kill_point)
-        assert stage.double_starts == [], kill_point
 
     kill_sweep.sweep(
         tmp_path, lambda directory: failover_stage(directory, managed=managed), fail_over, resume_and_check
     )
 
 
-Staged = Callable[..., FailoverStage | SnapshotStage]
+Staged = Callable[..., Stage | Stage]
 
 
 CHANGES: dict[type[Any], tuple[Staged, Callable[[Process], RunReport]]] = {

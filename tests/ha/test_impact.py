@@ -12,20 +12,21 @@ from pvefleet.ha import rules_command
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, RemoveGuests, SetGuests
 from pvefleet.ha.recover import RecoverGuest
-from tests.support.ha_stage import HaCluster, make_ha_stage
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 
 CONF = "memory: 512\n"
 FORCED_STOP = "HA stops a VM by force after 60 s"
 UNPROTECTED = "no downtime; HA does not restart or recover vm:102"
 
 
-def cluster() -> HaCluster:
+def cluster() -> World:
     """Return a cluster model with five guests.
 
     100 (running) and 101 (stopped) are non-HA guests. 102 and 103 are running HA resources, and 104 runs in HA error
     state.
     """
-    world = HaCluster(3)
+    world = World(3)
     world.vm(100, "pve01", CONF, status="running")
     world.vm(101, "pve01", CONF, status="stopped")
     world.vm(102, "pve01", CONF, status="running")
@@ -58,7 +59,7 @@ def cluster() -> HaCluster:
 def test_the_impact_of_an_ha_plan_names_the_guests_that_are_started_stopped_or_moved(
     tmp_path: Path, procedure: Any, impact: tuple[str, ...]
 ) -> None:
-    facts = make_ha_stage(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
+    facts = Stage(tmp_path, cluster()).process("plan").run_context().observe(procedure.reads)
 
     plan = planning.plan(procedure, facts, ()).report
 

@@ -14,7 +14,8 @@ from pvefleet.engine import journal_copies, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup
 from tests.support import kill_sweep
-from tests.support.ha_stage import ha_manager_commands
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.ha_manage_groups import make_group_change, pve8_stage_with_group
 from tests.support.scenarios.ha_manage_rules import (
@@ -25,7 +26,6 @@ from tests.support.scenarios.ha_manage_rules import (
     plan_rule_change,
     run,
 )
-from tests.support.stage import Process, Stage
 
 
 def add_group(group: str, **options: Any) -> AddGroup:
@@ -53,7 +53,7 @@ def test_ha_add_group_creates_the_group_and_then_assigns_its_guests(tmp_path: Pa
     report = runs.start(plan, process.run_context(), RUN)
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager groupadd web --nodes=pve02:1,pve03:2 --nofailback=1 --restricted=1",
         "ha-manager set vm:100 --state started --group=web",
         "ha-manager set vm:101 --state started --group=web",
@@ -72,7 +72,7 @@ def test_adding_and_dropping_guests_does_not_modify_the_ha_group_itself(tmp_path
     run(stage, make_group_change("old", add_guests="102", drop_guests="100"))
 
     assert members(stage) == {"100": "", "101": "", "102": "old"}
-    assert not any(line.startswith("ha-manager group") for line in ha_manager_commands(stage))
+    assert not any(line.startswith("ha-manager group") for line in stage.commands("^ha-manager"))
 
 
 @pytest.mark.slow
@@ -81,7 +81,7 @@ def test_ha_remove_group_unassigns_its_guests_before_it_removes_the_group(tmp_pa
 
     assert run(stage, RemoveGroup("old")).state is RunState.DONE
 
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager set vm:100 --state started --delete group",
         "ha-manager groupremove old",
     ]

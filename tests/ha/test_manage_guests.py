@@ -15,10 +15,10 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, runs
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
 from tests.support import kill_sweep
-from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.ha_manage_guests import CONF, RUN, make_ha_guests_stage, plan_ha_change, run
-from tests.support.stage import Process, Stage
 
 
 def states(stage: Stage) -> dict[int, str]:
@@ -33,7 +33,7 @@ def test_ha_add_keeps_running_guests_running_and_stopped_guests_stopped(tmp_path
     report = run(stage, AddGuests("100,101", options=(("max_restart", "3"),)))
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager add vm:100 --state started --max_restart=3",
         "ha-manager add vm:101 --state stopped --max_restart=3",
     ]
@@ -59,14 +59,13 @@ def test_ha_disable_and_enable_keep_the_options_and_the_state_of_a_resource(tmp_
     stage = make_ha_guests_stage(tmp_path)
 
     assert run(stage, DisableGuests("102")).state is RunState.DONE
-    assert isinstance(stage.world, HaCluster)
     assert "vm:102" not in stage.world.ha.manager["service_status"]
     stage.commands_run.clear()
     process = stage.process("two")
     report = runs.start(plan_ha_change(process, EnableGuests("102")), process.run_context(), "20261121-032104-0002")
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == ["ha-manager set vm:102 --state started"]
+    assert stage.commands("^ha-manager") == ["ha-manager set vm:102 --state started"]
     assert "\tfailback 0" in stage.world.ha.resources
 
 
@@ -92,14 +91,12 @@ def test_ha_remove_leaves_the_guest_running(tmp_path: Path) -> None:
 
     assert run(stage, RemoveGuests("102")).state is RunState.DONE
 
-    assert isinstance(stage.world, HaCluster)
     assert (stage.world.ha.resources, states(stage)[102]) == ("", "running")
 
 
 def with_rules(directory: Path) -> Stage:
     """Return an in-memory cluster in which 102 and 103 share a negative affinity rule and a node affinity rule."""
     stage = make_ha_guests_stage(directory)
-    assert isinstance(stage.world, HaCluster)
     stage.world.vm(103, "pve01", CONF, status="running")
     stage.world.add("vm:103", "pve01")
     stage.world.resource_affinity("apart", "negative", "vm:102,vm:103", more="\tcomment both\n")
@@ -119,7 +116,7 @@ def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_
         "vm:102 will be removed from HA rule apart; the rule will be deleted because too few resources remain",
         "vm:102 will be removed from HA rule pin",
     ]
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager rules remove apart",
         "ha-manager rules set node-affinity pin --resources=vm:103",
         "ha-manager remove vm:102 --purge 0",
@@ -129,7 +126,6 @@ def test_ha_remove_first_drops_the_guest_from_its_rules_and_deletes_a_rule_left_
 def test_ha_remove_leaves_a_conflicting_rule_unchanged_because_proxmox_rejects_the_edit(tmp_path: Path) -> None:
     """103 is in two node affinity rules, so the CRM drops both rules even after 102 is removed from them."""
     stage = with_rules(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.node_affinity("second", "vm:103", "pve02")
 
     plan = plan_ha_change(stage.process("one"), RemoveGuests("102")).report
@@ -141,7 +137,6 @@ def test_ha_remove_leaves_a_conflicting_rule_unchanged_because_proxmox_rejects_t
 @pytest.mark.sweep
 def test_undoing_a_killed_ha_remove_restores_the_resource_and_its_rules(tmp_path: Path) -> None:
     def ha_config(stage: Stage) -> tuple[list[str], list[str]]:
-        assert isinstance(stage.world, HaCluster)
         return sorted(stage.world.ha.resources.split()), sorted((stage.world.ha.rules or "").split())
 
     before = ha_config(with_rules(tmp_path / "calm"))
@@ -160,7 +155,6 @@ def test_undoing_a_killed_ha_remove_restores_the_resource_and_its_rules(tmp_path
 
 def test_ha_add_is_refused_while_ha_is_disarmed(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
     plan = plan_ha_change(stage.process("one"), AddGuests("100")).report
@@ -176,7 +170,6 @@ def test_ha_set_disable_and_enable_reject_a_guest_that_is_not_an_ha_resource(tmp
 
 def test_ha_add_refuses_a_template(tmp_path: Path) -> None:
     stage = make_ha_guests_stage(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.vm(110, "pve01", f"{CONF}template: 1\n", status="stopped")
 
     with pytest.raises(Refused, match="110 is a template"):
@@ -201,7 +194,6 @@ def test_ha_add_can_be_resumed_from_every_kill_point(tmp_path: Path) -> None:
         report = resume_open_run(stage.process("two"), AddGuests)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert isinstance(stage.world, HaCluster)
             assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 

@@ -14,7 +14,8 @@ from pvefleet.engine import journal_copies, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_rules import RemoveRule, SetRule
 from tests.support import kill_sweep
-from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.engine_gates import StepPosition, step_starts_without_gate
 from tests.support.scenarios.ha_manage_rules import (
@@ -25,7 +26,6 @@ from tests.support.scenarios.ha_manage_rules import (
     plan_rule_change,
     run,
 )
-from tests.support.stage import Process, Stage
 
 
 def change(rule: str, **options: Any) -> SetRule:
@@ -33,7 +33,6 @@ def change(rule: str, **options: Any) -> SetRule:
 
 
 def rules(stage: Stage) -> str:
-    assert isinstance(stage.world, HaCluster)
     return stage.world.ha.rules or ""
 
 
@@ -134,7 +133,7 @@ def test_ha_set_rule_adds_and_drops_guests_and_also_drops_former_ha_resources(tm
     report = run(stage, change("web", add_guests="101,102", drop_guests="100"))
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == ["ha-manager rules set node-affinity web --resources=vm:101,vm:102"]
+    assert stage.commands("^ha-manager") == ["ha-manager rules set node-affinity web --resources=vm:101,vm:102"]
     assert "comment kept" in rules(stage)
 
 
@@ -145,7 +144,7 @@ def test_ha_set_rule_changes_negative_node_affinity_to_positive(tmp_path: Path) 
 
     assert run(stage, change("web", prefer="pve02")).state is RunState.DONE
 
-    assert ha_manager_commands(stage) == ["ha-manager rules set node-affinity web --affinity=positive"]
+    assert stage.commands("^ha-manager") == ["ha-manager rules set node-affinity web --affinity=positive"]
 
 
 @pytest.mark.slow
@@ -159,7 +158,7 @@ def test_disabling_and_enabling_an_ha_rule_restores_its_original_configuration(t
     report = run(stage, change("web", on=True), "20261121-032104-0002")
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage)[-1] == "ha-manager rules set node-affinity web --delete disable"
+    assert stage.commands("^ha-manager")[-1] == "ha-manager rules set node-affinity web --delete disable"
     assert rules(stage).split() == before.split()
 
 

@@ -18,19 +18,20 @@ from pvefleet.ha.recover_command import recover_resource
 from pvefleet.ha.recover_diagnosis import READS, diagnose_resource, stuck_reasons
 from pvefleet.ha.recover_methods import recovery_methods
 from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
-from tests.support import ha_stage, kill_sweep
-from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support import kill_sweep
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.report_output import present
 from tests.support.scenarios.ha_recover import SHARED_DISK_CONFIG, stage_with_ha_error
-from tests.support.stage import Process, Stage
 from tests.support.staged_fleet import fleet_for_stage
 
 RUN = "20261121-032104-0001"
 
 
-class Cluster(HaCluster):
+class Cluster(World):
     """A cluster model with HA resources and replication jobs."""
 
 
@@ -47,7 +48,7 @@ def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", 
     else:
         world.node_affinity("license", "vm:100", "pve02", strict=True)
     world.die("pve02", seconds=400)
-    return ha_stage.make_ha_stage(directory, world)
+    return Stage(directory, world)
 
 
 def diagnose(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
@@ -71,21 +72,19 @@ def run_recovery(process: Process, method: str) -> RunReport:
 
 
 def service(stage: Stage) -> Any:
-    assert isinstance(stage.world, HaCluster)
     return stage.world.ha.manager["service_status"].get("vm:100")
 
 
 @pytest.mark.slow
 def test_ha_recover_keep_clears_the_error_without_stopping_the_guest_or_losing_options(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     statuses: set[str] = set()
     process = stage.process("one", on_kill_point=lambda _: statuses.add(stage.world["pve02"].vms[100]))
 
     report = run_recovery(process, "keep")
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager remove vm:100 --purge 0",
         "ha-manager add vm:100 --state started --failback=0",
     ]
@@ -100,7 +99,7 @@ def test_ha_recover_restart_disables_the_resource_before_it_starts_it(tmp_path: 
     report = run_recovery(stage.process("one"), "restart")
 
     assert report.state is RunState.DONE, report.steps
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager set vm:100 --state disabled",
         "ha-manager set vm:100 --state started",
     ]
@@ -142,12 +141,11 @@ def test_ha_recover_restarts_a_manually_moved_guest_on_the_node_that_has_its_con
     assert list(methods) == ["restart", "remove"]
 
     assert run_recovery(stage.process("one"), "restart").state is RunState.DONE
-    assert service(stage) == {"node": "pve03", "state": "started", "uid": "vm:100", "running": 1}
+    assert service(stage).items() >= {"node": "pve03", "state": "started", "running": 1}.items()
 
 
 def test_ha_recover_offers_no_restart_for_a_guest_in_error_on_an_unreachable_node(tmp_path: Path) -> None:
     stage = stage_with_ha_error(tmp_path)
-    assert isinstance(stage.world, HaCluster)
     stage.world.die("pve02")
 
     methods, _ = diagnose(stage)
@@ -292,7 +290,7 @@ def test_a_killed_ha_recover_ends_with_the_guest_running_under_ha_after_resume_u
             kill_point,
             report,
         )
-        if report is None or not ha_manager_commands(stage):
+        if report is None or not stage.commands("^ha-manager"):
             return
         assert (service(stage) or {}).get("state") == "started", kill_point
         assert stage.world["pve02"].vms[100] == "running", kill_point

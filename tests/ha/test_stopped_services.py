@@ -16,19 +16,19 @@ from pvefleet.guest_power.procedures import StartGuests, StopGuests
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.manage_resources import DisableGuests
 from pvefleet.migration.migrate_and_failback import Migrate
-from tests.support.drain_stage import DrainStage
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.power_stage import make_power_stage, stage_with_stopped_guests
 
 NODES = ("pve01", "pve02", "pve03")
 
 
-def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
+def plan(stage: Stage, procedure: Procedure[Any]) -> PlanReport:
     return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ()).report
 
 
-def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
+def fail_units(stage: Stage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
     states = "".join("failed\n" if unit in units else "active\n" for unit in ("mux", "crm", "lrm"))
     for name in nodes:
         stage.world[name].overrides["ha-units"] = (3, states, "")
@@ -36,13 +36,13 @@ def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error
             journal = f"unit watchdog-mux\n{NOW:.6f} {name} watchdog-mux[700]: {mux_error}\n"
             stage.world[name].overrides["unit-journals"] = (0, journal, "")
         if "lrm" in units:
-            stage.cluster.ha.lrm_ages[name] = 600
+            stage.world.ha.lrm_ages[name] = 600
     if "pve01" in nodes and {"mux", "crm"}.intersection(units):
-        stage.cluster.ha.manager_age = 600
+        stage.world.ha.manager_age = 600
 
 
-def findings(stage: DrainStage) -> tuple[Finding, ...]:
-    ha_findings = ha_report(stage.cluster.ha_facts(UNIT_JOURNALS)).findings
+def findings(stage: Stage) -> tuple[Finding, ...]:
+    ha_findings = ha_report(stage.world.ha_facts(UNIT_JOURNALS)).findings
     assert [fix_problem(finding) for finding in ha_findings] == [""] * len(ha_findings)
     return ha_findings
 
@@ -96,7 +96,7 @@ def test_a_non_ha_guest_starts_although_the_ha_services_are_down(tmp_path: Path)
 def test_a_queued_ha_resource_starts_without_a_crm_after_the_advised_ha_disable(tmp_path: Path) -> None:
     stage = stage_with_stopped_guests(tmp_path)
     fail_units(stage, NODES, "crm")
-    stage.manager["service_status"].clear()
+    stage.world.ha.manager["service_status"].clear()
     assert plan(stage, StartGuests("103")).findings[0].commands[0].endswith(" ha.disable 103")
 
     for number, procedure in enumerate((DisableGuests("103"), StartGuests("103"))):

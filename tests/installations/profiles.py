@@ -7,15 +7,13 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.advice import services
-from tests.advice.ha_daemons import ha_manager
+from tests.advice.clusters import prepare_world
 from tests.advice.memory_backend import MemoryBackend
-from tests.advice.model import QDEVICE, Answer, Disk, Model
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainWorld
-from tests.support.in_memory.node import NOW, WorldNode
-from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.node import NOW, Answer, WorldNode
+from tests.support.in_memory.state.pools import DATA, Volume
 from tests.support.in_memory.state.qdevice import QDeviceModel
+from tests.support.in_memory.world import World
 
 UEFI_VM, LINKED_CLONE, CONTAINER, TEMPLATE = 100, 101, 102, 900
 _BACKUP_TAKEN = int(NOW) - 3600
@@ -44,26 +42,17 @@ PROFILES = {
 }
 
 
-class Installation(Model):
+class Installation(World):
     """A healthy installation. The guests run on pve01, and have a backup on a backup server."""
 
-    run_ceph, _osds, _monitor = DrainWorld.run_ceph, DrainWorld._osds, DrainWorld._monitor
-    _ceph_daemons, _ceph_status, _ceph_osds = DrainWorld._ceph_daemons, DrainWorld._ceph_status, DrainWorld._ceph_osds
-    _ceph_tree, _ceph_noout = DrainWorld._ceph_tree, DrainWorld._ceph_noout
-    _ceph_stop_osds, _ceph_stop_monitors = DrainWorld._ceph_stop_osds, DrainWorld._ceph_stop_monitors
-
     def __init__(self, profile: Profile) -> None:
-        super().__init__(profile.nodes)
+        storage = f"{profile.storage_type}: guests\n\tcontent images,rootdir\n\t{profile.storage_options}\n"
+        super().__init__(profile.nodes, storages=_COMMON_STORAGES + storage)
         self.profile, names = profile, list(self.nodes)
         osds = {str(number): names[number // 2] for number in range(2 * len(names))}
         self.ceph = Ceph(names[:3], osds) if profile.storage_type == "rbd" else None
         self.device = QDeviceModel() if profile.has_qdevice else None
-        self.conf = self.generate_conf(3) if self.nodelist else ""
-        for host in self.hosts.values():
-            host.local_conf = host.shared_conf = host.loaded_conf = self.conf
-            host.enabled |= {QDEVICE} if self.device else set()
-            host.active |= host.enabled
-        services.update_membership(self)
+        prepare_world(self)
         self._add_guests()
 
     def add_snapshot(self, vmid: int, name: str) -> None:
@@ -100,7 +89,7 @@ class Installation(Model):
         if self.profile.storage_type == "zfspool":
             self._replicate()
         elif self.profile.is_shared:
-            ha_manager(self, "pve01", ["add", f"vm:{UEFI_VM}"])
+            self.set_ha_options(f"vm:{UEFI_VM}")
 
     def _replicate(self) -> None:
         """Give every guest a job to pve02 that has just succeeded. Cloud-init volumes are not replicated."""
@@ -110,7 +99,7 @@ class Installation(Model):
                 if f"-{vmid}-disk-" in dataset:
                     name = dataset.rpartition("/")[2]
                     self.pools.volumes.setdefault("pve02", {})[dataset] = (
-                        Disk(size=None) if "subvol" in name else Disk()
+                        Volume(size=None) if "subvol" in name else Volume()
                     )
                     self.pools.snapshot(name, f"__replicate_{vmid}-0_{int(NOW) - 60}__", 60, "pve01", "pve02")
 
@@ -118,7 +107,7 @@ class Installation(Model):
         """Create a volume, and return its ID."""
         kind = self.profile.storage_type
         if kind == "zfspool":
-            disk = Disk(size=None) if name.startswith("subvol") else Disk()
+            disk = Volume(size=None) if name.startswith("subvol") else Volume()
             self.pools.volumes.setdefault("pve01", {})[f"{DATA}/{name}"] = disk
             return f"guests:{name}"
         name = f"{vmid}/{name}.{'raw' if raw else 'qcow2'}" if kind == "nfs" else name
@@ -130,14 +119,6 @@ class Installation(Model):
     def _zfs_datasets(self, node: WorldNode) -> Answer:
         """Proxmox VE always installs ZFS, which lists nothing without a pool."""
         return super()._zfs_datasets(node) if self.profile.storage_type == "zfspool" else (0, "", "")
-
-    def _guest_instances(self, node: WorldNode) -> Answer:
-        containers = "".join(f"/var/lib/lxc/{vmid}/command:{4000 + vmid}\n" for vmid in node.containers)
-        return 0, super()._guest_instances(node)[1] + containers, ""
-
-    def _replication_storages(self, _node: WorldNode) -> Answer:
-        kind, options = self.profile.storage_type, self.profile.storage_options
-        return 0, f"{_COMMON_STORAGES}{kind}: guests\n\tcontent images,rootdir\n\t{options}\n", ""
 
     def _snapshots(self) -> dict[str, tuple[str, int]]:
         taken = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(_BACKUP_TAKEN))

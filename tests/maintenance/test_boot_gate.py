@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -17,30 +16,22 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.update_nodes import Update
 from tests.support import drain_stage
 from tests.support.boot_answers import CAUSES, MISSING_DISK, NO_INITRD, NODE, Cause
-from tests.support.drain_stage import make_drain_world
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.staged_fleet import fleet_for_stage
-from tests.support.update_stage import UpdateStage, apply_command
+from tests.support.update_stage import make_update_stage
 
 REBOOT, UPDATE_AND_REBOOT = Reboot((NODE,)), Reboot((NODE,), update=True)
 
 
-@dataclass
-class HarmfulUpgrade(UpdateStage):
-    harm: Cause = NO_INITRD
-
-    def run_task(self, node: str, task: str) -> None:
-        UpdateStage.run_task(self, node, task)
-        if task == "upgrade":
-            self.harm(self.world)
+def stage_with_harmful_upgrade(harm: Cause, directory: Path) -> Stage:
+    stage = make_update_stage(directory / "stage")
+    stage.after("^apt-get .* -y .*dist-upgrade", lambda _: harm(stage.world))
+    return stage
 
 
-def stage_with_harmful_upgrade(harm: Cause, directory: Path) -> HarmfulUpgrade:
-    return HarmfulUpgrade(directory / "stage", make_drain_world(), apply_command, harm=harm)
-
-
-def resume(stage: UpdateStage, directory: Path, *accepts: str) -> RunReport:
+def resume(stage: Stage, directory: Path, *accepts: str) -> RunReport:
     report = resume_run(fleet_for_stage(stage, directory / "other"), "", ChangeOptions(yes=True, accept=accepts))
     assert isinstance(report, RunReport)
     return report
@@ -87,7 +78,7 @@ def test_boot_failure_caused_by_the_upgrade_can_be_accepted_on_resume(tmp_path: 
 
     report = resume(stage, tmp_path, "BOT-E-0001:pve02=at the console")
 
-    assert (report.state, boot_counts(stage)[NODE], stage.upgrades(NODE)) == (RunState.DONE, 2, 1)
+    assert (report.state, boot_counts(stage)[NODE], len(stage.world[NODE].packages.upgrades)) == (RunState.DONE, 2, 1)
     assert running_guests(stage) == ORIGINAL_PLACEMENT
     journaled = show_run(fleet_for_stage(stage, tmp_path / "third"))
     assert isinstance(journaled, RunReport)

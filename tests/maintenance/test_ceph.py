@@ -20,11 +20,13 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from tests.support import kill_sweep
 from tests.support.ceph_model import Ceph
-from tests.support.drain_stage import DrainStage, apply_drain_command, make_ceph_stage, make_ceph_world
+from tests.support.drain_stage import make_ceph_stage, make_ceph_world
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import plan, run
 from tests.support.scenarios.engine_gates import plan_procedure, without_gate
-from tests.support.stage import Process
 
 RUN = "20261121-032104-0001"
 ALL = ("pve01", "pve02", "pve03")
@@ -32,36 +34,34 @@ NOOUT_KEY = "pvefleet/noout"
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
+def stage(tmp_path: Path) -> Stage:
     return make_ceph_stage(tmp_path / "stage")
 
 
-def ceph(stage: DrainStage) -> Ceph:
-    model = stage.cluster.ceph  # type: ignore[attr-defined]
+def ceph(stage: Stage) -> Ceph:
+    model = stage.world.ceph  # type: ignore[attr-defined]
     assert isinstance(model, Ceph)
     return model
 
 
-def record_outages(stage: DrainStage) -> list[tuple[str, bool, bool]]:
+def record_outages(stage: Stage) -> list[tuple[str, bool, bool]]:
     """Return a list that gets an entry just before each node goes down.
 
     An entry holds the node's name, whether ``noout`` is set, and whether all placement groups are active+clean.
     """
     outages: list[tuple[str, bool, bool]] = []
-    goes_down = stage.shut_down_node
 
-    def record_and_go_down(node: str, *, again: bool) -> None:
+    def record(call: Call) -> None:
         alive = {peer.name for peer in stage.world.nodes.values() if peer.unreachable is None}
         model = ceph(stage)
-        outages.append((node, "noout" in model.flags, set(model._states(alive)) == {"active+clean"}))
-        goes_down(node, again=again)
+        outages.append((call.name, "noout" in model.flags, set(model._states(alive)) == {"active+clean"}))
 
-    stage.shut_down_node = record_and_go_down  # type: ignore[method-assign]
+    stage.before("^systemctl (reboot|poweroff)", record)
     return outages
 
 
 @pytest.mark.slow
-def test_rolling_reboot_keeps_noout_set_while_nodes_are_down_and_then_clears_it(stage: DrainStage) -> None:
+def test_rolling_reboot_keeps_noout_set_while_nodes_are_down_and_then_clears_it(stage: Stage) -> None:
     outages = record_outages(stage)
 
     report = run(stage, Reboot(ALL))
@@ -73,7 +73,7 @@ def test_rolling_reboot_keeps_noout_set_while_nodes_are_down_and_then_clears_it(
 
 
 @pytest.mark.slow
-def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: DrainStage) -> None:
+def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: Stage) -> None:
     ceph(stage).flags.insert(0, "noout")
 
     report = run(stage, Reboot(("pve02",)))
@@ -84,7 +84,7 @@ def test_reboot_leaves_a_noout_flag_that_was_already_set(stage: DrainStage) -> N
 
 
 @pytest.mark.slow
-def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage: DrainStage) -> None:
+def test_reboot_leaves_a_noout_flag_that_is_set_externally_after_planning(stage: Stage) -> None:
     process = stage.process("one")
     run_plan = plan_procedure(process, Reboot(("pve02",)))
 
@@ -108,7 +108,7 @@ def _start(process: Process, procedure: Any) -> None:
     "procedure", [Reboot(("pve02", "pve03")), Shutdown("pve02")], ids=lambda procedure: procedure.name
 )
 def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp_path: Path, procedure: Any) -> None:
-    def check(stage: DrainStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         outages = record_outages(stage)
         report = resume_open_run(stage.process("two"), type(procedure))
         assert all(noout and is_clean for _, noout, is_clean in outages), (kill_point, outages)
@@ -126,7 +126,7 @@ def test_resumed_reboot_or_shutdown_keeps_track_of_noout_at_every_kill_point(tmp
 @pytest.mark.parametrize("abort", [runs.undo, runs.clean], ids=["undo", "clean"])
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 def test_undo_or_clean_clears_noout_at_every_kill_point(tmp_path: Path, procedure: Any, abort: Any) -> None:
-    def check(stage: DrainStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), type(procedure), abort, sweep=abort.__name__)
         if report is not None:
             assert "noout" not in ceph(stage).flags, kill_point
@@ -136,7 +136,7 @@ def test_undo_or_clean_clears_noout_at_every_kill_point(tmp_path: Path, procedur
 
 
 @pytest.mark.slow
-def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: DrainStage) -> None:
+def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: Stage) -> None:
     """Another node clears the flag although OSDs are down, so that Ceph rebuilds their data."""
     stage.stays_down.add("pve02")
     assert run(stage, Reboot(ALL)).state is RunState.STUCK
@@ -150,30 +150,26 @@ def test_run_clean_clears_noout_when_a_rebooted_ceph_node_stays_down(stage: Drai
 
 
 @pytest.mark.slow
-def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: DrainStage) -> None:
+def test_rolling_reboot_waits_for_ceph_recovery_before_the_next_node(stage: Stage) -> None:
     outages = record_outages(stage)
-    boots_again = stage.boot_node
 
     def boot_with_degraded_data(node: str) -> None:
-        boots_again(node)
         ceph(stage).states = {"active+recovering+degraded": 5}
         stage.call_later(900.0, ceph(stage).states.clear)
 
-    stage.boot_node = boot_with_degraded_data  # type: ignore[method-assign]
+    stage.after_boot.append(boot_with_degraded_data)
 
     assert run(stage, Reboot(("pve02", "pve03"))).state is RunState.DONE
     assert [is_clean for _, _, is_clean in outages] == [True, True]
 
 
 @pytest.mark.slow
-def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: DrainStage) -> None:
-    boots_again = stage.boot_node
+def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: Stage) -> None:
 
     def boot_with_one_osd_down(node: str) -> None:
-        boots_again(node)
         ceph(stage).down.append(min(int(number) for number, host in ceph(stage).osds.items() if host == node))
 
-    stage.boot_node = boot_with_one_osd_down  # type: ignore[method-assign]
+    stage.after_boot.append(boot_with_one_osd_down)
 
     report = run(stage, Reboot(("pve02", "pve03")))
 
@@ -183,21 +179,19 @@ def test_rolling_reboot_stops_when_an_osd_stays_down_after_the_boot(stage: Drain
 
 
 @pytest.mark.slow
-def test_only_the_node_whose_osds_are_down_may_be_rebooted(stage: DrainStage) -> None:
+def test_only_the_node_whose_osds_are_down_may_be_rebooted(stage: Stage) -> None:
     ceph(stage).down += [2, 3]
-    boots_again = stage.boot_node
 
     def boot_with_all_osds_up(node: str) -> None:
-        boots_again(node)
         ceph(stage).down.clear()
 
-    stage.boot_node = boot_with_all_osds_up  # type: ignore[method-assign]
+    stage.after_boot.append(boot_with_all_osds_up)
 
     assert plan(stage, Reboot(("pve01",))).refusals == ("CEP-E-0001:pve01",)
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
 
-def test_ceph_refusal_to_stop_a_node_cannot_be_overridden_with_accept(stage: DrainStage) -> None:
+def test_ceph_refusal_to_stop_a_node_cannot_be_overridden_with_accept(stage: Stage) -> None:
     ceph(stage).min_size = 3
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("CEP-E-0001:pve02",)
@@ -213,7 +207,7 @@ TIMED_OUT = (124, "", "")
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
 @pytest.mark.parametrize("source", ["ceph-daemons", "ceph-stop-osds", "ceph-stop-monitors", "every monitor"])
 def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
-    stage: DrainStage, procedure: Any, source: str
+    stage: Stage, procedure: Any, source: str
 ) -> None:
     names = ALL if source == "every monitor" else ("pve02",)
     sources = ("ceph-status", "ceph-osds", "ceph-noout") if source == "every monitor" else (source,)
@@ -230,7 +224,7 @@ def test_timed_out_ceph_query_refuses_a_reboot_or_shutdown_unless_accepted(
 
 @pytest.mark.slow
 def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Path) -> None:
-    stage = DrainStage(tmp_path / "stage", make_ceph_world(4), apply_drain_command)
+    stage = Stage(tmp_path / "stage", make_ceph_world(4))
     ceph(stage).osds = {number: node for number, node in ceph(stage).osds.items() if node != "pve04"}
 
     assert run(stage, Reboot(("pve04",))).state is RunState.DONE
@@ -238,7 +232,7 @@ def test_reboot_of_a_node_without_ceph_daemons_does_not_change_ceph(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(stage: DrainStage) -> None:
+def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(stage: Stage) -> None:
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -246,7 +240,7 @@ def test_noout_left_by_a_node_shutdown_is_reported_by_the_run_and_the_next_plan(
     assert "noout flag is still set (set by node.shutdown pve02)" in note
     assert "ceph osd unset noout" in note
 
-    stage.boot_node("pve02")
+    stage.power_on("pve02")
     codes = [finding.code for finding in plan(stage, Reboot(("pve03",))).findings]
     assert codes == ["RBT-I-0008", "CEP-W-0002"]
 
@@ -261,7 +255,7 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
         before = {"ceph/noout": "", "ceph/noout-off": "reboot/pve02"}[step]
 
         def time_out_osd_query(
-            _kill_point: int, stage: DrainStage = stage, process: Any = process, before: str = before
+            _kill_point: int, stage: Stage = stage, process: Any = process, before: str = before
         ) -> None:
             has_journal = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
             if has_journal and (
@@ -278,7 +272,7 @@ def test_gate_prevents_changing_noout_while_ceph_does_not_respond(tmp_path: Path
 
 
 @pytest.mark.slow
-def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: DrainStage) -> None:
+def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: Stage) -> None:
     """Any later process that finds the node online again can run the step that clears the flag."""
     assert run(stage, Shutdown("pve02")).state is RunState.DONE
     facts = stage.process("away").run_context().observe(ceph_steps.RECOVERY_READS)
@@ -286,10 +280,10 @@ def test_noout_left_by_a_node_shutdown_is_cleared_once_ceph_is_healthy(stage: Dr
     step = ceph_steps.unset_noout_when_healthy(noout_nodes)
     assert not first_unmet(step.gate, facts).met
 
-    stage.boot_node("pve02")
+    stage.power_on("pve02")
     assert first_unmet(step.gate, stage.process("back").run_context().observe(ceph_steps.RECOVERY_READS)).met
     for command in step.act:
-        stage.run_script(command.node, ["/bin/sh", "-s"], f"PATH=/usr/local/sbin: {command.shown}")
+        stage.run(command.node, command.shown)
 
     facts = stage.process("later").run_context().observe(ceph_steps.RECOVERY_READS)
     assert first_unmet(step.done, facts).met

@@ -14,20 +14,21 @@ from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain
 from tests.support import kill_sweep
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import memory_config, plan, run, running_guests
-from tests.support.stage import Killed, Process
 
 HOME = {100: "pve02", 101: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
+def stage(tmp_path: Path) -> Stage:
     return make_drain_stage(tmp_path / "stage")
 
 
-def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: DrainStage) -> None:
+def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: Stage) -> None:
     rows = {row.guest: (row.how, row.target) for row in plan(stage, Drain("pve02")).guests}
 
     assert rows == {
@@ -39,7 +40,7 @@ def test_drain_plan_shows_the_migration_method_and_target_of_each_guest(stage: D
 
 
 @pytest.mark.slow
-def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: DrainStage) -> None:
+def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: Stage) -> None:
     report = run(stage, Drain("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -53,7 +54,7 @@ def test_drain_moves_all_running_guests_away_and_undrain_returns_them(stage: Dra
     assert report.state is RunState.DONE, report.steps
     stage.advance_time(60)
     assert running_guests(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
-    assert not stage.manager["node_request"]
+    assert not stage.world.ha.manager["node_request"]
 
 
 OBSTACLES = {
@@ -67,12 +68,12 @@ OBSTACLES = {
 @pytest.mark.parametrize("managed", [False, True], ids=["plain", "under HA"])
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_locked(
-    stage: DrainStage, obstacle: str, managed: bool
+    stage: Stage, obstacle: str, managed: bool
 ) -> None:
     line, reason = OBSTACLES[obstacle]
-    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105).replace("memory: 512\n", "") + line, status="running")
+    stage.world.vm(105, "pve02", SHARED_DISK_CONF.format(105).replace("memory: 512\n", "") + line, status="running")
     if managed:
-        stage.cluster.add("vm:105", "pve02")
+        stage.world.add("vm:105", "pve02")
 
     refused = plan(stage, Drain("pve02"))
     allowed = plan(stage, Drain("pve02", stop_rest=True))
@@ -84,10 +85,10 @@ def test_unmovable_guest_refuses_the_drain_and_stop_rest_helps_unless_it_is_lock
 
 
 @pytest.mark.slow
-def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(stage: DrainStage) -> None:
+def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(stage: Stage) -> None:
     for vmid in (105, 106):
-        stage.cluster.vm(vmid, "pve02", f"{SHARED_DISK_CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
-    stage.cluster.add("vm:106", "pve02", failback="0")
+        stage.world.vm(vmid, "pve02", f"{SHARED_DISK_CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
+    stage.world.add("vm:106", "pve02", failback="0")
 
     assert run(stage, Drain("pve02", stop_rest=True)).state is RunState.DONE
     assert {105, 106}.isdisjoint(running_guests(stage))
@@ -99,14 +100,12 @@ def test_stop_rest_shuts_down_unmovable_guests_and_undrain_starts_them_again(sta
 
     assert report.state is RunState.DONE, report.steps
     assert {vmid: running_guests(stage)[vmid] for vmid in (105, 106)} == {105: "pve02", 106: "pve02"}
-    assert "\tstate started\n\tfailback 0" in stage.cluster.ha.resources
+    assert stage.world.ha_options("vm:106") == {"state": "started", "failback": "0"}
 
 
 @pytest.mark.slow
-def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainStage) -> None:
-    stage.cluster.vm(
-        105, "pve02", f"{SHARED_DISK_CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running"
-    )
+def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: Stage) -> None:
+    stage.world.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}ide2: local:iso/a.iso,media=cdrom\n", status="running")
 
     report = run(stage, Drain("pve02", eject=True))
 
@@ -115,8 +114,8 @@ def test_drain_with_eject_removes_a_local_iso_and_migrates_the_vm(stage: DrainSt
     assert report.next[1].endswith("qm set 105 --ide2 local:iso/a.iso,media=cdrom")
 
 
-def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host,flags=+aes\n", status="running")
+def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu(stage: Stage) -> None:
+    stage.world.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host,flags=+aes\n", status="running")
     stage.world["pve01"].cpu_model, stage.world["pve03"].cpu_model = "Xeon 2", "Xeon 1"
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.guest == 105} == {"pve03"}
 
@@ -125,42 +124,42 @@ def test_drain_migrates_a_vm_with_cpu_type_host_only_to_a_node_with_the_same_cpu
     assert row.why == "the VM has CPU type host, and pve01 has a different CPU: Xeon 2 instead of Xeon 1"
 
 
-def test_drain_cannot_move_a_guest_that_a_strict_ha_rule_pins_to_the_node(stage: DrainStage) -> None:
-    stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
+def test_drain_cannot_move_a_guest_that_a_strict_ha_rule_pins_to_the_node(stage: Stage) -> None:
+    stage.world.node_affinity("here", "vm:103", "pve02", strict=True)
 
     (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
     assert row.why == "a strict HA rule or group allows only pve02 (rule here)"
 
 
-def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nodes(stage: DrainStage) -> None:
+def test_drain_cannot_move_a_guest_when_negative_affinity_excludes_all_other_nodes(stage: Stage) -> None:
     for vmid, node in ((120, "pve01"), (121, "pve03")):
-        stage.cluster.vm(vmid, node, SHARED_DISK_CONF.format(vmid), status="running")
-        stage.cluster.add(f"vm:{vmid}", node)
-    stage.cluster.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
+        stage.world.vm(vmid, node, SHARED_DISK_CONF.format(vmid), status="running")
+        stage.world.add(f"vm:{vmid}", node)
+    stage.world.resource_affinity("apart", "negative", "vm:103,vm:120,vm:121")
 
     (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
     assert row.why == "a resource affinity rule keeps vm:103 apart from vm:120 on pve01, vm:121 on pve03 (rule apart)"
 
 
-def test_drain_reserves_memory_for_the_guests_that_ha_will_move(stage: DrainStage) -> None:
+def test_drain_reserves_memory_for_the_guests_that_ha_will_move(stage: Stage) -> None:
     """Each of the other nodes has 40 GiB of capacity. The HA guest needs 30 GiB on the node that HA chooses."""
-    stage.cluster.vm(105, "pve02", memory_config(30), status="running")
-    stage.cluster.add("vm:105", "pve02")
-    stage.cluster.vm(106, "pve02", memory_config(30), status="running")
+    stage.world.vm(105, "pve02", memory_config(30), status="running")
+    stage.world.add("vm:105", "pve02")
+    stage.world.vm(106, "pve02", memory_config(30), status="running")
     fitting_plan = plan(stage, Drain("pve02"))
 
     assert fitting_plan.refusals == ()
     assert {row.target for row in fitting_plan.guests if row.guest in (105, 106)} == {"pve01", "pve03"}
 
-    stage.cluster.vm(107, "pve02", memory_config(15), status="running")
+    stage.world.vm(107, "pve02", memory_config(15), status="running")
     assert plan(stage, Drain("pve02")).refusals == ("DRN-E-0001:pve02",)
 
 
-def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage: DrainStage) -> None:
+def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage: Stage) -> None:
     """The basic HA scheduler counts guests: pve03 has one large guest, and pve01 has three small ones."""
     for vmid, node, gib in ((111, "pve01", 1), (112, "pve01", 1), (120, "pve03", 40), (105, "pve02", 20)):
-        stage.cluster.vm(vmid, node, memory_config(gib), status="running")
-    stage.cluster.add("vm:105", "pve02")
+        stage.world.vm(vmid, node, memory_config(gib), status="running")
+    stage.world.add("vm:105", "pve02")
     stage.world["pve03"].memory = 8 * 2**30
     refused = plan(stage, Drain("pve02"))
 
@@ -171,7 +170,7 @@ def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage
     (finding,) = refused.blocking_findings
     assert finding.evidence == ("the basic HA scheduler only counts guests; with crs: ha=static, HA could place 105",)
 
-    stage.cluster.ha.datacenter = "crs: ha=static\n"
+    stage.world.ha.datacenter = "crs: ha=static\n"
     static_plan = plan(stage, Drain("pve02"))
     assert (static_plan.refusals, {row.target for row in static_plan.guests if row.guest == 105}) == (
         (),
@@ -179,8 +178,8 @@ def test_drain_suggests_the_static_scheduler_when_ha_would_overfill_a_node(stage
     )
 
 
-def test_drain_plan_warns_that_the_dynamic_ha_scheduler_may_choose_another_target(stage: DrainStage) -> None:
-    stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
+def test_drain_plan_warns_that_the_dynamic_ha_scheduler_may_choose_another_target(stage: Stage) -> None:
+    stage.world.ha.datacenter = "crs: ha=dynamic\n"
 
     (row,) = [row for row in plan(stage, Drain("pve02")).guests if row.guest == 103]
 
@@ -197,19 +196,19 @@ PLANNED_ACTIONS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("planned_action", PLANNED_ACTIONS)
-def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainStage, planned_action: str) -> None:
+def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: Stage, planned_action: str) -> None:
     """Dynamic balancing can move a guest at any time. The test assumes that the guest's obstacle has been removed."""
     line, procedure = PLANNED_ACTIONS[planned_action]
-    stage.cluster.ha.datacenter = "crs: ha=dynamic\n"
-    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105) + line, status="running")
-    stage.cluster.add("vm:105", "pve02")
+    stage.world.ha.datacenter = "crs: ha=dynamic\n"
+    stage.world.vm(105, "pve02", SHARED_DISK_CONF.format(105) + line, status="running")
+    stage.world.add("vm:105", "pve02")
     process, moved = stage.process("one"), []
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
 
     def rebalance(_kill_point: int) -> None:
         if not moved and (not line or list(stage.root.glob("nodes/*/pvefleet/runs/*/journal"))):
             moved.append(105)
-            stage.migrate_by_ha("vm:105", "pve01")
+            stage.migrate_at_once(105, "pve01")
 
     process.on_kill_point = rebalance
     report = runs.start(planned, process.run_context(), "20261121-032104-0001")
@@ -222,10 +221,10 @@ def test_drain_skips_a_guest_that_ha_has_moved_away_since_planning(stage: DrainS
 
 
 @pytest.mark.parametrize("procedure", [Drain("pve02"), Drain("pve02", stop_rest=True)], ids=["plain", "stop-rest"])
-def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: DrainStage, procedure: Drain) -> None:
+def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: Stage, procedure: Drain) -> None:
     """This state occurs right after the undrain of another node."""
-    stage.cluster.vm(103, "pve02", f"{SHARED_DISK_CONF.format(103)}lock: migrate\n", status="running")
-    stage.manager["service_status"]["vm:103"] |= {"state": "migrate", "target": "pve01"}
+    stage.world.vm(103, "pve02", f"{SHARED_DISK_CONF.format(103)}lock: migrate\n", status="running")
+    stage.world.ha.manager["service_status"]["vm:103"] |= {"state": "migrate", "target": "pve01"}
 
     planned = plan(stage, procedure)
 
@@ -234,27 +233,25 @@ def test_drain_plan_accepts_a_guest_that_ha_is_already_migrating_away(stage: Dra
 
 
 @pytest.mark.parametrize("ha_state", ["disarmed", "no manager"])
-def test_drain_and_undrain_are_refused_while_ha_is_disarmed_or_has_no_active_crm(
-    stage: DrainStage, ha_state: str
-) -> None:
+def test_drain_and_undrain_are_refused_while_ha_is_disarmed_or_has_no_active_crm(stage: Stage, ha_state: str) -> None:
     if ha_state == "disarmed":
-        stage.cluster.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
+        stage.world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
     else:
-        stage.cluster.ha.manager_age = 300
+        stage.world.ha.manager_age = 300
 
     assert "DRN-E-0002:lab" in plan(stage, Drain("pve02")).refusals
     assert "DRN-E-0002:lab" in plan(stage, Undrain("pve02")).refusals
 
 
-def test_drain_does_not_choose_a_target_node_that_is_in_maintenance(stage: DrainStage) -> None:
-    stage.cluster.maintenance("pve03")
+def test_drain_does_not_choose_a_target_node_that_is_in_maintenance(stage: Stage) -> None:
+    stage.world.maintenance("pve03")
 
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.target} == {"pve01"}
 
 
-def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(stage: DrainStage) -> None:
+def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(stage: Stage) -> None:
     """The LRM needs one round to process the request. Until then, the CRM reports the node as online."""
-    stage.manager["node_request"] = {"pve03": {"maintenance": 1}}
+    stage.world.ha.manager["node_request"] = {"pve03": {"maintenance": 1}}
 
     facts = stage.process("one").run_context().observe(Drain.reads)
 
@@ -262,9 +259,9 @@ def test_node_accepts_no_guests_as_soon_as_its_maintenance_mode_is_requested(sta
 
 
 @pytest.mark.slow
-def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: DrainStage) -> None:
+def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: Stage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
-    stage.place(100, "pve01", "pve03")
+    stage.migrate_at_once(100, "pve03")
 
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
@@ -273,7 +270,7 @@ def test_undrain_leaves_a_guest_that_was_moved_again_after_the_drain(stage: Drai
 
 
 @pytest.mark.slow
-def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None:
+def test_second_undrain_has_no_guests_to_migrate_back(stage: Stage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert (
         run(
@@ -290,10 +287,10 @@ def test_second_undrain_has_no_guests_to_migrate_back(stage: DrainStage) -> None
 
 
 @pytest.mark.slow
-def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: DrainStage) -> None:
+def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage: Stage) -> None:
     """HA does not move its guest, so an operator stops waiting and disables maintenance mode with ``ha-manager``."""
-    stage.held.add("vm:103")
-    stage.call_later(60.0, lambda: stage.apply_maintenance("pve02", begins=False))
+    stage.before("node-maintenance enable", lambda _: stage.world.node_affinity("home", "vm:103", "pve02", strict=True))
+    stage.call_later(60.0, lambda: stage.run("pve01", "ha-manager crm-command node-maintenance disable pve02"))
 
     report = run(stage, Drain("pve02"))
 
@@ -305,9 +302,9 @@ def test_drain_reports_maintenance_mode_that_was_disabled_outside_the_run(stage:
 
 
 @pytest.mark.slow
-def test_drain_with_a_failed_migration_reports_that_the_node_stays_in_maintenance_mode(stage: DrainStage) -> None:
+def test_drain_with_a_failed_migration_reports_that_the_node_stays_in_maintenance_mode(stage: Stage) -> None:
     before = running_guests(stage)
-    stage.refuses("pct migrate 102")
+    stage.fail("pct migrate 102")
 
     report = run(stage, Drain("pve02"))
 
@@ -325,7 +322,7 @@ def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> N
         planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
-    def check(stage: DrainStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), Drain)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -335,7 +332,7 @@ def test_resumed_drain_empties_the_node_at_every_kill_point(tmp_path: Path) -> N
     kill_sweep.sweep(tmp_path, make_drain_stage, begin, check)
 
 
-def kill_drain_after(stage: DrainStage, step: str) -> None:
+def kill_drain_after(stage: Stage, step: str) -> None:
     process = stage.process("one")
 
     def kill_if_step_is_done(_kill_point: int) -> None:
@@ -349,18 +346,18 @@ def kill_drain_after(stage: DrainStage, step: str) -> None:
 
 
 @pytest.mark.slow
-def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: DrainStage) -> None:
+def test_run_clean_of_an_interrupted_drain_disables_maintenance_mode(stage: Stage) -> None:
     kill_drain_after(stage, "maintenance/pve02")
 
     report = resume_open_run(stage.process("two"), Drain, runs.clean, sweep="cleaned")
 
     assert report is not None
     assert report.state is RunState.CLEANED
-    assert not stage.manager["node_request"]
+    assert not stage.world.ha.manager["node_request"]
 
 
 @pytest.mark.slow
-def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: DrainStage) -> None:
+def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: Stage) -> None:
     kill_drain_after(stage, "left/pve02")
 
     report = resume_open_run(stage.process("two"), Drain, runs.undo, sweep="undone")
@@ -371,17 +368,17 @@ def test_undo_of_an_interrupted_drain_returns_all_guests_to_the_node(stage: Drai
     assert running_guests(stage) == {vmid: node for vmid, node in HOME.items() if vmid != 101}
 
 
-def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: DrainStage) -> None:
+def test_drain_ignores_a_stale_ha_node_status_when_no_crm_is_active(stage: Stage) -> None:
     """The last HA resource was removed long ago, while pve03 was offline."""
-    stage.cluster.ha.resources, stage.cluster.ha.manager_age = "", 10**6
-    stage.manager["service_status"] = {}
-    stage.manager["node_status"] |= {"pve03": "unknown"}
+    stage.world.ha.resources, stage.world.ha.manager_age = "", 10**6
+    stage.world.ha.manager["service_status"] = {}
+    stage.world.ha.manager["node_status"] |= {"pve03": "unknown"}
 
     assert {row.target for row in plan(stage, Drain("pve02")).guests if row.target} == {"pve01", "pve03"}
 
 
 @pytest.mark.slow
-def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: DrainStage) -> None:
+def test_maintenance_mode_can_be_reverted_without_the_journal_of_the_node_that_enabled_it(stage: Stage) -> None:
     def kill_after_the_request(_: int) -> None:
         if any("node-maintenance enable" in line for _, line in stage.commands_run):
             process.die()

@@ -11,7 +11,8 @@ from pvefleet.cluster.run import RunState
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
-from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command, make_drain_stage, with_storages
+from tests.support.drain_stage import make_drain_stage, make_empty_world, with_storages
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import memory_config, plan, run, running_guests
 from tests.support.scenarios.drain_reboot import boot_counts
 from tests.support.scenarios.step_failures import failure_reasons
@@ -19,9 +20,9 @@ from tests.support.scenarios.step_failures import failure_reasons
 GIB = 2**30
 
 
-def with_ha_container(directory: Path) -> DrainStage:
+def with_ha_container(directory: Path) -> Stage:
     stage = make_drain_stage(directory)
-    stage.cluster.add("ct:102", "pve02")
+    stage.world.add("ct:102", "pve02")
     return stage
 
 
@@ -33,7 +34,7 @@ def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node
     tmp_path: Path, procedure: Any
 ) -> None:
     stage = with_ha_container(tmp_path)
-    stage.fails(102)
+    stage.world.obstacles["start", 102] = "no such bridge"
 
     report = run(stage, procedure)
 
@@ -47,13 +48,11 @@ def test_drain_reboot_and_shutdown_fail_when_an_ha_guest_starts_on_no_other_node
 @pytest.mark.slow
 def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp_path: Path) -> None:
     stage = with_ha_container(tmp_path)
-    boots_again = stage.boot_node
 
     def boot_without_the_container(node: str) -> None:
-        boots_again(node)
-        stage.fails(102)
+        stage.world.obstacles["start", 102] = "no such bridge"
 
-    stage.boot_node = boot_without_the_container  # type: ignore[method-assign]
+    stage.after_boot.append(boot_without_the_container)
 
     report = run(stage, Reboot(("pve02", "pve01")))
 
@@ -62,19 +61,19 @@ def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp
     assert "CT 102" in failure_reasons(report)
 
 
-def with_large_vm(directory: Path, **options: Any) -> DrainStage:
+def with_large_vm(directory: Path, **options: Any) -> Stage:
     """Return a cluster with the 30 GiB HA VM 105 on pve02. pve01 runs the CRM and is rebooted last."""
-    world = with_storages(DrainWorld())
+    world = with_storages(make_empty_world())
     world.vm(105, "pve02", memory_config(30), status="running")
     world.add("vm:105", "pve02", **options)
-    return DrainStage(directory, world, apply_drain_command)
+    return Stage(directory, world)
 
 
 @pytest.mark.parametrize("options", [{"failback": "0"}, {"group": "sticky"}], ids=["failback 0", "nofailback group"])
 def test_rolling_reboot_plan_tracks_a_guest_without_failback_from_node_to_node(tmp_path: Path, options: Any) -> None:
     stage = with_large_vm(tmp_path, **options)
     if "group" in options:
-        stage.cluster.group("sticky", "pve01,pve02,pve03", more="\tnofailback 1\n")
+        stage.world.group("sticky", "pve01,pve02,pve03", more="\tnofailback 1\n")
 
     planned = plan(stage, Reboot(("pve02", "pve01")))
 
@@ -87,8 +86,8 @@ def test_rolling_reboot_is_refused_if_a_guest_without_failback_would_overfill_a_
     """VM 105 stays on pve01 and could return to pve02. HA prefers pve03, which has fewer guests and no memory."""
     stage = with_large_vm(tmp_path, failback="0")
     for vmid in (120, 121):
-        stage.cluster.vm(vmid, "pve02", "memory: 512\n", status="running")
-    stage.cluster.vm(130, "pve03", "memory: 512\n", status="running")
+        stage.world.vm(vmid, "pve02", "memory: 512\n", status="running")
+    stage.world.vm(130, "pve03", "memory: 512\n", status="running")
     stage.world["pve03"].memory = 8 * GIB
 
     planned = plan(stage, Reboot(("pve02", "pve01")))
@@ -100,16 +99,14 @@ def test_rolling_reboot_is_refused_if_a_guest_without_failback_would_overfill_a_
 @pytest.mark.slow
 def test_rolling_reboot_checks_capacity_again_before_each_node(tmp_path: Path) -> None:
     stage = with_large_vm(tmp_path)
-    stage.cluster.vm(110, "pve01", memory_config(30), status="running")
-    stage.cluster.add("vm:110", "pve01")
-    stage.cluster.node_affinity("apart", "vm:105", "pve02,pve03", strict=True)
-    boots_again = stage.boot_node
+    stage.world.vm(110, "pve01", memory_config(30), status="running")
+    stage.world.add("vm:110", "pve01")
+    stage.world.node_affinity("apart", "vm:105", "pve02,pve03", strict=True)
 
     def boot_with_less_memory(node: str) -> None:
-        boots_again(node)
         stage.world["pve02"].memory = stage.world["pve03"].memory = 8 * GIB
 
-    stage.boot_node = boot_with_less_memory  # type: ignore[method-assign]
+    stage.after_boot.append(boot_with_less_memory)
 
     report = run(stage, Reboot(("pve02", "pve01")))
 

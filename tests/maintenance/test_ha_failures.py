@@ -21,13 +21,12 @@ from pvefleet.maintenance.drain_plan import READS
 from pvefleet.maintenance.guest_verdicts import StoppedGuest
 from tests.support.drain_stage import (
     SHARED_DISK_CONF,
-    DrainStage,
-    DrainWorld,
-    apply_drain_command,
     make_drain_world,
+    make_empty_world,
     with_storages,
 )
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import run, running_guests
 
 ERROR = "ERROR: storage migration for 'local-zfs:vm-103-disk-0' failed - checksum mismatch"
@@ -67,12 +66,12 @@ def test_drain_reports_a_failed_ha_migration_and_stops_waiting_after_a_repeated_
 
 @pytest.mark.slow
 def test_drain_skips_maintenance_mode_when_an_idle_crm_would_not_process_the_request(tmp_path: Path) -> None:
-    world = DrainWorld()
+    world = make_empty_world()
     world.vm(100, "pve02", SHARED_DISK_CONF.format(100), status="running")
     world.ha.manager, world.armed = {}, set()
     for node in world.nodes.values():
         node.version = "8.2.4"
-    stage = DrainStage(tmp_path, with_storages(world), apply_drain_command)
+    stage = Stage(tmp_path, with_storages(world))
 
     report = run(stage, Drain("pve02"))
 

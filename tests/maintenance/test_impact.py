@@ -14,8 +14,9 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate_and_failback import Failback, Migrate
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, make_drain_stage
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import plan, run
 
 DEVICE = "hostpci0: 0000:01:00.0\n"
@@ -26,12 +27,12 @@ RESTART = "short downtime (restart migration): CT 102"
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
+def stage(tmp_path: Path) -> Stage:
     return make_drain_stage(tmp_path / "stage")
 
 
-def add_vm(stage: DrainStage, vmid: int, lines: str) -> None:
-    stage.cluster.vm(vmid, "pve02", SHARED_DISK_CONF.format(vmid) + lines, status="running")
+def add_vm(stage: Stage, vmid: int, lines: str) -> None:
+    stage.world.vm(vmid, "pve02", SHARED_DISK_CONF.format(vmid) + lines, status="running")
 
 
 @pytest.mark.parametrize(
@@ -54,7 +55,7 @@ def add_vm(stage: DrainStage, vmid: int, lines: str) -> None:
     ],
 )
 def test_plan_impact_lists_each_affected_guest_with_its_downtime(
-    stage: DrainStage, procedure: Any, expected: tuple[str, ...]
+    stage: Stage, procedure: Any, expected: tuple[str, ...]
 ) -> None:
     add_vm(stage, 105, DEVICE)
 
@@ -62,7 +63,7 @@ def test_plan_impact_lists_each_affected_guest_with_its_downtime(
 
 
 @pytest.mark.slow
-def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStage) -> None:
+def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: Stage) -> None:
     add_vm(stage, 105, DEVICE)
     run(stage, Drain("pve02", stop_rest=True))
 
@@ -83,7 +84,7 @@ def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStag
     ids=["snapshot", "ISO image", "device", "ISO image and device", "stale lock"],
 )
 def test_a_refused_reboot_suggests_only_the_option_that_helps(
-    stage: DrainStage, lines: str, advice: str, options: str
+    stage: Stage, lines: str, advice: str, options: str
 ) -> None:
     add_vm(stage, 105, lines)
 
@@ -97,7 +98,7 @@ def test_a_refused_reboot_suggests_only_the_option_that_helps(
     assert fix_problem(finding) == ""
 
 
-def test_command_suggested_by_a_refused_shutdown_keeps_the_given_options(stage: DrainStage) -> None:
+def test_command_suggested_by_a_refused_shutdown_keeps_the_given_options(stage: Stage) -> None:
     add_vm(stage, 105, ISO)
     add_vm(stage, 106, DEVICE)
 
@@ -108,7 +109,7 @@ def test_command_suggested_by_a_refused_shutdown_keeps_the_given_options(stage: 
     assert finding.commands[-1] == "fab node.shutdown pve02 --eject --stop-rest --plan"
 
 
-def test_failback_refers_to_ha_migrate_for_an_ha_resource(stage: DrainStage) -> None:
+def test_failback_refers_to_ha_migrate_for_an_ha_resource(stage: Stage) -> None:
     (row,) = plan(stage, Failback("pve03", "103")).guests
 
     assert row.why.endswith(": fab ha.migrate 103 pve03")

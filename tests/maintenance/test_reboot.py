@@ -18,26 +18,26 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.maintenance.undrain_node import Undrain
 from tests.support import kill_sweep
-from tests.support.drain_stage import DrainStage, DrainWorld, apply_drain_command, make_drain_stage, make_drain_world
+from tests.support.drain_stage import make_drain_stage, make_drain_world
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.ha import HaState
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.replication_stage import add_replicas
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
-from tests.support.stage import Killed, Process
 from tests.support.staged_fleet import fleet_for_stage
 
 ALL = ("pve01", "pve02", "pve03")
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
+def stage(tmp_path: Path) -> Stage:
     return make_drain_stage(tmp_path / "stage")
 
 
 @pytest.mark.slow
-def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: DrainStage) -> None:
+def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: Stage) -> None:
     report = run(stage, Reboot(ALL))
 
     assert report.state is RunState.DONE, [step for step in report.steps if step.phase != "done"]
@@ -49,13 +49,13 @@ def test_rolling_reboot_boots_each_node_once_and_returns_all_guests(stage: Drain
 
 
 @pytest.mark.slow
-def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: DrainStage) -> None:
+def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: Stage) -> None:
     """VM 105 has no replica, so its local disks migrate with it in both directions."""
     for vmid in (104, 105):
-        stage.cluster.vm(vmid, "pve02", f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
-        stage.cluster.pools.volume("pve02", f"vm-{vmid}-disk-0")
-    stage.cluster.job("104-0", "pve03", on="pve02", exists=False)
-    add_replicas(stage.cluster, 104, "pve02", "pve03")
+        stage.world.vm(vmid, "pve02", f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n", status="running")
+        stage.world.pools.volume("pve02", f"vm-{vmid}-disk-0")
+    stage.world.job("104-0", "pve03", on="pve02", exists=False)
+    stage.world.add_replicas(104, "pve02", "pve03")
 
     report = run(stage, Reboot(("pve02",)))
 
@@ -66,7 +66,7 @@ def test_reboot_migrates_a_replicated_guest_to_its_replica_node_and_back(stage: 
 
 
 @pytest.mark.slow
-def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStage) -> None:
+def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: Stage) -> None:
     stage.stays_down.add("pve02")
 
     report = run(stage, Reboot(("pve02", "pve01")))
@@ -78,7 +78,7 @@ def test_rolling_reboot_stops_at_the_first_node_that_stays_down(stage: DrainStag
 
 
 @pytest.mark.slow
-def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(stage: DrainStage) -> None:
+def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(stage: Stage) -> None:
     stage.stays_down.add("pve02")
     run(stage, Reboot(("pve02",)))
 
@@ -86,29 +86,29 @@ def test_stuck_reboot_can_be_cleaned_and_a_later_undrain_finds_the_moved_guests(
 
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
-    stage.boot_node("pve02")
+    stage.power_on("pve02")
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert [vmid for vmid, _ in undrain.away] == [100, 102]
 
 
 @pytest.mark.slow
-def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: DrainStage) -> None:
+def test_reboot_keeps_a_previously_drained_node_in_maintenance_mode(stage: Stage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
 
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 
     assert boot_counts(stage)["pve02"] == 2
-    assert stage.manager["node_request"] == {"pve02": {"maintenance": 1}}
+    assert stage.world.ha.manager["node_request"] == {"pve02": {"maintenance": 1}}
     assert "pve02" not in running_guests(stage).values()
 
 
-def two_node_cluster(directory: Path, device: bool = False) -> DrainStage:
+def two_node_cluster(directory: Path, device: bool = False) -> Stage:
     """Return a two-node cluster without HA resources, because HA would arm the watchdogs."""
     world = make_drain_world(2)
     world.ha = HaState(lrm_statuses=world.ha.lrm_statuses)
     world.armed.clear()
     world.device = QDeviceModel() if device else None
-    return DrainStage(directory, world, apply_drain_command)
+    return Stage(directory, world)
 
 
 @pytest.mark.slow
@@ -134,27 +134,26 @@ def test_reboot_in_a_two_node_cluster_needs_no_accept_while_the_qdevice_votes(tm
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0003:lab",)
 
 
-def test_reboot_is_refused_when_it_would_lose_quorum_because_another_node_is_down(stage: DrainStage) -> None:
+def test_reboot_is_refused_when_it_would_lose_quorum_because_another_node_is_down(stage: Stage) -> None:
     stage.world.kill("pve03")
 
     assert any(refusal.startswith("VOT-E-") for refusal in plan(stage, Reboot(("pve02",))).refusals)
 
 
-def test_reboot_is_refused_when_the_query_for_ceph_daemons_times_out(stage: DrainStage) -> None:
-    assert isinstance(stage.world, DrainWorld)
+def test_reboot_is_refused_when_the_query_for_ceph_daemons_times_out(stage: Stage) -> None:
     stage.world["pve02"].overrides["ceph-daemons"] = (124, "", "")
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0004:pve02",)
 
 
-def set_local_node(stage: DrainStage, node: str, *, is_local: bool) -> None:
+def set_local_node(stage: Stage, node: str, *, is_local: bool) -> None:
     """Set whether *node* reports that pvefleet itself is running on it."""
     kernels = "running 6.14.8-2-pve\n"
     stage.world[node].overrides["next-boot"] = (0, f"{kernels}here\n" if is_local else kernels, "")
 
 
 @pytest.mark.slow
-def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_host(stage: DrainStage) -> None:
+def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_host(stage: Stage) -> None:
     """This rule takes precedence over the rule that the CRM's node, pve01, is rebooted last."""
     set_local_node(stage, "pve02", is_local=True)
     reboot = Reboot(("pve02", "pve01", "pve03"), here="pve02")
@@ -177,17 +176,11 @@ def test_node_that_runs_pvefleet_is_rebooted_last_after_a_resume_from_another_ho
 
 
 @pytest.mark.slow
-def test_reboot_waits_for_the_backup_of_a_stopped_guest(stage: DrainStage) -> None:
-    stage.cluster.task("pve02", "vzdump", 101)
-    stage.call_later(300.0, stage.cluster.tasks.clear)
+def test_reboot_waits_for_the_backup_of_a_stopped_guest(stage: Stage) -> None:
+    stage.world.task("pve02", "vzdump", 101)
+    stage.call_later(300.0, stage.world.tasks.clear)
     gone_down_at: list[float] = []
-    goes_down = stage.shut_down_node
-
-    def record_and_go_down(node: str, *, again: bool) -> None:
-        gone_down_at.append(stage.now)
-        goes_down(node, again=again)
-
-    stage.shut_down_node = record_and_go_down  # type: ignore[method-assign]
+    stage.before("^systemctl reboot", lambda _: gone_down_at.append(stage.now))
     began = stage.now
 
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
@@ -195,7 +188,7 @@ def test_reboot_waits_for_the_backup_of_a_stopped_guest(stage: DrainStage) -> No
 
 
 @pytest.mark.slow
-def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undrain(stage: DrainStage) -> None:
+def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undrain(stage: Stage) -> None:
     report = run(stage, Shutdown("pve02"))
 
     assert report.state is RunState.DONE, report.steps
@@ -203,7 +196,7 @@ def test_node_shutdown_drains_the_node_and_leaves_no_lease_that_blocks_the_undra
     assert running_guests(stage).keys() == ORIGINAL_PLACEMENT.keys()
     assert report.notes == ()
 
-    stage.boot_node("pve02")
+    stage.power_on("pve02")
     assert not journal_copies.read_runs(stage.process("later").run_context()).leases
     undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
     assert run(stage, undrain, 2).state is RunState.DONE
@@ -218,7 +211,7 @@ def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_pa
         planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
         runs.start(planned, process.run_context(), "20261121-032104-0001")
 
-    def check(stage: DrainStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), type(procedure))
         assert stage.running_at_shutdown == [], kill_point
         if report is not None:
@@ -229,12 +222,12 @@ def test_resumed_reboot_or_shutdown_takes_no_guest_down_at_any_kill_point(tmp_pa
     kill_sweep.sweep(tmp_path, make_drain_stage, begin, check)
 
 
-def kill_after_the_outage_is_scheduled(stage: DrainStage, procedure: Any) -> None:
+def kill_after_the_outage_is_scheduled(stage: Stage, procedure: Any) -> None:
     """Start a run, and kill its process in the seconds between the request and the node's reboot or power-off."""
     process = stage.process("one")
 
     def kill_if_scheduled(_kill_point: int) -> None:
-        if any(line.startswith("systemd-run") for _, line in stage.commands_run):
+        if stage.timers:
             process.die()
 
     process.on_kill_point = kill_if_scheduled
@@ -246,7 +239,7 @@ def kill_after_the_outage_is_scheduled(stage: DrainStage, procedure: Any) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda procedure: procedure.name)
-def test_undo_migrates_no_guest_to_a_node_that_is_about_to_go_down(stage: DrainStage, procedure: Any) -> None:
+def test_undo_migrates_no_guest_to_a_node_that_is_about_to_go_down(stage: Stage, procedure: Any) -> None:
     kill_after_the_outage_is_scheduled(stage, procedure)
 
     report = resume_open_run(stage.process("two"), type(procedure), runs.undo, sweep="undo")
@@ -259,8 +252,8 @@ def test_undo_migrates_no_guest_to_a_node_that_is_about_to_go_down(stage: DrainS
 
 
 @pytest.mark.slow
-def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: DrainStage) -> None:
-    stage.shut_down_node = lambda node, *, again: None
+def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: Stage) -> None:
+    stage.ignore("^systemctl reboot")
     kill_after_the_outage_is_scheduled(stage, Reboot(("pve02",)))
 
     report = resume_open_run(stage.process("two"), Reboot, runs.undo, sweep="undo")
@@ -272,7 +265,7 @@ def test_undo_returns_the_guests_if_the_scheduled_reboot_never_happens(stage: Dr
 
 
 @pytest.mark.slow
-def test_undo_that_starts_during_the_reboot_returns_the_guests_once_the_node_is_back(stage: DrainStage) -> None:
+def test_undo_that_starts_during_the_reboot_returns_the_guests_once_the_node_is_back(stage: Stage) -> None:
     kill_after_the_outage_is_scheduled(stage, Reboot(("pve02",)))
     stage.advance_time(10)
     assert stage.world["pve02"].unreachable is not None
@@ -285,7 +278,7 @@ def test_undo_that_starts_during_the_reboot_returns_the_guests_once_the_node_is_
 
 
 @pytest.mark.slow
-def test_undrain_has_no_guests_to_migrate_back_after_a_successful_reboot(stage: DrainStage) -> None:
+def test_undrain_has_no_guests_to_migrate_back_after_a_successful_reboot(stage: Stage) -> None:
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
     assert undrain_from_journals(
@@ -294,7 +287,7 @@ def test_undrain_has_no_guests_to_migrate_back_after_a_successful_reboot(stage: 
 
 
 @pytest.mark.slow
-def test_undrain_returns_all_guests_after_a_reboot_of_the_drained_node(stage: DrainStage) -> None:
+def test_undrain_returns_all_guests_after_a_reboot_of_the_drained_node(stage: Stage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 

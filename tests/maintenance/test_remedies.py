@@ -8,14 +8,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.maintenance.drain_plan import READS, drain_findings
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.migration.ha_migrate import MigrateGuest
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.world import World
 
 BRIDGE = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr7\n"
 DEVICE = "hostpci0: 0000:01:00.0\n"
 
 
-def refusal(world: DrainWorld) -> Finding:
+def refusal(world: World) -> Finding:
     (finding,) = drain_findings(world.facts(*READS), "pve02", DrainOptions())
     assert fix_problem(finding) == ""
     return finding

@@ -17,15 +17,14 @@ from pvefleet.maintenance.shutdown_node import Shutdown
 from tests.support import kill_sweep
 from tests.support.drain_stage import (
     SHARED_DISK_CONF,
-    DrainStage,
-    DrainWorld,
-    apply_drain_command,
     make_drain_stage,
+    make_empty_world,
     with_storages,
 )
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import run, running_guests
-from tests.support.stage import Killed, Process
 
 pytestmark = pytest.mark.slow
 
@@ -33,16 +32,16 @@ DRAIN = Drain("pve02", stop_rest=True)
 DEVICE = "hostpci0: 0000:01:00.0\n"
 
 
-def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -> DrainStage:
+def with_slow_vm(directory: Path, *, managed: bool = True, seconds: int = 400) -> Stage:
     """Return a cluster in which VM 106 is the only guest on pve02, cannot migrate, and has ``down=600``."""
-    world = with_storages(DrainWorld())
+    world = with_storages(make_empty_world())
     world.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}{DEVICE}startup: down=600\n", status="running")
     world.vm(110, "pve01", SHARED_DISK_CONF.format(110), status="running")
     world.add("vm:110", "pve01")
     if managed:
         world.add("vm:106", "pve02")
-    stage = DrainStage(directory, world, apply_drain_command)
-    stage.shuts_down_in(106, seconds)
+    stage = Stage(directory, world)
+    stage.world.shutdown_seconds[106] = seconds
     return stage
 
 
@@ -51,7 +50,7 @@ def begin(process: Process, procedure: Any = DRAIN) -> None:
     runs.start(planned, process.run_context(), "20261121-032104-0001")
 
 
-def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
+def kill_after(stage: Stage, procedure: Any, step: str) -> None:
     process = stage.process("one")
 
     def die(_kill_point: int) -> None:
@@ -81,19 +80,19 @@ def test_stop_rest_gives_a_slow_vm_its_down_timeout_and_does_not_kill_it(
     restarted = isinstance(procedure, Reboot)
     assert (106 in running_guests(stage)) is restarted
     if managed:
-        assert stage.ha_options("vm:106")["state"] == ("started" if restarted else "stopped")
+        assert stage.world.ha_options("vm:106")["state"] == ("started" if restarted else "stopped")
 
 
 def test_stop_rest_does_not_put_a_slow_ha_container_into_the_error_state(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, managed=False, seconds=0)
-    stage.cluster.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/fuse\n", status="running")
-    stage.cluster.add("ct:107", "pve02")
-    stage.shuts_down_in(107, 120)
+    stage.world.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/fuse\n", status="running")
+    stage.world.add("ct:107", "pve02")
+    stage.world.shutdown_seconds[107] = 120
 
     report = run(stage, DRAIN)
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.manager["service_status"]["ct:107"]["state"] == "stopped"  # type: ignore[index]
+    assert stage.world.ha.manager["service_status"]["ct:107"]["state"] == "stopped"  # type: ignore[index]
 
 
 def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(tmp_path: Path) -> None:
@@ -105,7 +104,7 @@ def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(
     assert stage.killed == []
     assert report.exit_code != 0
     assert "got timeout" in {step.id: step.why for step in report.steps}["shutdown/106"]
-    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.world.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 @pytest.mark.parametrize("procedure", [DRAIN, Reboot(("pve02",), stop_rest=True)], ids=["drain", "reboot"])
@@ -113,7 +112,7 @@ def test_stop_rest_leaves_an_ha_vm_running_under_ha_when_its_shutdown_times_out(
 def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path, procedure: Any, abort: Any) -> None:
     stage = with_slow_vm(tmp_path, seconds=0)
     kill_after(stage, procedure, "shutdown/106")
-    assert stage.ha_options("vm:106")["state"] == "ignored"
+    assert stage.world.ha_options("vm:106")["state"] == "ignored"
 
     report = resume_open_run(
         stage.process("two"), type(procedure), abort, sweep="undone" if abort is runs.undo else "cleaned"
@@ -121,16 +120,16 @@ def test_undo_or_clean_returns_a_guest_stopped_by_stop_rest_to_ha(tmp_path: Path
 
     assert report is not None
     assert report.exit_code == 0, report.steps
-    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.world.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, seconds=0)
-    stage.refuses("qm shutdown 106")
+    fault = stage.fail("qm shutdown 106")
     run(stage, DRAIN)
-    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:106", "--state", "ignored"])
+    stage.world.set_ha_options("vm:106", state="ignored")
     stage.advance_time(30)
-    stage.refuses("nothing")
+    fault.remove()
     assert run(stage, DRAIN, 2).state is RunState.DONE
 
     report = run(
@@ -138,7 +137,7 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
     )
 
     assert report.state is RunState.DONE, report.steps
-    assert (running_guests(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+    assert (running_guests(stage)[106], stage.world.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
 def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tmp_path: Path) -> None:
@@ -157,8 +156,8 @@ def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tm
 
 def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path: Path) -> None:
     stage = make_drain_stage(tmp_path)
-    stage.cluster.vm(105, "pve02", SHARED_DISK_CONF.format(105) + DEVICE, status="running")
-    stage.refuses("pct migrate 102")
+    stage.world.vm(105, "pve02", SHARED_DISK_CONF.format(105) + DEVICE, status="running")
+    stage.fail("pct migrate 102")
 
     report = run(stage, DRAIN)
 
@@ -174,11 +173,11 @@ def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path
 
 @pytest.mark.sweep
 def test_a_drain_killed_at_any_moment_never_forces_the_ha_vm(tmp_path: Path) -> None:
-    def check(stage: DrainStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), Drain)
         assert stage.killed == [], kill_point
         assert report is None or report.state is RunState.DONE, (kill_point, report)
-        state = stage.ha_options("vm:106")["state"]
+        state = stage.world.ha_options("vm:106")["state"]
         untouched = report is None and not stage.commands_run
         assert (state, 106 in running_guests(stage)) == (("started", True) if untouched else ("stopped", False)), (
             kill_point

@@ -13,7 +13,8 @@ from pvefleet.guests import guest_state
 from pvefleet.maintenance.command import undrain_from_journals
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.undrain_node import Undrain
-from tests.support.drain_stage import DrainStage, make_drain_stage
+from tests.support.drain_stage import make_drain_stage
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.step_failures import failure_reasons
 
@@ -23,17 +24,17 @@ HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
+def stage(tmp_path: Path) -> Stage:
     return make_drain_stage(tmp_path / "stage")
 
 
-def undrain(stage: DrainStage) -> Undrain:
+def undrain(stage: Stage) -> Undrain:
     return undrain_from_journals(journal_copies.read_runs(stage.process("later").run_context()).runs, "pve02")
 
 
-def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) -> None:
+def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: Stage) -> None:
     run(stage, Drain("pve02"))
-    stage.ha_migration_seconds = 300.0
+    stage.seconds["migrate"] = 300.0
 
     report = run(stage, undrain(stage), 2)
 
@@ -41,7 +42,7 @@ def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) 
     assert running_guests(stage) == HOME
 
 
-def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stage: DrainStage) -> None:
+def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stage: Stage) -> None:
     run(stage, Drain("pve02"))
     stage.world["pve01"].unreachable = UnreachableReason.TIMEOUT
 
@@ -56,8 +57,8 @@ def test_second_undrain_returns_the_guests_from_a_node_that_was_unreachable(stag
     assert running_guests(stage) == HOME
 
 
-def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_plan(stage: DrainStage) -> None:
-    stage.cluster.apply_ha_manager(["ha-manager", "set", "vm:103", "--failback", "0"])
+def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_plan(stage: Stage) -> None:
+    stage.world.set_ha_options("vm:103", failback="0")
     run(stage, Drain("pve02"))
 
     assert "failback" in {row.guest: row.why for row in plan(stage, undrain(stage)).guests}[103]
@@ -65,9 +66,9 @@ def test_undrain_leaves_an_ha_guest_without_failback_and_explains_why_in_the_pla
     assert running_guests(stage)[103] != "pve02"
 
 
-def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainStage) -> None:
-    stage.cluster.add("ct:102", "pve02")
-    stage.fails(102)
+def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: Stage) -> None:
+    stage.world.add("ct:102", "pve02")
+    stage.world.obstacles["start", 102] = "no such bridge"
     run(stage, Drain("pve02"))
 
     report = run(stage, undrain(stage), 2)
@@ -77,10 +78,10 @@ def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainS
     assert running_guests(stage)[100] == "pve02"
 
 
-def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainStage) -> None:
+def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: Stage) -> None:
     """HA forgets the maintenance node when it begins the migration, and does not try again."""
     run(stage, Drain("pve02"))
-    service = stage.manager["service_status"]["vm:103"]
+    service = stage.world.ha.manager["service_status"]["vm:103"]
     stage.call_later(5.0, lambda: service.pop("maintenance_node"))  # type: ignore[attr-defined]
 
     report = run(stage, undrain(stage), 2)
@@ -91,7 +92,7 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
     assert commands == ["pve01: ha-manager crm-command migrate vm:103 pve02"]
 
 
-def test_undrain_verification_fails_at_once_while_the_node_is_still_in_maintenance(stage: DrainStage) -> None:
+def test_undrain_verification_fails_at_once_while_the_node_is_still_in_maintenance(stage: Stage) -> None:
     run(stage, Drain("pve02"))
     procedure = undrain(stage)
     facts = stage.process("plan").run_context().observe(procedure.reads | guest_state.READS)

@@ -14,7 +14,8 @@ from pvefleet.facts.cluster import script_for_sections
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_stage, make_drain_world
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_stage, make_drain_world
+from tests.support.in_memory.world import World
 
 TIMED_OUT = (124, "", "")
 DRAIN = Drain("pve02", stop_rest=True)
@@ -23,7 +24,7 @@ SOURCE_NAMES = sorted(
 )
 
 
-def time_out_source(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
+def time_out_source(world: World, source: str, *nodes: str) -> World:
     for node in nodes:
         world[node].overrides[source] = TIMED_OUT
     return world
@@ -59,7 +60,6 @@ def test_drain_is_refused_for_a_slow_pvesm_and_still_plans_the_migrations() -> N
 @pytest.mark.slow
 def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: Path) -> None:
     stage = make_drain_stage(tmp_path / "stage")
-    assert isinstance(stage.world, DrainWorld)
     time_out_source(stage.world, "room-storages", "pve01", "pve03")
     context = stage.process("drain").run_context()
     planned = planning.plan(DRAIN, context.observe(DRAIN.reads), [Accept("FOV-W-0026", "", "NFS is slow")])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,13 +15,14 @@ from pvefleet.maintenance import node_outage, update_packages
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.maintenance.update_nodes import Update
 from tests.support import kill_sweep
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain import plan, run, running_guests
 from tests.support.scenarios.drain_reboot import ORIGINAL_PLACEMENT, boot_counts
 from tests.support.scenarios.engine_gates import RUN, plan_procedure
 from tests.support.scenarios.step_failures import failure_reasons
-from tests.support.stage import Process
-from tests.support.update_stage import MINOR_UPGRADE, UpdateStage, make_update_stage
+from tests.support.update_stage import MINOR_UPGRADE, make_update_stage
 
 NODES = ("pve02", "pve03")
 MANAGER = (PackageChange("pve-manager", "9.2.11", "9.2.12"),)
@@ -31,18 +33,16 @@ IF_NEEDED = Reboot(NODES, update=True, if_needed=True)
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> UpdateStage:
+def stage(tmp_path: Path) -> Stage:
     return make_update_stage(tmp_path / "stage")
 
 
-def set_apt(stage: UpdateStage, node: str, **files: str) -> None:
-    for name, text in files.items():
-        (stage.own(node) / "apt" / name).write_text(text)
-    stage.update_world(node)
+def set_apt(stage: Stage, node: str, **values: object) -> None:
+    stage.world[node].packages = replace(stage.world[node].packages, **values)
 
 
 @pytest.mark.slow
-def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: UpdateStage) -> None:
+def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: Stage) -> None:
     set_apt(stage, "pve03", mirror="", held="lvm2")
     stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
     assert [(row.changes, row.lists_age) for row in plan(stage, Update(NODES)).packages] == [(MANAGER, 7200)] * 2
@@ -54,12 +54,12 @@ def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: U
         "pve02": (MANAGER, (), True),
         "pve03": ((), ("lvm2",), False),
     }
-    assert (stage.running, boot_counts(stage)["pve02"]) == ({"pve02": [100, 103]}, 1)
+    assert (stage.world["pve02"].packages.upgrades, boot_counts(stage)["pve02"]) == ([[100, 103, 102]], 1)
     assert report.next_command == "fab node.reboot pve02"
     assert "skipped, because there was nothing to do: pve03" in report.notes
 
 
-def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_packages(stage: UpdateStage) -> None:
+def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_packages(stage: Stage) -> None:
     overrides = stage.world["pve02"].overrides
     overrides["packages"] = (0, "half pve-manager\n", "")
     overrides["detached-tasks"] = (0, "task upgrade\nunit active\nsaid Unpacking pve-manager\n", "")
@@ -69,7 +69,7 @@ def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_pac
 
 
 @pytest.mark.slow
-def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_reboot(stage: UpdateStage) -> None:
+def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_reboot(stage: Stage) -> None:
     stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
     set_apt(stage, "pve02", mirror="")
 
@@ -80,7 +80,7 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
 
 
 @pytest.mark.slow
-def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: UpdateStage) -> None:
+def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage: Stage) -> None:
     stage.call_later(
         30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")})
     )
@@ -88,16 +88,14 @@ def test_node_update_stops_when_services_are_not_running_after_the_upgrade(stage
     report = run(stage, Update(("pve03", "pve01")))
 
     assert "services are not running on pve03" in failure_reasons(report)
-    assert (stage.upgrades("pve03"), stage.upgrades("pve01")) == (1, 0)
+    assert (len(stage.world["pve03"].packages.upgrades), len(stage.world["pve01"].packages.upgrades)) == (1, 0)
     assert [(row.node, row.pending) for row in report.packages] == [("pve01", 1), ("pve03", 0)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("attempts", "state"), [(20, RunState.DONE), (21, RunState.PARTLY)])
-def test_apt_update_waits_five_minutes_for_the_package_list_lock(
-    stage: UpdateStage, attempts: int, state: RunState
-) -> None:
-    set_apt(stage, "pve02", mirror="", locked="\n" * attempts)
+def test_apt_update_waits_five_minutes_for_the_package_list_lock(stage: Stage, attempts: int, state: RunState) -> None:
+    set_apt(stage, "pve02", mirror="", locked_attempts=attempts)
 
     report = run(stage, Update(("pve02",)))
 
@@ -106,7 +104,7 @@ def test_apt_update_waits_five_minutes_for_the_package_list_lock(
 
 
 @pytest.mark.slow
-def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_missing(stage: UpdateStage) -> None:
+def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_missing(stage: Stage) -> None:
     process = stage.process("one")
 
     def stop_corosync(_kill_point: int) -> None:
@@ -117,7 +115,7 @@ def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_mi
     report = runs.start(plan_procedure(process, Update(NODES)), process.run_context(), RUN)
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["upgrade/pve02"]
-    assert (stage.upgrades("pve03"), stage.upgrades("pve02")) == (1, 0)
+    assert (len(stage.world["pve03"].packages.upgrades), len(stage.world["pve02"].packages.upgrades)) == (1, 0)
 
 
 @pytest.mark.sweep
@@ -125,7 +123,7 @@ def test_node_update_does_not_upgrade_the_next_node_while_a_cluster_member_is_mi
 def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kill_point(
     tmp_path: Path, procedure: Update | Reboot, boot: int
 ) -> None:
-    def make_stage(directory: Path) -> UpdateStage:
+    def make_stage(directory: Path) -> Stage:
         stage = make_update_stage(directory)
         set_apt(stage, "pve02", mirror="")
         return stage
@@ -133,12 +131,12 @@ def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kil
     def begin(process: Process) -> None:
         runs.start(plan_procedure(process, procedure), process.run_context(), RUN)
 
-    def check(stage: UpdateStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), type(procedure))
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert [row.changes for row in report.packages] == [(), MANAGER], kill_point
-            assert [stage.upgrades(node) for node in NODES] == [0, 1], kill_point
+            assert [len(stage.world[node].packages.upgrades) for node in NODES] == [0, 1], kill_point
             assert (boot_counts(stage), running_guests(stage)) == (
                 {"pve01": 1, "pve02": 1, "pve03": boot},
                 ORIGINAL_PLACEMENT,
@@ -148,22 +146,22 @@ def test_resumed_update_upgrades_once_and_skips_the_up_to_date_node_at_every_kil
 
 
 @pytest.mark.slow
-def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
-    stage.cluster.armed.add("pve02")
+def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: Stage) -> None:
+    stage.world.armed.add("pve02")
     set_apt(stage, "pve02", mirror=COROSYNC)
 
     assert run(stage, Update(NODES)).state is RunState.PARTLY
-    assert stage.running == {}
+    assert not any(node.packages.upgrades for node in stage.world.nodes.values())
     assert plan(stage, Update(NODES)).refusals[0] == "RST-W-0001:pve02"
 
 
 @pytest.mark.slow
-def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
+def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decision_on_resume(stage: Stage) -> None:
     set_apt(stage, "pve02", mirror="")
-    set_apt(stage, "pve03", lists="", broken="")
+    set_apt(stage, "pve03", pending="", is_package_broken=True)
     assert run(stage, IF_NEEDED).state is RunState.STUCK
-    (stage.own("pve03") / "apt/broken").unlink()
-    set_apt(stage, "pve02", lists=MINOR_UPGRADE)
+    stage.world["pve03"].packages.is_package_broken = False
+    set_apt(stage, "pve02", pending=MINOR_UPGRADE)
 
     report = resume_open_run(stage.process("two"), Reboot)
 
@@ -176,10 +174,10 @@ def test_reboot_if_needed_decides_from_fresh_package_lists_and_keeps_the_decisio
 @pytest.mark.slow
 @pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR_UPGRADE, RunState.PARTLY)])
 def test_unmovable_guest_blocks_reboot_if_needed_only_when_the_node_is_not_skipped(
-    stage: UpdateStage, mirror: str, state: RunState
+    stage: Stage, mirror: str, state: RunState
 ) -> None:
-    stage.cluster.vm(104, "pve02", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
-    set_apt(stage, "pve02", lists="", mirror=mirror)
+    stage.world.vm(104, "pve02", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
+    set_apt(stage, "pve02", pending="", mirror=mirror)
     advice = plan(stage, Reboot(("pve02",), update=True)).findings[0]
     assert advice.fix.endswith("fab node.reboot pve02 --update --if-needed")
 
@@ -193,15 +191,15 @@ def test_unmovable_guest_blocks_reboot_if_needed_only_when_the_node_is_not_skipp
     ("lists", "advised"),
     [(MINOR_UPGRADE, True), (f"Remv proxmox-ve [9.1.0]\n{MINOR_UPGRADE}", False), (COROSYNC, False), (KERNEL, False)],
 )
-def test_reboot_advises_node_update_only_if_that_suffices(stage: UpdateStage, lists: str, advised: bool) -> None:
-    set_apt(stage, "pve02", lists=lists)
+def test_reboot_advises_node_update_only_if_that_suffices(stage: Stage, lists: str, advised: bool) -> None:
+    set_apt(stage, "pve02", pending=lists)
 
     findings = plan(stage, Reboot(("pve02",), update=True)).findings
 
     assert any(finding.fix.endswith("fab node.update pve02") for finding in findings) is advised
 
 
-def test_reboot_if_needed_without_update_checks_the_kernel_and_refuses_if_it_is_unknown(stage: UpdateStage) -> None:
+def test_reboot_if_needed_without_update_checks_the_kernel_and_refuses_if_it_is_unknown(stage: Stage) -> None:
     reboot = Reboot(NODES, if_needed=True)
     assert plan(stage, reboot).idle == "no kernel is pending on pve02, pve03"
     stage.world["pve03"].overrides["next-boot"] = PENDING_KERNEL
@@ -211,9 +209,9 @@ def test_reboot_if_needed_without_update_checks_the_kernel_and_refuses_if_it_is_
 
 
 @pytest.mark.slow
-def test_reboot_returns_guests_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
-    stage.apply_maintenance("pve02", begins=True)
-    stage.advance_time(30)
+def test_reboot_returns_guests_to_a_node_that_was_already_in_maintenance(stage: Stage) -> None:
+    stage.run("pve01", "ha-manager crm-command node-maintenance enable pve02")
+    stage.advance_time(60)
 
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
     assert running_guests(stage)[100] == "pve02"
@@ -225,9 +223,9 @@ def test_reboot_and_power_off_timers_use_an_accuracy_of_100_ms() -> None:
 
 
 @pytest.mark.slow
-def test_unfinished_reboot_advises_run_clean_before_ha_recover(stage: UpdateStage) -> None:
-    stage.cluster.add("ct:102", "pve02")
-    stage.fails(102)
+def test_unfinished_reboot_advises_run_clean_before_ha_recover(stage: Stage) -> None:
+    stage.world.add("ct:102", "pve02")
+    stage.world.obstacles["start", 102] = "no such bridge"
 
     assert "fab run.clean && fab ha.recover 102" in failure_reasons(run(stage, Reboot(("pve02",))))
     cleaned = resume_open_run(stage.process("two"), Reboot, runs.clean, sweep="cleaned")

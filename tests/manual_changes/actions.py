@@ -26,7 +26,6 @@ from tests.manual_changes.model import (
 )
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.pools import Volume
-from tests.support.restore_stage import RestoreStage
 from tests.support.task_logs import add_task
 
 HOUR, DAY = 3600, 86400
@@ -88,8 +87,6 @@ class Person:
             if job.target == owners.get(job.guest):
                 job.options |= {"source": job.target, "target": job.source}
         save_jobs(self.world, jobs)
-        if isinstance(self.stage, RestoreStage):
-            self.stage.write_volumes()
 
     def log(self, guest: Guest, verb: str) -> None:
         """Add a task that has just ended to the task log of the guest's node."""
@@ -105,15 +102,14 @@ class Person:
         self.log(guest, "start" if running else "shutdown")
         if service := self._ha_service(guest):
             state = "started" if running else "stopped"
-            self.world.apply_ha_manager(["ha-manager", "set", guest.sid, "--state", state])
+            self.world.set_ha_options(guest.sid, state=state)
             service |= {"state": state, "running": int(running)}
 
     def _lacks_disks(self, guest: Guest) -> bool:
-        """Some models have no volumes at all, which does not mean that the disks are lost."""
-        return bool(self.world.pools.volumes) and len(guest.volumes()) < len(guest.datasets)
+        return len(guest.volumes()) < len(guest.datasets)
 
     def _ha_service(self, guest: Guest) -> dict[str, Any]:
-        return self.world.ha.manager.get("service_status", {}).get(guest.sid, {}) if hasattr(self.world, "ha") else {}
+        return self.world.ha.manager.get("service_status", {}).get(guest.sid, {})
 
     def move_config(self, guest: Guest, target: str) -> Guest:
         """Move the configuration file of a guest that is stopped, or whose node is down."""
@@ -182,7 +178,7 @@ class Person:
         del self.world.shared.confs[guest.place]
         save_jobs(self.world, {name: job for name, job in jobs_of(self.world).items() if job.guest != guest.vmid})
         if hasattr(self.world, "ha") and guest.sid.replace(":", ": ") + "\n" in self.world.ha.resources:
-            self.world.apply_ha_manager(["ha-manager", "remove", guest.sid])
+            self.world.ha.resources = re.sub(rf"(?s)\w+: {guest.vmid}\n.*?\n\n", "", self.world.ha.resources)
             self.world.ha.manager.get("service_status", {}).pop(guest.sid, None)
             if self.world.ha.rules:
                 self.world.ha.rules = _rules_without(self.world.ha.rules, guest.sid)

@@ -1,21 +1,22 @@
-"""Uniform access to the guests, volumes and jobs of the different in-memory clusters."""
+"""The guests, volumes and jobs of the in-memory cluster, as the actions and the oracle of the sweep see them."""
 
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from lab.pve import guest_config
 from lab.pve.guest_config import GuestConfig
 from lab.pve.replication import config as replication_config
 from lab.pve.replication.config import Job
+from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW, WorldNode
 from tests.support.in_memory.state.pools import DATA, Volume
 
-EMERGENCY_JOB = "emergency-job"
-"""This native command stands for the job of an emergency shutdown, which forces the node's guests off."""
+EMERGENCY_JOB = ["python3", "-ISBc", "SCRIPT", "receive"]
+"""This command hands over the job of an emergency shutdown, which forces the node's guests off."""
 _TASK_VERBS = ("start", "stop", "shutdown", "reboot", "migrate", "restore", "rollback")
 
 
@@ -75,12 +76,12 @@ def is_up(node: WorldNode) -> bool:
 
 def guests_of(world: Any) -> dict[int, Guest]:
     """Return the guests that have a configuration, by VMID."""
-    places = world.shared.confs if hasattr(world, "shared") else ()
+    places = world.shared.confs
     return {vmid: Guest(world, node, kind, vmid) for node, kind, vmid in sorted(places)}
 
 
 def jobs_of(world: Any) -> dict[str, Job]:
-    return replication_config.parse(getattr(world, "cfg", None) or "")
+    return world.replication_jobs
 
 
 def save_jobs(world: Any, jobs: dict[str, Job]) -> None:
@@ -94,9 +95,8 @@ def effective_target(job: Job, owner: str) -> str:
 
 
 def native_commands(stage: Any, start: int = 0) -> list[tuple[str, list[str]]]:
-    """Return the node and the argv of each native command since number *start*, without the prefix of a task."""
-    commands = ((node, line.replace("'", "").split()) for node, line in stage.commands_run[start:])
-    return [(node, argv[3:] if argv[0] == "task" and argv[3:] else argv) for node, argv in commands]
+    """Return the node and the argv of each native command since number *start*."""
+    return [(node, shlex.split(line)) for node, line in stage.commands_run[start:]]
 
 
 def remaining_commands(stage: Any, goal: Any) -> list[tuple[str, list[str]]]:
@@ -119,25 +119,18 @@ def set_node_clocks(stage: Any) -> None:
 
 def log_tasks(stage: Any) -> None:
     """Let the qm and pct commands of pvefleet leave the same traces as on real nodes, such as a task history."""
-    stage.effects = partial(_apply_and_log, stage.effects)
+    stage.before(rf"^(qmrestore|(qm|pct) ({'|'.join(_TASK_VERBS)})) ", _log_task)
 
 
-def _apply_and_log(effects: Any, stage: Any, node: str, argv: list[str]) -> None:
-    effects(stage, node, argv)
-    program, verb, vmid = [*(argv[3:] if argv[0] == "task" else argv), "", "", ""][:3]
+def _log_task(call: Call) -> None:
+    program, verb, vmid = call.argv[:3]
     program, verb = ("qm", "restore") if program == "qmrestore" else (program, verb)
-    if program in ("qm", "pct") and verb in _TASK_VERBS:
-        stage.world.finished_task(node, task_type("qemu" if program == "qm" else "lxc", verb), int(vmid), at=stage.now)
-        set_node_clocks(stage)
-        if verb == "migrate" and (guest := guests_of(stage.world).get(int(vmid))):
-            # A migration replicates first, so the source keeps no unreplicated data.
-            for volume in guest.volumes(node).values():
-                volume.written = 0
+    kind = task_type("qemu" if program == "qm" else "lxc", verb)
+    call.world.finished_task(call.name, kind, int(vmid), at=call.stage.now)
+    set_node_clocks(call.stage)
 
 
 def power_on(stage: Any, name: str) -> None:
     """Power on a node that is down. None of its guests starts."""
-    node = stage.world[name]
-    node.vms = {guest.vmid: "stopped" for guest in guests_of(stage.world).values() if guest.place[:2] == (name, "qemu")}
-    node.unreachable, node.corosync, stage.proofs = None, "running", ()
-    getattr(stage, "dead", set()).discard(name)
+    stage.power_on(name)
+    stage.world[name].is_startall_pending = False

@@ -62,7 +62,7 @@ def _discarded(effects: Effects, before: Guest, after: Guest | None) -> str:
         return "its power was cut"
     for node, argv in effects.commands:
         is_stopped_by_ha = argv == ["ha-manager", "crm-command", "stop", before.sid, "0"]
-        if before.is_running and (is_stopped_by_ha or (node, argv) == (before.node, [EMERGENCY_JOB])):
+        if before.is_running and (is_stopped_by_ha or (node, argv) == (before.node, EMERGENCY_JOB)):
             return "its power was cut"
         if argv[0] == "qmrestore" and argv[2] == str(before.vmid):
             return "it was restored from a backup"
@@ -117,16 +117,6 @@ def _has_diverged(guest: Guest, node: str) -> bool:
         replica.written and name in own and set(replica.snapshots) & set(own[name].snapshots)
         for name, replica in guest.volumes(node).items()
     )
-
-
-def double_runs(stage: Any) -> Iterator[str]:
-    """Yield each guest that runs on two nodes, or has done so."""
-    yield from (f"a guest ran twice: {start}" for start in getattr(stage, "double_starts", ()))
-    first_node: dict[int, str] = {}
-    for node in filter(is_up, stage.world.nodes.values()):
-        for vmid, status in (node.vms | node.containers).items():
-            if status == "running" and first_node.setdefault(vmid, node.name) != node.name:
-                yield f"guest {vmid} runs on {first_node[vmid]} and {node.name}"
 
 
 def settings(world: Any) -> dict[str, object]:

@@ -10,11 +10,11 @@ from typing import Any
 from tests.gates import scenarios
 from tests.gates.capture import Scenario
 from tests.manual_changes.model import EMERGENCY_JOB
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import DATA
 from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
-from tests.support.site_stage import apply_command, make_site_stage
-from tests.support.snapshot_stage import make_snapshot_stage
-from tests.support.stage import Stage
+from tests.support.site_stage import make_site_stage
 
 
 def _with_stale_lock(stage: Any) -> None:
@@ -32,20 +32,15 @@ def _with_two_replicas_and_no_disk(stage: Any) -> None:
 def _site_with_emergency_job(directory: Path) -> Stage:
     """Return a site whose nodes force their guests off and power off when they receive the job."""
     stage = make_site_stage(directory)
-    shim = stage.root / "shims" / "python3"
-    shim.write_text(f'#!/bin/sh\ncat >/dev/null; echo {EMERGENCY_JOB} >>"$STAGE_ASKED"\n')
-    shim.chmod(0o755)
-    stage.effects = _run_emergency_job
+    stage.on(f"^{' '.join(EMERGENCY_JOB)}$", _run_emergency_job)
     return stage
 
 
-def _run_emergency_job(stage: Any, name: str, argv: list[str]) -> None:
-    if argv == [EMERGENCY_JOB]:
-        for guests in (stage.world[name].vms, stage.world[name].containers):
-            guests.update(dict.fromkeys(guests, "stopped"))
-        stage.call_later(30.0, partial(stage.shut_down_node, name, again=False))
-    else:
-        apply_command(stage, name, argv)
+def _run_emergency_job(call: Call) -> str:
+    for guests in (call.node.vms, call.node.containers):
+        guests.update(dict.fromkeys(guests, "stopped"))
+    call.stage.call_later(30.0, partial(call.stage.power_off, call.name))
+    return ""
 
 
 _EMERGENCY = "cluster.shutdown --emergency"
@@ -57,6 +52,6 @@ SCENARIOS |= {
         "guest.switchover", _with_two_replicas_and_no_disk, guests="105"
     ),
     "snapshot.rollback --start, no HA": Scenario(
-        make_rollback(start=True), lambda directory: make_snapshot_stage(directory, world_with_three_snapshots())
+        make_rollback(start=True), lambda directory: Stage(directory, world_with_three_snapshots())
     ),
 }

@@ -29,7 +29,7 @@ from tests.manual_changes import oracle
 from tests.manual_changes.actions import DAY, Action, Ledger, Person, do_nothing
 from tests.manual_changes.model import is_up, log_tasks, native_commands, power_on, remaining_commands
 from tests.support.failed_runs import with_failing_commands
-from tests.support.stage import Killed, Process
+from tests.support.in_memory.process import Killed, Process
 from tests.support.stage_operator import StageOperator
 
 RUN = "20261121-035000-0001"
@@ -316,7 +316,7 @@ class _Session:
         events = self.operator.process.events
         self.had_steps |= any(event.step for event in events) or "--confirm" in line
         effects = oracle.Effects(before, stage.world, native_commands(stage, first_command))
-        self.faults += [*oracle.double_runs(stage), *oracle.broken_locks(effects, ledger)]
+        self.faults += oracle.broken_locks(effects, ledger)
         if not confirmed:
             overwrites = set(oracle.overwriting_jobs(effects)) - self.cluster.sweep.accepted_overwrites
             self.faults += [

@@ -13,16 +13,16 @@ from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster
 from tests.support import kill_sweep
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.joining_create import (
-    CreateStage,
     plan_cluster_creation,
     run_cluster_creation,
     stage_with_standalone_nodes,
 )
 
 
-def pvecm_commands(stage: CreateStage) -> list[str]:
+def pvecm_commands(stage: Stage) -> list[str]:
     return [line for _, line in stage.commands_run if line.startswith("pvecm")]
 
 
@@ -49,7 +49,7 @@ def test_cluster_create_passes_a_non_default_vote_count_to_pvecm(tmp_path: Path)
 
 def test_cluster_create_reports_the_error_output_of_a_failed_pvecm_create(tmp_path: Path) -> None:
     stage = stage_with_standalone_nodes(tmp_path / "stage")
-    stage.fails = True
+    stage.fail("^pvecm create", "authentication key already exists", code=25)
 
     report = run_cluster_creation(stage.process("one"))
 
@@ -63,7 +63,7 @@ def test_resumed_cluster_create_matches_an_uninterrupted_run_at_every_kill_point
     process = uninterrupted.process("one")
     run_cluster_creation(process)
 
-    def check(stage: CreateStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), CreateCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -73,11 +73,11 @@ def test_resumed_cluster_create_matches_an_uninterrupted_run_at_every_kill_point
     kill_sweep.sweep(tmp_path, stage_with_standalone_nodes, run_cluster_creation, check)
 
 
-def override_source(source: str, text: str) -> Callable[[CreateStage], None]:
+def override_source(source: str, text: str) -> Callable[[Stage], None]:
     return lambda stage: stage.world["pve01"].overrides.update({source: (0, text, "")})
 
 
-FAULTS: dict[str, Callable[[CreateStage], None]] = {
+FAULTS: dict[str, Callable[[Stage], None]] = {
     "PFL-E-0008:pve01": override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n"),
     "PFL-E-0010:pve01": override_source("names", "pve01 127.0.1.1\n"),
     "PFL-E-0037:pve02": lambda stage: stage.world.kill("pve02"),

@@ -14,9 +14,11 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.membership.delnode import LeavingNode, delnode_step
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.member_stage import MemberStage
-from tests.support.stage import Process
 
 RUN = "20261121-032104-0001"
 
@@ -57,8 +59,8 @@ KEEP_ONLY_PVE01 = DeleteNodes(("pve03", "pve02"), ("pve01",), votes=1)
 """The only surviving node of three removes the other two."""
 
 
-def staged(directory: Path, *dead: str) -> MemberStage:
-    stage = MemberStage(directory, World(3), lambda _stage, _node, _argv: None)
+def staged(directory: Path, *dead: str) -> Stage:
+    stage = make_conf_stage(directory, World(3))
     for name in dead:
         stage.world.kill(name)
     return stage
@@ -70,7 +72,7 @@ def start(process: Process, procedure: DeleteNodes) -> RunReport:
     return runs.start(plan, process.run_context(), RUN)
 
 
-def cluster_commands(stage: MemberStage) -> list[str]:
+def cluster_commands(stage: Stage) -> list[str]:
     return [line for _, line in stage.commands_run if line.startswith(("pvecm", "corosync-quorumtool"))]
 
 
@@ -81,8 +83,8 @@ def test_delnode_step_with_quorum_runs_only_pvecm_delnode(tmp_path: Path) -> Non
 
     assert report.state is RunState.DONE, report.steps
     assert cluster_commands(stage) == ["pvecm delnode pve03"]
-    assert "pve03" not in stage.record.read_text()
-    assert not stage.lock
+    assert "pve03" not in stage.world.shared_conf("pve01")
+    assert not (stage.root / "locks" / "file-corosync_conf").exists()
 
 
 def test_last_surviving_node_deletes_both_dead_nodes_and_keeps_quorum(tmp_path: Path) -> None:
@@ -94,8 +96,8 @@ def test_last_surviving_node_deletes_both_dead_nodes_and_keeps_quorum(tmp_path: 
     assert report.state is RunState.DONE, report.steps
     lower_votes = "corosync-quorumtool -e 1"
     assert cluster_commands(stage) == [lower_votes, "pvecm delnode pve03", lower_votes, "pvecm delnode pve02"]
-    assert stage.world.expected == 1
-    assert not stage.lock
+    assert stage.world.is_quorate("pve01")
+    assert not (stage.root / "locks" / "file-corosync_conf").exists()
 
 
 def test_delnode_step_is_refused_without_quorum_if_it_may_not_lower_expected_votes(tmp_path: Path) -> None:
@@ -105,7 +107,7 @@ def test_delnode_step_is_refused_without_quorum_if_it_may_not_lower_expected_vot
 
     assert report.state is RunState.REFUSED
     assert "cluster not ready - no quorum?" in report.steps[0].why
-    assert "pve03" in stage.record.read_text()
+    assert "pve03" in stage.world.shared_conf("pve01")
 
 
 def test_delnode_step_removes_the_corosync_conf_lock_left_by_its_earlier_attempt(tmp_path: Path) -> None:
@@ -114,12 +116,13 @@ def test_delnode_step_removes_the_corosync_conf_lock_left_by_its_earlier_attempt
     lock = stage.root / "locks" / "file-corosync_conf"
     lock.mkdir()
     lock_record = stage.node("pve01") / "pvefleet" / "file-corosync_conf"
+    lock_record.parent.mkdir(exist_ok=True)
     lock_record.write_text(f"{int(lock.stat().st_mtime)}\n")
 
     report = start(stage.process("one"), KEEP_ONLY_PVE01)
 
     assert report.state is RunState.DONE, report.steps
-    assert not stage.lock
+    assert not (stage.root / "locks" / "file-corosync_conf").exists()
     assert not lock_record.exists()
 
 
@@ -144,13 +147,15 @@ def test_delnode_step_waits_for_a_foreign_corosync_conf_lock_instead_of_removing
 
 def test_delnode_step_keeps_a_foreign_lock_when_the_pmxcfs_state_cannot_be_read(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", "pve03")
-    pvecm, stat = (stage.root / "shims" / name for name in ("pvecm", "stat"))
-    pvecm.write_text(f'{pvecm.read_text()}/bin/mkdir "$lock"\n')
-    stat.write_text(
-        stat.read_text().replace("if quorate;", '[ ! -d "$pve/../locks/file-corosync_conf" ] || exit 124\nif quorate;')
-    )
+
+    def lock_and_hang(call: Call) -> None:
+        (stage.root / "locks" / "file-corosync_conf").mkdir()
+        call.node.pmxcfs = "hung"
+        stage.call_later(0, lambda: setattr(call.node, "pmxcfs", "running"))
+
+    stage.after("^pvecm delnode", lock_and_hang)
 
     report = start(stage.process("one"), DeleteNodes(("pve03",), ("pve01", "pve02"), votes=0))
 
     assert report.state is RunState.DONE, report.steps
-    assert stage.lock
+    assert (stage.root / "locks" / "file-corosync_conf").exists()

@@ -14,8 +14,11 @@ from pvefleet.engine.procedure import Lane, Step
 from pvefleet.membership.join import JoinCluster, Transport
 from pvefleet.membership.join_premise import JoinPremise
 from tests.support import kill_sweep
+from tests.support.conf_stage import AUTHORIZED_KEYS
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.join_stage import JoinStage, make_join_stage
+from tests.support.join_stage import make_join_stage
 from tests.support.joining import (
     RUN,
     add_guest_to_pve03,
@@ -29,7 +32,6 @@ from tests.support.joining import (
     start_join,
     step_phases,
 )
-from tests.support.stage import Killed
 
 
 @pytest.mark.slow
@@ -78,8 +80,7 @@ def test_join_of_existing_members_has_nothing_to_do_even_if_a_link_is_down(tmp_p
 
 def test_join_runs_updatecerts_for_a_member_without_a_certificate(tmp_path: Path) -> None:
     stage = make_join_stage(tmp_path / "stage", 2)
-    stage.certified.remove("pve02")
-    stage.update_world(())
+    stage.world["pve02"].has_certificate = False
 
     report = start_join(stage.process("one"), "pve01", "pve02")
 
@@ -99,7 +100,7 @@ def test_join_of_a_second_node_warns_of_the_temporary_quorum_loss_and_succeeds(t
     assert is_fully_joined(stage)
 
 
-def sweep(directory: Path, check: Callable[[JoinStage, int], object], members: int, *names: str) -> None:
+def sweep(directory: Path, check: Callable[[Stage, int], object], members: int, *names: str) -> None:
     """Kill the join at each kill point of an uninterrupted run, and call *check* on the resulting cluster."""
     kill_sweep.sweep(
         directory,
@@ -109,7 +110,7 @@ def sweep(directory: Path, check: Callable[[JoinStage, int], object], members: i
     )
 
 
-def check_resume(stage: JoinStage, kill_point: int) -> None:
+def check_resume(stage: Stage, kill_point: int) -> None:
     report = resume_open_run(stage.process("two"), JoinCluster)
     if report is not None:
         assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -118,7 +119,7 @@ def check_resume(stage: JoinStage, kill_point: int) -> None:
         assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
 
-def check_undo(stage: JoinStage, kill_point: int) -> bool:
+def check_undo(stage: Stage, kill_point: int) -> bool:
     """Undo the run, and return whether there was a run to undo.
 
     A node that has become a member stays one, a half-joined node is removed, and the first node is quorate.
@@ -131,7 +132,7 @@ def check_undo(stage: JoinStage, kill_point: int) -> bool:
     return report is not None
 
 
-def check_undo_without_joining_node(stage: JoinStage, kill_point: int) -> None:
+def check_undo_without_joining_node(stage: Stage, kill_point: int) -> None:
     """Undo the run after the joining node has died, so that its journal is unavailable too."""
     stage.world.kill("pve02")
     stage.advance_time(20.0)
@@ -171,7 +172,7 @@ def test_undo_removes_a_node_that_died_while_joining(tmp_path: Path, count: int)
     assert undo_report.state is RunState.UNDONE, undo_report.steps
     assert member_names(stage) == ["pve01", "pve02"][:count]
     assert is_fully_joined(stage)
-    assert f"AAAAuser{count + 1} " not in stage.keys.read_text()
+    assert f"AAAAuser{count + 1} " not in stage.world.shared.files[AUTHORIZED_KEYS]
     assert undo_report.next == (
         f"If a node received cluster configuration but is not a member, reset that node: fab -H {node} cluster.reset",
     )
@@ -264,7 +265,7 @@ class JoinWithoutGate(JoinCluster):
         return replace(step, gate=kept, undo=self.drop_gate(step.undo) if step.undo else None)
 
 
-def join_without_gate(stage: JoinStage, gate: str) -> JoinWithoutGate:
+def join_without_gate(stage: Stage, gate: str) -> JoinWithoutGate:
     original = join_procedure(stage, "pve03")
     return JoinWithoutGate(original.joiners, login=original.login, dropped=gate)
 

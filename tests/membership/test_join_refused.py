@@ -18,9 +18,11 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.join import JoinCluster, Transport
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.process import Killed, StageNode
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.join_stage import JoinStage, apply_join_command, make_join_stage
+from tests.support.join_stage import make_join_stage
 from tests.support.joining import (
     RUN,
     add_guest_to_pve03,
@@ -29,38 +31,38 @@ from tests.support.joining import (
     nodes_that_ran_pvecm_add,
     plan_join,
     start_join,
+    start_manual_join,
     step_phases,
 )
 from tests.support.network import Network
-from tests.support.stage import Killed, StageNode
 
 
-def override_source(source: str, text: str, exit_: int = 0, *, on: str = "pve03") -> Callable[[JoinStage], None]:
+def override_source(source: str, text: str, exit_: int = 0, *, on: str = "pve03") -> Callable[[Stage], None]:
     return lambda stage: stage.world[on].overrides.update({source: (exit_, text, "")})
 
 
-def leave_guest_config_in_cluster(stage: JoinStage) -> None:
+def leave_guest_config_in_cluster(stage: Stage) -> None:
     listing = '{"version": 2, "ids": {"105": {"node": "pve03", "type": "lxc", "version": 1}}}'
     for name in ("pve01", "pve02"):
         stage.world[name].overrides["vmlist"] = (0, listing, "")
 
 
-def remove_link_address(stage: JoinStage) -> None:
+def remove_link_address(stage: Stage) -> None:
     _, text, _ = stage.world.answer("pve03", "interfaces")
     stage.world["pve03"].overrides["interfaces"] = (0, str(text).replace("10.78.0.3", "10.78.0.99"), "")
 
 
-def install_foreign_config(stage: JoinStage) -> None:
+def install_foreign_config(stage: Stage) -> None:
     """Give pve03 the corosync configuration of a cluster with a different name."""
     _, text, _ = World(5, name="other").answer("pve01", "conf-local")
     stage.world["pve03"].overrides |= dict.fromkeys(("conf-local", "conf-cluster"), (0, text, ""))
 
 
-def break_quorum(stage: JoinStage) -> None:
+def break_quorum(stage: Stage) -> None:
     stage.world.kill("pve02")
 
 
-FAULTS: dict[str, Callable[[JoinStage], None]] = {
+FAULTS: dict[str, Callable[[Stage], None]] = {
     "PFL-E-0004:pve03": lambda stage: stage.world.kill("pve03"),
     "PFL-W-0005:pve03": override_source("free", "1048576\n"),
     "PFL-E-0008:pve03": override_source("authkey", "b" * 64 + "  /etc/corosync/authkey\n"),
@@ -81,7 +83,7 @@ FAULTS: dict[str, Callable[[JoinStage], None]] = {
 }
 
 
-def attempt_refused_join(stage: JoinStage, network: Network | None = None) -> list[str]:
+def attempt_refused_join(stage: Stage, network: Network | None = None) -> list[str]:
     """Run the join with ``--yes``, expect a refusal, and return the refusals that are finding codes."""
     process = stage.process("one")
     plan = plan_join(process, "pve03", network=network)
@@ -97,7 +99,7 @@ def attempt_refused_join(stage: JoinStage, network: Network | None = None) -> li
     return [refusal for refusal in plan.report.refusals if " " not in refusal]
 
 
-def is_unchanged(stage: JoinStage) -> bool:
+def is_unchanged(stage: Stage) -> bool:
     """Return whether no command ran on any node, and no lease, journal, backup or lock was left."""
     return not (stage.commands_run or list(stage.root.glob("nodes/*/pvefleet/*")) or list(stage.root.glob("locks/*")))
 
@@ -126,14 +128,14 @@ def test_join_plan_reports_failed_preconditions_of_a_node_that_is_still_in_the_n
     ]
 
 
-def add_local_guest(stage: JoinStage) -> None:
+def add_local_guest(stage: Stage) -> None:
     listing = '{"version": 2, "ids": {"100": {"node": "pve03", "type": "qemu", "version": 1}}}'
     stage.world["pve03"].overrides["vmlist"] = (0, listing, "")
 
 
-def stage_with_stale_nodelist_entry(directory: Path) -> JoinStage:
+def stage_with_stale_nodelist_entry(directory: Path) -> Stage:
     stage = make_join_stage(directory, 2, "pve03", pve03="request")
-    apply_join_command(stage, "pve03", ["pvecm", "add"])
+    start_manual_join(stage, "pve03")
     stage.advance_time(20.0)
     stage.commands_run.clear()
     return stage
@@ -150,12 +152,12 @@ def test_reinstalled_node_rejoins_in_one_run_when_its_clock_skew_is_accepted(tmp
     assert [line.split()[1] for _, line in stage.commands_run if line.startswith("pvecm")] == ["delnode", "add"]
 
 
-def skew_clocks(stage: JoinStage) -> None:
+def skew_clocks(stage: Stage) -> None:
     """Set the clock of each joining node close enough to the members' clocks, but too far from the other's."""
     stage.world["pve03"].clock, stage.world["pve04"].clock = 0.8, -0.8
 
 
-def duplicate_link_address(stage: JoinStage) -> None:
+def duplicate_link_address(stage: Stage) -> None:
     """Give pve04 the link 1 address of pve03."""
     _, text, _ = stage.world.answer("pve04", "interfaces")
     stage.world["pve04"].overrides["interfaces"] = (0, str(text).replace("10.78.0.4", "10.78.0.3"), "")

@@ -11,8 +11,10 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.join import JoinCluster
 from tests.support import kill_sweep
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.join_stage import JoinStage, make_join_stage
+from tests.support.join_stage import make_join_stage
 from tests.support.joining import (
     RUN,
     is_fully_joined,
@@ -21,7 +23,6 @@ from tests.support.joining import (
     nodes_that_ran_pvecm_add,
     plan_join,
 )
-from tests.support.stage import Process
 
 
 def test_join_without_redo_qdevice_is_refused_when_the_cluster_has_a_qdevice(tmp_path: Path) -> None:
@@ -56,7 +57,7 @@ def test_join_removes_the_qdevice_first_and_restores_it_for_an_even_node_count(
     assert is_fully_joined(stage)
 
 
-def plan_and_join(stage: JoinStage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
+def plan_and_join(stage: Stage, *names: str, redo: bool) -> tuple[planning.Planned, list[str]]:
     """Join the nodes unless the plan is refused. Return the plan and the ``pvecm`` commands in the order they ran."""
     process, procedure = stage.process("one"), replace(join_procedure(stage, *names), redo_qdevice=redo)
     plan = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
@@ -98,7 +99,7 @@ def test_join_removes_the_qdevice_only_after_all_nodes_in_the_nodelist_are_onlin
 def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_kill_point(
     tmp_path: Path,
 ) -> None:
-    def check(stage: JoinStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), JoinCluster)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -116,8 +117,7 @@ def test_resumed_rejoin_of_a_half_joined_node_with_a_qdevice_succeeds_at_every_k
 @pytest.mark.parametrize("redo", [False, True])
 def test_join_keeps_the_qdevice_when_a_member_only_needs_its_certificate(tmp_path: Path, redo: bool) -> None:
     stage = make_join_stage(tmp_path / "stage", 2, device=True)
-    stage.certified.remove("pve02")
-    stage.update_world(())
+    stage.world["pve02"].has_certificate = False
 
     assert plan_and_join(stage, "pve02", redo=redo)[1] == ["updatecerts"]
     assert stage.world.device is not None

@@ -14,13 +14,15 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.qdevice import QNETD_HOST
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.qdevice_stage import HOST, QdeviceStage, make_qdevice_stage
-from tests.support.stage import Killed, Process
+from tests.support.qdevice_stage import make_qdevice_stage
 
 RUN = "20261121-032104-0001"
-SET_UP, REMOVE = SetUpQdevice(HOST), RemoveQdevice(HOST)
+SET_UP, REMOVE = SetUpQdevice(QNETD_HOST), RemoveQdevice(QNETD_HOST)
 
 
 def planned(process: Process, procedure: Any) -> planning.Planned:
@@ -38,13 +40,13 @@ def phases(report: RunReport | None) -> dict[str, str]:
     return {step.id: step.phase for step in report.steps}
 
 
-def qdevice_votes(stage: QdeviceStage) -> bool:
+def qdevice_votes(stage: Stage) -> bool:
     return stage.world.device is not None and not stage.world.device.states
 
 
-def has_no_qdevice(stage: QdeviceStage) -> bool:
+def has_no_qdevice(stage: Stage) -> bool:
     """Return whether the QDevice is unconfigured, and no node has its service running or its files left."""
-    sides = stage.qnetd().sides
+    sides = stage.world.qnetd_facts().sides
     return stage.world.device is None and not any(side.leftovers or side.runs for side in sides)
 
 
@@ -56,8 +58,8 @@ def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_pa
 
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/setup": "done"}
-    assert [call for call in stage.commands_run if call[1].startswith("run")] == [
-        ("pve02", f"run pvecm qdevice setup {HOST}")
+    assert [call for call in stage.commands_run if call[1].startswith("pvecm")] == [
+        ("pve02", f"pvecm qdevice setup {QNETD_HOST}")
     ]
     assert qdevice_votes(stage)
     assert planned(stage.process("two"), SET_UP).report.steps == (), "the QDevice already works"
@@ -66,7 +68,7 @@ def test_qdevice_setup_runs_on_a_node_that_can_log_in_to_the_qnetd_server(tmp_pa
 @pytest.mark.slow
 def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path, lacking={"pve02"})
-    stage.server = replace(stage.server, installed=False, runs=False)
+    stage.world.qnetd = replace(stage.world.qnetd, installed=False, runs=False)
 
     report = start(stage.process("one"), replace(SET_UP, install=True))
 
@@ -78,7 +80,8 @@ def test_qdevice_setup_installs_missing_packages_on_the_nodes_and_the_server(tmp
 @pytest.mark.slow
 def test_qdevice_setup_first_cleans_up_the_leftovers_of_an_earlier_setup(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path)
-    stage.distribute_keys()
+    for node in stage.world.nodes.values():
+        node.has_qdevice_keys = True
 
     report = start(stage.process("one"), SET_UP)
 
@@ -123,18 +126,18 @@ def test_qdevice_remove_leaves_the_qnetd_server_running(tmp_path: Path) -> None:
     assert report.state is RunState.DONE, report.steps
     assert phases(report) == {"qdevice/remove": "done"}
     assert has_no_qdevice(stage)
-    assert stage.server.runs
+    assert stage.world.qnetd.runs
     assert planned(stage.process("two"), REMOVE).report.steps == (), "there is nothing left to remove"
 
 
 def test_qdevice_remove_with_purge_host_uninstalls_an_unused_qnetd(tmp_path: Path) -> None:
     stage = make_qdevice_stage(tmp_path, device=True)
-    stage.server = replace(stage.server, signed=("lab",))
+    stage.world.qnetd = replace(stage.world.qnetd, signed=("lab",))
 
     report = start(stage.process("one"), replace(REMOVE, purge_host=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert not stage.server.installed
+    assert not stage.world.qnetd.installed
 
 
 @pytest.mark.slow
@@ -143,43 +146,47 @@ def test_qdevice_remove_keeps_qnetd_when_another_cluster_starts_using_it_during_
 
     def add_other_cluster(_kill_point: int) -> None:
         if stage.world.device is None:
-            stage.server = replace(stage.server, signed=("other",))
+            stage.world.qnetd = replace(stage.world.qnetd, signed=("other",))
 
     report = start(stage.process("one", on_kill_point=add_other_cluster), replace(REMOVE, purge_host=True))
 
     assert report.state is RunState.STOPPED
-    assert report.steps[-1].why == f"QNetd server {HOST} is still used by other"
-    assert stage.server.runs
+    assert report.steps[-1].why == f"QNetd server {QNETD_HOST} is still used by other"
+    assert stage.world.qnetd.runs
     undone = resume_open_run(stage.process("two"), RemoveQdevice, runs.undo)
     assert undone is not None
     assert undone.state is RunState.UNDONE, undone.steps
     assert qdevice_votes(stage)
 
 
-def stop_corosync_on_pve02(stage: QdeviceStage) -> None:
+def stop_corosync_on_pve02(stage: Stage) -> None:
     stage.world["pve02"].corosync = "stopped"
 
 
-def change_conf_on_pve02(stage: QdeviceStage) -> None:
-    stage.own("pve02").write_text(stage.world.generate_conf(2))
-    stage.update_world(())
+def isolate_pve02(stage: Stage) -> None:
+    stage.world["pve02"].partition = 1
 
 
-def with_running_task(task: str) -> Callable[[QdeviceStage], object]:
-    return lambda stage: stage.begin("pve01", task)
+def change_conf_on_pve02(stage: Stage) -> None:
+    stage.world["pve02"].local_conf = stage.world.generate_conf(2)
 
 
-def sign_other_cluster(stage: QdeviceStage) -> None:
-    stage.server = replace(stage.server, signed=("other",))
+def with_running_task(task: str) -> Callable[[Stage], object]:
+    listing = (0, f"task {task}\nunit active\nsaid \n", "")
+    return lambda stage: stage.world["pve01"].overrides.update({"detached-tasks": listing})
+
+
+def sign_other_cluster(stage: Stage) -> None:
+    stage.world.qnetd = replace(stage.world.qnetd, signed=("other",))
 
 
 INSTALL, PURGE = replace(SET_UP, install=True), replace(REMOVE, purge_host=True)
 
-GATES: list[tuple[Any, str, str, Callable[[QdeviceStage], object]]] = [
+GATES: list[tuple[Any, str, str, Callable[[Stage], object]]] = [
     (INSTALL, "qdevice/clean", "is_whole_cluster_online", stop_corosync_on_pve02),
     (INSTALL, "qdevice/clean", "is_not_running", with_running_task("qdevice")),
     (INSTALL, "qdevice/install", "is_not_running", with_running_task("corosync-qdevice")),
-    (INSTALL, "qdevice/setup", "all_nodes_are_members", stop_corosync_on_pve02),
+    (INSTALL, "qdevice/setup", "all_nodes_are_members", isolate_pve02),
     (INSTALL, "qdevice/setup", "all_run_same_config", change_conf_on_pve02),
     (INSTALL, "qdevice/setup", "is_not_running", with_running_task("qdevice")),
     (PURGE, "qdevice/remove", "is_whole_cluster_online", stop_corosync_on_pve02),
@@ -194,7 +201,7 @@ def name_of(check: Any) -> str:
     return str(check.keywords.get("check", check.func).__name__ if isinstance(check, partial) else check.__name__)
 
 
-def steps_of(directory: Path, procedure: Any) -> tuple[QdeviceStage, dict[str, Step]]:
+def steps_of(directory: Path, procedure: Any) -> tuple[Stage, dict[str, Step]]:
     setting_up = procedure is INSTALL
     stage = make_qdevice_stage(directory, device=not setting_up, lacking={"pve01"} if setting_up else set())
     (lane,) = planned(stage.process("one"), procedure).lanes
@@ -215,7 +222,7 @@ def test_each_qdevice_gate_has_a_fault_that_no_other_gate_of_its_step_detects(tm
         assert refusing == [gate], step
 
 
-def sweep(directory: Path, procedure: Any, is_finished: Callable[[QdeviceStage], bool], *, device: bool) -> None:
+def sweep(directory: Path, procedure: Any, is_finished: Callable[[Stage], bool], *, device: bool) -> None:
     """Kill the procedure at each kill point, and resume it from another workstation."""
     points = KillPoints(make_qdevice_stage(directory / "calm", device=device))
     start(points.process, procedure)

@@ -26,7 +26,6 @@ from tests.support.in_memory.world import World, make_storage_world
 from tests.support.join_stage import make_join_stage
 from tests.support.joining import RUN, WORKSTATION_KEY, make_manual_join_stage, plan_join
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
-from tests.support.replication_stage import add_replicas
 
 PVE02 = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
 PREFLIGHT = f"{PROGRAM} -H pve02 cluster.preflight"
@@ -137,7 +136,7 @@ def test_preflight_advises_importing_a_pool_before_the_join(world: World) -> Non
 def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_guest(world: World) -> None:
     before = preflight(world)
     world.job("105-0", "pve02", synced=None)
-    add_replicas(world, 105, "pve01", "pve02")
+    world.add_replicas(105, "pve01", "pve02")
 
     report = plan_advised_join(world).report
 

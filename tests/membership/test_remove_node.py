@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from functools import partial
 from pathlib import Path
 
@@ -12,24 +13,24 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.remove import RemoveNode
+from tests.support.conf_stage import AUTHORIZED_KEYS, make_conf_stage
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.member_stage import MemberStage
 from tests.support.scenarios.joining_remove_node import (
     REMOVE_RUNNING_NODE,
     REMOVE_TWO_DEAD_NODES,
     RUN,
-    apply_poweroff,
     make_bmc_proof,
     make_removal_stage,
     plan_removal,
     run_removal,
 )
-from tests.support.stage import Killed
 
 
-def native_commands(stage: MemberStage) -> list[str]:
+def native_commands(stage: Stage) -> list[str]:
     """Return the corosync, ``pvecm`` and SSH commands that ran. An SSH call is shortened to its remote command."""
     lines = [line for _, line in stage.commands_run if line.startswith(("ssh", "pvecm", "corosync-quorumtool"))]
     return [" ".join(line.split()[-2:]) if line.startswith("ssh") else line for line in lines]
@@ -44,10 +45,10 @@ def test_remove_powers_off_a_live_node_verifies_that_it_is_off_and_deletes_it(tm
     assert report.state is RunState.DONE, report.steps
     assert [step.id for step in report.steps] == ["off/pve04", "delnode/pve04", "tidy"]
     assert native_commands(stage) == ["systemctl poweroff", "pvecm delnode pve04"]
-    assert "pve04" not in stage.record.read_text()
-    assert not stage.node_directory("pve04").exists()
-    assert "root@pve04" not in stage.keys.read_text()
-    assert stage.keys.read_text().count("\n") == 4, "the other nodes' keys and the operator's stay"
+    assert "pve04" not in stage.world.shared_conf("pve01")
+    assert stage.world.removed_nodes == []
+    assert "root@pve04" not in stage.world.shared.files[AUTHORIZED_KEYS]
+    assert stage.world.shared.files[AUTHORIZED_KEYS].count("\n") == 4, "the other nodes' keys and the operator's stay"
     assert any("cluster.reset" in line for line in report.next)
     assert not any("lease" in line for line in report.notes), "no lease is reported for the removed node"
 
@@ -88,21 +89,20 @@ def test_remove_deletes_two_dead_nodes_of_three_in_one_run(tmp_path: Path) -> No
     assert report.state is RunState.DONE, report.steps
     lower_votes = "corosync-quorumtool -e 1"
     assert native_commands(stage) == [lower_votes, "pvecm delnode pve02", lower_votes, "pvecm delnode pve03"]
-    assert stage.world.expected == 1
-    assert sorted(path.name for path in stage.node_directory("").iterdir()) == ["pve01"]
-    assert not stage.lock
+    assert stage.world.expected_votes == 1
+    assert stage.world.removed_nodes == []
+    assert not (stage.root / "locks" / "file-corosync_conf").exists()
 
 
 @pytest.mark.slow
 def test_slow_command_does_not_time_out_on_the_in_memory_cluster(tmp_path: Path) -> None:
     """The script allows the command five seconds, which a busy test host can exceed."""
     stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve02", "pve03"))
-    shim, marker = stage.root / "shims" / "corosync-quorumtool", tmp_path / "delayed"
-    shim.write_text(shim.read_text().replace("-e)\n", f"-e)\n[ -e {marker} ] || {{ : >{marker}; sleep 5.5; }}\n"))
+    delay = stage.before("^corosync-quorumtool -e", lambda _: time.sleep(5.5), times=1)
 
     report = run_removal(stage.process("one"), REMOVE_TWO_DEAD_NODES)
 
-    assert marker.exists()
+    assert delay.times == 0
     assert report.state is RunState.DONE, report.steps
 
 
@@ -110,15 +110,15 @@ def test_remove_keeps_the_guest_configurations_of_a_dead_node(tmp_path: Path) ->
     world = World(3)
     world.vm(103, "pve03", status="running")
     world.ct(203, "pve03")
-    stage = MemberStage(tmp_path / "stage", world, apply_poweroff)
+    stage = make_conf_stage(tmp_path / "stage", world)
     world.kill("pve03")
     stage.proofs = (make_bmc_proof("pve03"),)
 
     report = run_removal(stage.process("one"), RemoveNode(("pve03",), dead=True))
 
     assert report.state is RunState.DONE, report.steps
-    assert [path.name for path in stage.node_directory("pve03").rglob("*.conf")] == ["203.conf", "103.conf"]
-    assert "root@pve03" not in stage.keys.read_text()
+    assert (stage.world.removed_nodes, stage.world.owners) == (["pve03"], {103: "pve03", 203: "pve03"})
+    assert "root@pve03" not in stage.world.shared.files[AUTHORIZED_KEYS]
 
 
 def test_remove_from_a_two_node_cluster_lowers_expected_votes_before_delnode(tmp_path: Path) -> None:
@@ -190,7 +190,6 @@ def test_remove_deletes_a_half_joined_node_without_powering_it_off(
     """
     stage, node = make_removal_stage(tmp_path / "stage", count, device=device), f"pve{count:02d}"
     stage.world[node].corosync = "absent"
-    stage.update_world()
 
     report = run_removal(stage.process("one"), RemoveNode((node,)))
 
@@ -201,7 +200,7 @@ def test_remove_deletes_a_half_joined_node_without_powering_it_off(
 def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path) -> None:
     """An operator ran ``pvecm delnode`` long ago."""
     stage = make_removal_stage(tmp_path / "stage", 3, dead=("pve03",))
-    stage.run_script("pve01", ["/bin/sh", "-s"], "PATH=/usr/local/sbin:$PATH; pvecm delnode pve03")
+    stage.run("pve01", "pvecm delnode pve03")
     stage.advance_time(5.0)
     stage.commands_run.clear()
 
@@ -209,7 +208,7 @@ def test_remove_cleans_up_the_directory_left_by_a_manual_delnode(tmp_path: Path)
 
     assert report.state is RunState.DONE, report.steps
     assert native_commands(stage) == []
-    assert not stage.node_directory("pve03").exists()
+    assert stage.world.removed_nodes == []
     assert plan_removal(stage.process("two"), RemoveNode(("pve03",), dead=True)).report.refusals == (
         "REM-E-0001:pve03",
     )
@@ -242,7 +241,7 @@ def test_undo_after_delnode_reports_that_the_node_stays_removed_and_suggests_a_j
 def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
     tmp_path: Path, procedure: RemoveNode
 ) -> None:
-    def make_stage(name: str) -> MemberStage:
+    def make_stage(name: str) -> Stage:
         return make_removal_stage(
             tmp_path / name,
             4 if procedure is REMOVE_RUNNING_NODE else 3,
@@ -261,9 +260,11 @@ def test_resumed_node_removal_matches_an_uninterrupted_run_at_every_kill_point(
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert native_commands(stage) == native_commands(uninterrupted), kill_point
-            assert stage.record.read_text() == uninterrupted.record.read_text(), kill_point
-            assert stage.keys.read_text() == uninterrupted.keys.read_text(), kill_point
-            assert not stage.lock, kill_point
+            assert stage.world.shared_conf("pve01") == uninterrupted.world.shared_conf("pve01"), kill_point
+            assert stage.world.shared.files[AUTHORIZED_KEYS] == uninterrupted.world.shared.files[AUTHORIZED_KEYS], (
+                kill_point
+            )
+            assert not (stage.root / "locks" / "file-corosync_conf").exists(), kill_point
             assert not journal_copies.read_runs(stage.process("three").run_context()).leases, kill_point
 
 

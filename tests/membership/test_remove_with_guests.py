@@ -9,13 +9,13 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.membership.remove import RemoveNode
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage
+from tests.support.drain_stage import SHARED_DISK_CONF
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import configured_jobs
 from tests.support.scenarios.engine_gates import without_gate
 from tests.support.scenarios.joining_remove_with_guests import DRAIN_AND_REMOVE, make_drain_and_remove_stage
-from tests.support.stage import Killed, Process
 
 RUN = "20261121-032104-0001"
 GUESTS = {100, 101, 102, 103, 105, 110}
@@ -31,7 +31,7 @@ def start(process: Process) -> RunReport:
     return runs.start(plan, process.run_context(), RUN)
 
 
-def all_guests_migrated(stage: DrainStage) -> bool:
+def all_guests_migrated(stage: Stage) -> bool:
     """Return whether every guest is on another node, and no guest went down with the removed node."""
     present = {vmid for node in stage.world.nodes.values() for vmid in (*node.vms, *node.containers)}
     return present == GUESTS and not (
@@ -51,15 +51,15 @@ def test_remove_with_drain_migrates_running_and_stopped_guests_before_deleting_t
     assert report.state is RunState.DONE, report.steps
     assert all_guests_migrated(stage)
     assert "pve02" in stage.world.standalone_nodes
-    assert not stage.manager["node_request"], "HA does not wait for the removed node"
-    assert configured_jobs(stage) == {}, "no job replicates to the removed node"
+    assert not stage.world.ha.manager["node_request"], "HA does not wait for the removed node"
+    assert stage.world.replication_jobs == {}, "no job replicates to the removed node"
     order = [step.id for step in report.steps]
     assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "tidy", "verify"]
 
 
 def test_remove_is_refused_for_an_unmovable_guest_with_and_without_drain(tmp_path: Path) -> None:
     stage = make_drain_and_remove_stage(tmp_path / "stage")
-    stage.cluster.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}hostpci0: 0000:01:00.0\n", status="running")
+    stage.world.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}hostpci0: 0000:01:00.0\n", status="running")
 
     assert planned(stage.process("one")).report.refusals == ("DRN-E-0001:pve02",)
     without_drain = RemoveNode(("pve02",), provable=True)
@@ -79,7 +79,7 @@ def test_resumed_remove_with_drain_loses_no_guest_at_any_kill_point(tmp_path: Pa
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
             assert all_guests_migrated(stage), kill_point
-            assert not stage.manager["node_request"], kill_point
+            assert not stage.world.ha.manager["node_request"], kill_point
 
 
 @pytest.mark.slow
@@ -110,9 +110,13 @@ def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(
         process = stage.process("one")
         plan = planned(process, without_gate(DRAIN_AND_REMOVE, "off/pve02", dropped))
 
-        def add_ha_guest(_kill_point: int, stage: DrainStage = stage, process: Process = process) -> None:
+        def add_ha_guest(_kill_point: int, stage: Stage = stage, process: Process = process) -> None:
             if any(event.step == "left/pve02" and event.phase == "done" for event in process.events):
-                stage.manager["service_status"]["vm:199"] = {"node": "pve02", "state": "started", "uid": "uid199"}
+                stage.world.ha.manager["service_status"]["vm:199"] = {
+                    "node": "pve02",
+                    "state": "started",
+                    "uid": "uid199",
+                }
 
         process.on_kill_point = add_ha_guest
         runs.start(plan, process.run_context(), RUN)
@@ -124,7 +128,7 @@ def test_gate_prevents_powering_off_the_node_to_remove_while_it_has_an_ha_guest(
 def test_remove_of_a_node_in_maintenance_clears_its_ha_maintenance_request(tmp_path: Path) -> None:
     """An operator drained the node before the removal."""
     stage = make_drain_and_remove_stage(tmp_path / "stage")
-    stage.cluster.maintenance("pve04")
+    stage.world.maintenance("pve04")
 
     (lane,) = planned(stage.process("one"), RemoveNode(("pve04",), provable=True)).lanes
 

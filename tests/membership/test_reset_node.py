@@ -15,20 +15,17 @@ from pvefleet.membership.reset import ResetNode, ResetPremise
 from tests.support import kill_sweep
 from tests.support.gates import check_name
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
-from tests.support.scenarios.joining_reset_node import (
-    NODE,
-    RUN,
-    ResetStage,
-    make_reset_stage,
-    plan_reset,
-    run_reset,
-)
-from tests.support.stage import Process
+from tests.support.scenarios.joining_reset_node import NODE, RUN, make_reset_stage, plan_reset, run_reset
+
+SEPARATE = "pvefleet-separate"
+"""The name of the script that makes the node standalone."""
 
 
-def native_commands(stage: ResetStage) -> list[str]:
-    return [line for _, line in stage.commands_run if line.startswith(("systemd-run", "pvecm", "ssh"))]
+def native_commands(stage: Stage) -> list[str]:
+    return [SEPARATE if SEPARATE in line else line for line in stage.commands(f"^pvecm|^ssh|{SEPARATE}")]
 
 
 @pytest.mark.slow
@@ -38,8 +35,8 @@ def test_reset_of_a_half_joined_node_also_removes_it_from_the_nodelist(tmp_path:
     report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}"]
-    assert not stage.node_directory(NODE).exists()
+    assert native_commands(stage) == [SEPARATE, f"pvecm delnode {NODE}"]
+    assert not (stage.root / "pve" / "nodes" / NODE).exists()
     assert any("cluster.join" in line for line in report.next)
 
 
@@ -54,7 +51,7 @@ def test_reset_removes_the_qdevice_after_delnode_when_an_odd_number_of_nodes_rem
     report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native_commands(stage) == ["systemd-run separate", f"pvecm delnode {NODE}", *final_commands]
+    assert native_commands(stage) == [SEPARATE, f"pvecm delnode {NODE}", *final_commands]
 
 
 @pytest.mark.slow
@@ -64,13 +61,13 @@ def test_reset_of_an_already_removed_node_only_runs_the_separation_script(tmp_pa
     report = run_reset(stage.process("one"))
 
     assert report.state is RunState.DONE, report.steps
-    assert native_commands(stage) == ["systemd-run separate"]
+    assert native_commands(stage) == [SEPARATE]
 
 
 @pytest.mark.slow
 def test_reset_reports_the_error_output_of_a_failed_separation_script(tmp_path: Path) -> None:
     stage = make_reset_stage(tmp_path / "stage")
-    stage.fails = True
+    stage.fail("^/bin/sh .*pvefleet-separate", "no such name", code=1)
 
     report = run_reset(stage.process("one"))
 
@@ -85,7 +82,7 @@ def test_resumed_reset_matches_an_uninterrupted_run_at_every_kill_point(tmp_path
     process = uninterrupted.process("one")
     run_reset(process)
 
-    def check(stage: ResetStage, kill_point: int) -> None:
+    def check(stage: Stage, kill_point: int) -> None:
         report = resume_open_run(stage.process("two"), ResetNode)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
@@ -95,16 +92,16 @@ def test_resumed_reset_matches_an_uninterrupted_run_at_every_kill_point(tmp_path
     kill_sweep.sweep(tmp_path, lambda directory: make_reset_stage(directory, listed=listed), run_reset, check)
 
 
-def rejoin_cluster(stage: ResetStage) -> None:
+def rejoin_cluster(stage: Stage) -> None:
     """Start corosync on the node, which makes the node a member again."""
     stage.world[NODE].corosync = "running"
 
 
-def arm_watchdog(stage: ResetStage) -> None:
+def arm_watchdog(stage: Stage) -> None:
     stage.world[NODE].overrides["ha-watchdog"] = (0, "armed\nSoftware Watchdog\n", "")
 
 
-def start_reset_task(stage: ResetStage) -> None:
+def start_reset_task(stage: Stage) -> None:
     stage.world[NODE].overrides["detached-tasks"] = (
         0,
         "task reset\nunit active\nsaid stopping the cluster services\n",
@@ -112,7 +109,7 @@ def start_reset_task(stage: ResetStage) -> None:
     )
 
 
-GATES: dict[str, Callable[[ResetStage], None]] = {
+GATES: dict[str, Callable[[Stage], None]] = {
     "is_safe_to_reset": rejoin_cluster,
     "watchdog_released": arm_watchdog,
     "is_not_running": start_reset_task,
@@ -146,7 +143,7 @@ def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path
         process = stage.process("one")
         plan = plan_reset(process, ResetWithoutGate(NODE, dropped=dropped))
 
-        def violate_gate_after_start(_kill_point: int, stage: ResetStage = stage, process: Process = process) -> None:
+        def violate_gate_after_start(_kill_point: int, stage: Stage = stage, process: Process = process) -> None:
             if process.events and stage.now < NOW + 60:
                 stage.advance_time(60)
                 GATES[gate](stage)
@@ -154,7 +151,7 @@ def test_reset_step_runs_in_an_unsafe_state_only_if_its_gate_is_removed(tmp_path
         process.on_kill_point = violate_gate_after_start
         runs.start(plan, process.run_context(), RUN)
 
-        assert ("systemd-run separate" in native_commands(stage)) is bool(dropped)
+        assert (SEPARATE in native_commands(stage)) is bool(dropped)
 
 
 def test_reset_impact_states_which_configuration_is_deleted_from_the_node(tmp_path: Path) -> None:

@@ -16,9 +16,10 @@ from pvefleet.facts.section import Reads
 from pvefleet.guests.guest_lanes import TASK_SECONDS
 from pvefleet.migration.migrate_and_failback import Failback
 from tests.support import interrupted_runs
-from tests.support.failover_stage import FailoverStage, apply_failover_command, make_failback_stage
+from tests.support.failover_stage import make_failback_stage
 from tests.support.in_memory.node import NOW
-from tests.support.stage import Killed, Stage
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
 
 pytestmark = pytest.mark.slow
 
@@ -27,7 +28,7 @@ CLUSTER_LOCK = "2026-11-21 03:21:04 ERROR: cfs-lock 'file-replication_cfg' error
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> FailoverStage:
+def stage(tmp_path: Path) -> Stage:
     return make_failback_stage(tmp_path / "stage")
 
 
@@ -36,48 +37,36 @@ def fail_back(context: RunContext) -> RunReport:
     return runs.start(planning.plan(procedure, context.observe(procedure.reads), ()), context, "20261121-032104-0001")
 
 
-def fail_migrations(stage: FailoverStage, error: str, *, times: int = 1) -> None:
-    """Make the first attempts to migrate fail. Each failure is noted as the command ``qm failed``."""
-    shim, failures = stage.root / "shims" / "qm", stage.root / "failures"
-    failures.touch()
-    failure = f"""
-if [ "$1" = migrate ] && [ "$(wc -l <{failures})" -lt {times} ]; then
-  echo >>{failures}; echo qm failed >>"$STAGE_ASKED"; echo "{error}" >&2; exit 255
-fi
-"""
-    shim.write_text(shim.read_text().replace("\n", failure, 1))
+def fail_migrations(stage: Stage, error: str, *, times: int = 1) -> None:
+    """Make the first attempts to migrate fail."""
+    stage.fail("^qm migrate", error, times=times)
 
 
-def attempts(stage: FailoverStage) -> int:
-    return sum(line.startswith(("qm failed", "qm migrate")) for _, line in stage.commands_run)
+def attempts(stage: Stage) -> int:
+    return len(stage.commands("^qm migrate"))
 
 
 @pytest.mark.parametrize("error", [GUEST_LOCK, CLUSTER_LOCK], ids=["guest", "cluster"])
-def test_a_migration_is_retried_after_a_lock_timeout(stage: FailoverStage, error: str) -> None:
+def test_a_migration_is_retried_after_a_lock_timeout(stage: Stage, error: str) -> None:
     fail_migrations(stage, error)
 
     assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.OK
-    assert (attempts(stage), stage.running_on[101]) == (2, "pve02")
+    assert (attempts(stage), stage.world.running_on[101]) == (2, "pve02")
 
 
 @pytest.mark.parametrize(("error", "expected"), [(GUEST_LOCK, 5), ("qmp command 'migrate' failed - got timeout", 1)])
 def test_a_migration_is_retried_only_for_lock_timeouts_and_at_most_five_times(
-    stage: FailoverStage, error: str, expected: int
+    stage: Stage, error: str, expected: int
 ) -> None:
     fail_migrations(stage, error, times=99)
 
     assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.NEEDS_HANDS
-    assert (attempts(stage), stage.running_on[101]) == (expected, "pve03")
+    assert (attempts(stage), stage.world.running_on[101]) == (expected, "pve03")
 
 
-def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverStage) -> None:
-    def stop_on_failure(_stage: Stage, node: str, argv: list[str]) -> None:
-        apply_failover_command(stage, node, argv)
-        if argv == ["qm", "failed"]:
-            stage.world[node].vms[101] = "stopped"
-
-    stage.effects = stop_on_failure
+def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: Stage) -> None:
     fail_migrations(stage, CLUSTER_LOCK)
+    stage.before("^qm migrate", lambda call: call.node.vms.update({101: "stopped"}))
 
     assert fail_back(stage.process("one").run_context()).exit_code is ExitCode.NEEDS_HANDS
     assert attempts(stage) == 1
@@ -85,17 +74,17 @@ def test_a_migration_that_has_stopped_its_guest_is_not_retried(stage: FailoverSt
 
 @pytest.mark.parametrize(("status", "polls"), [(0, 1), (124, 3)], ids=["ends during the poll", "processes unread"])
 def test_an_old_error_is_not_taken_for_the_result_of_the_new_replication_run(
-    stage: FailoverStage, status: int, polls: int, monkeypatch: pytest.MonkeyPatch
+    stage: Stage, status: int, polls: int
 ) -> None:
-    monkeypatch.setattr("tests.support.replication_stage.REPLICATION_SECONDS", 60.0)
+    stage.seconds["replication"] = 60.0
     old = {"last_try": int(NOW) - 600, "last_sync": 0, "last_iteration": 0, "fail_count": 1, "error": "no route"}
-    stage.cluster.states.setdefault("pve03", {})["101"] = {"local/pve02": old}
+    stage.world.states.setdefault("pve03", {})["101"] = {"local/pve02": old}
     context, overrides = stage.process("one").run_context(), stage.world["pve03"].overrides
     answers = [(status, "", "")] * polls
 
     def observe(reads: Reads) -> ClusterFacts:
         overrides.pop("replication-running", None)
-        if stage.cluster.processes and answers:
+        if any(stage.world.processes.values()) and answers:
             overrides["replication-running"] = answers.pop()
         return context.observe(reads)
 
@@ -103,22 +92,15 @@ def test_an_old_error_is_not_taken_for_the_result_of_the_new_replication_run(
     assert answers == []
 
 
-def test_a_resume_does_not_wait_for_a_finished_migration_whose_guest_was_moved_back(stage: FailoverStage) -> None:
+def test_a_resume_does_not_wait_for_a_finished_migration_whose_guest_was_moved_back(stage: Stage) -> None:
     process = stage.process("one")
-
-    def kill_during_migration(_stage: Stage, node: str, argv: list[str]) -> None:
-        apply_failover_command(stage, node, argv)
-        if argv[:2] == ["qm", "migrate"]:
-            process.kill_at = process.kill_points_passed
-
-    stage.effects = kill_during_migration
+    stage.before("^qm migrate", lambda _: process.kill(), times=1)
     with pytest.raises(Killed):
         fail_back(process.run_context())
-    stage.effects = apply_failover_command
     stage.advance_time(5)
-    stage.migrated(101, "pve02", "pve03")
+    stage.migrate_at_once(101, "pve03")
 
     report = interrupted_runs.resume_open_run(stage.process("two"), Failback)
 
-    assert (report.exit_code, stage.running_on[101]) == (ExitCode.OK, "pve02")
+    assert (report.exit_code, stage.world.running_on[101]) == (ExitCode.OK, "pve02")
     assert report.seconds < TASK_SECONDS

@@ -2,73 +2,43 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.migration.migrate_and_failback import Migrate
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainStage, apply_drain_command, make_drain_world
-from tests.support.stage import Stage
-
-_JOURNAL = """\
-#!/bin/sh
-for vmid in 103 104; do echo "service 'vm:$vmid': state changed from 'started' to 'migrate'"; done
-"""
-
-
-def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
-    """Emulate an HA migration, which also moves guests with a positive affinity. Other commands act as in a drain."""
-    assert isinstance(stage, DrainStage)
-    if argv[:3] != ["ha-manager", "crm-command", "migrate"]:
-        apply_drain_command(stage, name, argv)
-        return
-    together = ["vm:103", "vm:104"] if "together" in (stage.cluster.ha.rules or "") else [argv[3]]
-    for sid in together:
-        service: Any = stage.manager["service_status"][sid]  # type: ignore[index]
-        service |= {"state": "migrate", "target": argv[4]}
-        stage.call_later(10.0, partial(finish_ha_migration, stage, sid, argv[4]))
-
-
-def finish_ha_migration(stage: DrainStage, sid: str, node: str) -> None:
-    stage.migrate_by_ha(sid, node)
-    service: Any = stage.manager["service_status"][sid]  # type: ignore[index]
-    service["state"] = "started"
-    service.pop("target", None)
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
+from tests.support.in_memory.stage import Stage
 
 
 @pytest.fixture
-def stage(tmp_path: Path) -> DrainStage:
-    cluster = DrainStage(tmp_path / "stage", make_drain_world(), apply_command)
-    (cluster.root / "shims" / "journalctl").write_text(_JOURNAL)
-    (cluster.root / "shims" / "journalctl").chmod(0o755)
-    return cluster
+def stage(tmp_path: Path) -> Stage:
+    return Stage(tmp_path / "stage", make_drain_world())
 
 
-def planned(stage: DrainStage, procedure: Migrate) -> planning.Planned:
+def planned(stage: Stage, procedure: Migrate) -> planning.Planned:
     return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), ())
 
 
-def plan(stage: DrainStage, procedure: Migrate) -> PlanReport:
+def plan(stage: Stage, procedure: Migrate) -> PlanReport:
     return planned(stage, procedure).report
 
 
-def run(stage: DrainStage, procedure: Migrate) -> RunReport:
+def run(stage: Stage, procedure: Migrate) -> RunReport:
     migration = planned(stage, procedure)
     assert migration.report.refusals == (), migration.report
     return runs.start(migration, stage.process("one").run_context(), "20261121-032104-0001")
 
 
-def guest_nodes(stage: DrainStage) -> dict[int, str]:
+def guest_nodes(stage: Stage) -> dict[int, str]:
     nodes = stage.world.nodes.values()
     return {vmid: node.name for node in nodes for vmid in (*node.vms, *node.containers)}
 
 
 @pytest.mark.slow
-def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_crm(stage: DrainStage) -> None:
+def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_crm(stage: Stage) -> None:
     rows = {row.guest: row.how for row in plan(stage, Migrate("pve03", "@node-pve02")).guests}
     report = run(stage, Migrate("pve03", "@node-pve02"))
 
@@ -79,9 +49,9 @@ def test_migrate_picks_a_method_for_each_guest_and_moves_ha_guests_through_the_c
 
 
 @pytest.mark.slow
-def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(stage: DrainStage) -> None:
+def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(stage: Stage) -> None:
     add_second_ha_guest(stage)
-    stage.cluster.resource_affinity("together", "positive", "vm:103,vm:104")
+    stage.world.resource_affinity("together", "positive", "vm:103,vm:104")
 
     report = run(stage, Migrate("pve03", "103,104"))
 
@@ -93,8 +63,8 @@ def test_migrate_sends_one_crm_command_for_ha_guests_with_a_positive_affinity(st
 
 
 @pytest.mark.slow
-def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}hostpci0: 0000:01:00.0\n", status="running")
+def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: Stage) -> None:
+    stage.world.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}hostpci0: 0000:01:00.0\n", status="running")
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("pve03", "@node-pve02")).guests}
     report = run(stage, Migrate("pve03", "@node-pve02"))
@@ -105,9 +75,9 @@ def test_migrate_names_a_blocked_guest_in_the_plan_and_moves_the_others(stage: D
     assert guest_nodes(stage) == {100: "pve03", 101: "pve03", 102: "pve03", 103: "pve03", 105: "pve02", 110: "pve01"}
 
 
-def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model(stage: DrainStage) -> None:
-    stage.cluster.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host\n", status="running")
-    stage.cluster.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}cpu: host\n")
+def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model(stage: Stage) -> None:
+    stage.world.vm(105, "pve02", f"{SHARED_DISK_CONF.format(105)}cpu: host\n", status="running")
+    stage.world.vm(106, "pve02", f"{SHARED_DISK_CONF.format(106)}cpu: host\n")
     stage.world["pve03"].cpu_model = "Xeon 2"
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("pve03", "105,106")).guests}
@@ -117,9 +87,9 @@ def test_a_running_vm_with_cpu_type_host_cannot_migrate_to_a_different_cpu_model
 
 
 @pytest.mark.slow
-def test_migrate_without_a_target_places_each_guest_on_a_node_with_enough_memory(stage: DrainStage) -> None:
+def test_migrate_without_a_target_places_each_guest_on_a_node_with_enough_memory(stage: Stage) -> None:
     for vmid in (105, 106):
-        stage.cluster.vm(vmid, "pve02", f"memory: {30 * 1024}\n", status="running")
+        stage.world.vm(vmid, "pve02", f"memory: {30 * 1024}\n", status="running")
 
     report = run(stage, Migrate("", "105,106,100"))
 
@@ -127,23 +97,21 @@ def test_migrate_without_a_target_places_each_guest_on_a_node_with_enough_memory
     assert {guest_nodes(stage)[105], guest_nodes(stage)[106]} == {"pve01", "pve03"}
     assert guest_nodes(stage)[100] != "pve02"
 
-    stage.cluster.vm(107, "pve02", f"memory: {60 * 1024}\n", status="running")
+    stage.world.vm(107, "pve02", f"memory: {60 * 1024}\n", status="running")
     rows = {row.guest: row.target for row in plan(stage, Migrate("", "107,102")).guests}
     assert rows[107] == ""
     assert rows[102]
 
 
-def add_second_ha_guest(stage: DrainStage) -> None:
-    stage.cluster.vm(104, "pve02", SHARED_DISK_CONF.format(104), status="running")
-    stage.cluster.add("vm:104", "pve02")
+def add_second_ha_guest(stage: Stage) -> None:
+    stage.world.vm(104, "pve02", SHARED_DISK_CONF.format(104), status="running")
+    stage.world.add("vm:104", "pve02")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("allowed", ["pve01", "pve03"])
-def test_migrate_without_a_target_picks_a_node_that_the_ha_affinity_rule_allows(
-    stage: DrainStage, allowed: str
-) -> None:
-    stage.cluster.node_affinity("some", "vm:103", f"pve02,{allowed}", strict=True)
+def test_migrate_without_a_target_picks_a_node_that_the_ha_affinity_rule_allows(stage: Stage, allowed: str) -> None:
+    stage.world.node_affinity("some", "vm:103", f"pve02,{allowed}", strict=True)
 
     report = run(stage, Migrate("", "100,103"))
 
@@ -154,8 +122,8 @@ def test_migrate_without_a_target_picks_a_node_that_the_ha_affinity_rule_allows(
     ]
 
 
-def test_migrate_without_a_target_leaves_a_guest_that_a_strict_ha_rule_pins(stage: DrainStage) -> None:
-    stage.cluster.node_affinity("here", "vm:103", "pve02", strict=True)
+def test_migrate_without_a_target_leaves_a_guest_that_a_strict_ha_rule_pins(stage: Stage) -> None:
+    stage.world.node_affinity("here", "vm:103", "pve02", strict=True)
 
     rows = {row.guest: (row.target, row.why) for row in plan(stage, Migrate("", "100,103")).guests}
 
@@ -165,10 +133,10 @@ def test_migrate_without_a_target_leaves_a_guest_that_a_strict_ha_rule_pins(stag
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "affinity", "nodes"), [("together", "positive", 1), ("apart", "negative", 2)])
 def test_migrate_without_a_target_honors_positive_and_negative_resource_affinity(
-    stage: DrainStage, name: str, affinity: str, nodes: int
+    stage: Stage, name: str, affinity: str, nodes: int
 ) -> None:
     add_second_ha_guest(stage)
-    stage.cluster.resource_affinity(name, affinity, "vm:103,vm:104")
+    stage.world.resource_affinity(name, affinity, "vm:103,vm:104")
 
     rows = {row.guest: row.target for row in plan(stage, Migrate("", "103,104")).guests}
     report = run(stage, Migrate("", "103,104"))

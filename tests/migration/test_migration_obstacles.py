@@ -8,7 +8,8 @@ from parsers import guest_conf, storage_cfg
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.migration_volumes import cloned_from, fully_copied_disks
 from pvefleet.guests.node_fit import can_migrate
-from tests.support.drain_stage import DrainWorld
+from tests.support.drain_stage import make_empty_world
+from tests.support.failover_world import failover_facts
 from tests.support.in_memory.state.storages import ALL_STORAGES
 
 EXTRA_STORAGES = (
@@ -27,7 +28,7 @@ DISK_WITH_SNAPSHOT = f"{DISK}[early]\n{DISK}snaptime: 1\n"
 def migration_blockers(
     text: str, *, running: bool = False, kind: str = "qemu", job: str = "", clones: tuple[int, ...] = ()
 ) -> str:
-    world = DrainWorld()
+    world = make_empty_world()
     rows = "".join(f"{name} dir active 9 1 8 1%\n" for name in sorted(ACTIVE_STORAGES))
     for node in world.nodes.values():
         node.overrides["replication-storages"] = (0, f"{ALL_STORAGES}{EXTRA_STORAGES}", "")
@@ -38,7 +39,7 @@ def migration_blockers(
         world.vm(clone, "pve02", f"scsi0: files:100/base-100-disk-0.raw/{clone}/vm-{clone}-disk-0.qcow2\n")
     if job:
         world.job(job, "pve03", on="pve02", exists=False)
-    facts = world.failover_facts()
+    facts = failover_facts(world)
     fit = can_migrate(facts, guest_inventory(facts).guests[0], "pve03")
     assert not fit.doubts
     return "; ".join(obstacle.why for obstacle in fit.obstacles)

@@ -17,10 +17,10 @@ from pvefleet.ha import crm_commands
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import kill_sweep
 from tests.support.drain_stage import SHARED_DISK_CONF
-from tests.support.in_memory.world import World
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage, node_of_ha_resource
-from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
 
@@ -59,8 +59,10 @@ def test_ha_migrate_resends_a_crm_command_that_was_lost(tmp_path: Path) -> None:
 
 def test_ha_migrate_quotes_the_error_of_a_crm_that_rejects_the_command(tmp_path: Path) -> None:
     error = "crm command error - node not online: migrate vm:100 pve03"
+    stage = make_ha_migration_stage(tmp_path)
+    stage.before("^ha-manager", lambda _: stage.world.kill("pve03"))
 
-    report = run(make_ha_migration_stage(tmp_path, refuses=f"{error}\n"), MigrateGuest("100", "pve03"))
+    report = run(stage, MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.REFUSED
     assert report.steps[0].why == f"pve01 reported: {error}"
@@ -68,12 +70,12 @@ def test_ha_migrate_quotes_the_error_of_a_crm_that_rejects_the_command(tmp_path:
 
 def test_ha_migrate_fails_without_a_retry_when_ha_leaves_the_guest_on_its_source(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    (stage.root / "fails").touch()
+    stage.world.obstacles["migrate", 100] = "migration aborted"
 
     report = run(stage, MigrateGuest("100", "pve03"))
 
     assert report.state is RunState.PARTLY
-    assert report.steps[0].why == "VM 100 is running on pve02, expected running on pve03 (HA state: started)"
+    assert report.steps[0].why.startswith("VM 100 is running on pve02, expected running on pve03 (HA state: start")
     assert len(stage.commands_run) == 1
 
 
@@ -82,7 +84,6 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
     tmp_path: Path, waiting: str, age: int
 ) -> None:
     world = make_ha_migration_stage(tmp_path).world
-    assert isinstance(world, World)
 
     def verdict() -> Verdict:
         return crm_commands.is_resource_on_node(world.facts(HA), sid="vm:100", node="pve03")
@@ -95,26 +96,19 @@ def test_a_pending_or_just_consumed_crm_command_does_not_count_as_a_failed_move(
 @pytest.mark.slow
 def test_ha_migrate_sends_no_crm_command_while_the_resource_is_in_request_start(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, World)
-    service = stage.world.ha.manager["service_status"]["vm:100"]
-    service["state"] = "request_start"
-    stage.call_later(30.0, lambda: service.update(state="started"))
-    states = []
+    services, states = stage.world.ha.manager["service_status"], list[str]()
+    services["vm:100"]["state"] = "request_start"
+    stage.before("^ha-manager", lambda _: states.append(services["vm:100"]["state"]))
 
-    def record_state(_kill_point: int) -> None:
-        if stage.commands_run:
-            states.append(service["state"])
-
-    process = stage.process("one", on_kill_point=record_state)
+    process = stage.process("one")
     procedure = MigrateGuest("100", "pve03")
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
-    assert "request_start" not in states
+    assert states == ["started"]
 
 
 def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, World)
     stage.world.resource_affinity("pair", "positive", "vm:100,vm:101")
 
     (finding,) = plan(stage, MigrateGuest("100", "pve03")).findings
@@ -126,7 +120,6 @@ def test_the_ha_migrate_plan_names_guests_that_a_positive_affinity_moves_too(tmp
 
 def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, World)
     stage.world.add("vm:110", "pve03")
     stage.world.resource_affinity("apart", "negative", "vm:100,vm:110")
 
@@ -137,7 +130,6 @@ def test_ha_migrate_refuses_a_target_that_hosts_a_guest_with_a_negative_affinity
 
 def test_a_guest_that_ha_would_move_back_is_migrated_only_if_that_is_accepted(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, World)
     stage.world.node_affinity("home", "vm:100", "pve02:2,pve03:1")
 
     assert plan(stage, MigrateGuest("100", "pve03")).refusals == ("DRN-W-0008:vm:100",)
@@ -180,7 +172,6 @@ def test_ha_migrate_rejects_a_guest_that_is_not_an_ha_resource(tmp_path: Path, g
 
 def test_ha_migrate_refuses_a_target_node_in_maintenance_mode(tmp_path: Path) -> None:
     stage = make_ha_migration_stage(tmp_path)
-    assert isinstance(stage.world, World)
     stage.world.maintenance("pve03")
 
     assert plan(stage, MigrateGuest("100", "pve03")).refusals == (

@@ -17,9 +17,9 @@ from pvefleet.engine import planning, runs
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.node_power.command import node_power
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
-from tests.support.scenarios.evidence_expected_votes import RUN, apply_votequorum_command, make_proof
-from tests.support.stage import Stage
+from tests.support.scenarios.evidence_expected_votes import RUN, make_proof
 from tests.support.staged_fleet import fleet_for_stage
 
 _IPMITOOL = """\
@@ -94,7 +94,7 @@ class ClusterWithBmc:
 @pytest.fixture
 def cluster(tmp_path: Path) -> ClusterWithBmc:
     """Return a cluster in which pve02 is off and the other two nodes are quorate."""
-    stage = Stage(tmp_path / "stage", make_storage_world(3), apply_votequorum_command)
+    stage = Stage(tmp_path / "stage", make_storage_world(3))
     stage.world.kill("pve02")
     return ClusterWithBmc(stage, tmp_path / "bmc")
 
@@ -105,7 +105,7 @@ def after_forced_quorum(tmp_path: Path) -> ClusterWithBmc:
 
     pve03 has since returned, and the expected votes are back to normal.
     """
-    stage = Stage(tmp_path / "stage", make_storage_world(3), apply_votequorum_command)
+    stage = Stage(tmp_path / "stage", make_storage_world(3))
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     stage.proofs = (make_proof("pve02"), make_proof("pve03"))

@@ -66,18 +66,20 @@ from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
 from tests.support import power_stage, restore_stage, trial_stage
-from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import make_certificate_stage as certified
+from tests.support.conf_stage import make_conf_stage as cut
 from tests.support.database_stage import REPAIR_ID
 from tests.support.database_stage import make_database_stage as with_damaged_database
 from tests.support.drain_stage import make_drain_stage as inhabited
 from tests.support.failover_stage import make_failback_stage
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.certificates import fingerprint
+from tests.support.in_memory.state.qdevice import QNETD_HOST
 from tests.support.node_restore_stage import stage_with_held_guest
-from tests.support.qdevice_stage import HOST
+from tests.support.restore_stage import make_restore
 from tests.support.scenarios import corosync_change_links as linking
 from tests.support.scenarios.corosync_refresh_node import stage_with_outdated_node as asleep
-from tests.support.scenarios.corosync_test_link import make_link_test_stage as cut
 from tests.support.scenarios.disarmed_ha import stage_with_armed_ha as with_ha
 from tests.support.scenarios.disarmed_ha import stage_with_disarmed_ha
 from tests.support.scenarios.drain_move_guest import make_ha_migration_stage as managed
@@ -85,7 +87,6 @@ from tests.support.scenarios.ha_recover import stage_with_ha_error
 from tests.support.scenarios.joining_create import stage_with_standalone_nodes as apart
 from tests.support.scenarios.joining_reset_node import make_reset_stage as removed
 from tests.support.site_stage import make_site_stage, site_after_power_on
-from tests.support.stage import Stage
 from tests.support.update_stage import make_update_stage as with_upgrades
 
 
@@ -149,8 +150,8 @@ _TABLE = (
     Change(ResetNode("pve03"), removed, "separate/"),
     Change(RepairDatabase("pve02", REPAIR_ID), with_damaged_database, "replace/"),
     Change(RestoreNode("pve02"), stage_with_held_guest, "release/"),
-    Change(SetUpQdevice(HOST), clusters.without_device, "qdevice/setup"),
-    Change(RemoveQdevice(HOST), clusters.with_device, "qdevice/remove"),
+    Change(SetUpQdevice(QNETD_HOST), clusters.without_device, "qdevice/setup"),
+    Change(RemoveQdevice(QNETD_HOST), clusters.with_device, "qdevice/remove"),
     Change(SetExpectedVotes(1, _OFF), clusters.one_left, "expect/"),
     Change(RestoreExpectedVotes(), clusters.votes_forced, "restore-expected"),
     Change(Failover(FailoverOptions("pve02"), _OFF[:1]), clusters.dead, "take"),
@@ -162,7 +163,7 @@ _TABLE = (
     Change(StopGuests("100,102"), power_stage.make_power_stage, "stop/"),
     Change(RebootGuests("100,102"), power_stage.make_power_stage, "reboot/"),
     Change(ResumeGuests("100"), power_stage.stage_with_paused_vm, "resume/"),
-    Change(restore_stage.damaged_world().restore("100,101"), restore_stage.make_restore_stage, "aside/"),
+    Change(make_restore(restore_stage.damaged_world(), "100,101"), restore_stage.make_restore_stage, "aside/"),
     Change(trial_stage.make_restore_test(trial_stage.backed_up_world(), "100"), trial_stage.make_trial_stage, "test/"),
     Change(Salvage("pve02"), make_failback_stage, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),

@@ -10,51 +10,37 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.x509.oid import NameOID
 
-from tests.support import certificate_stage, failover_stage, ha_stage, join_stage, qdevice_stage, replication_stage
-from tests.support.certificate_stage import CertificateStage
+from tests.support import certificate_stage, join_stage, qdevice_stage, replication_stage
 from tests.support.certificates import CUSTOM_CERTIFICATE
-from tests.support.conf_stage import ConfStage
-from tests.support.failover_stage import FailoverStage, make_proof
-from tests.support.failover_world import FailoverWorld
-from tests.support.ha_stage import HaCluster
+from tests.support.conf_stage import make_conf_stage
+from tests.support.failover_stage import make_proof, stage_with_dead_node
+from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.programs.certificates import reload_proxy
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.certificates import file_of
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.member_stage import MemberStage
-from tests.support.replication_stage import add_replicas
-from tests.support.scenarios.evidence_expected_votes import apply_votequorum_command
-from tests.support.scenarios.joining_remove_node import apply_poweroff
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Stage, apply_corosync_restart
-
-_SYSTEMD_RUN = """\
-#!/bin/sh
-while [ "$1" != pvenode ]; do shift; done
-echo "task $*" >>"$STAGE_ASKED"
-"""
-
-
-def _no_effects(_stage: Stage, _name: str, _argv: list[str]) -> None:
-    """Ignore a native command. Only the changes that the command makes to files are visible."""
+from tests.support.scenarios.joining_remove_node import confirm_power_offs
 
 
 def one_link(directory: Path) -> Stage:
     """Return three nodes with one corosync link. Each node has its own corosync.conf."""
-    return ConfStage(directory, World(3, links=1), _no_effects)
+    return make_conf_stage(directory, World(3, links=1))
 
 
 def two_links(directory: Path) -> Stage:
     """Return three nodes with two corosync links. Each node has its own corosync.conf."""
-    return ConfStage(directory, World(3), _no_effects)
+    return make_conf_stage(directory, World(3))
 
 
 def members(directory: Path) -> Stage:
     """Return three nodes on which corosync can be restarted."""
-    return Stage(directory, World(3), apply_corosync_restart)
+    return Stage(directory, World(3))
 
 
 def leaving(directory: Path) -> Stage:
     """Return four nodes that can be shut down and removed."""
-    return MemberStage(directory, World(4), apply_poweroff)
+    return confirm_power_offs(make_conf_stage(directory, World(4)))
 
 
 def joining(directory: Path) -> Stage:
@@ -74,7 +60,7 @@ def with_device(directory: Path) -> Stage:
 
 def one_left(directory: Path) -> Stage:
     """Return a three-node cluster in which only pve01 is running, without quorum."""
-    stage = Stage(directory, World(3), apply_votequorum_command, proofs=(make_proof("pve02"), make_proof("pve03")))
+    stage = Stage(directory, World(3), proofs=(make_proof("pve02"), make_proof("pve03")))
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     return stage
@@ -82,7 +68,7 @@ def one_left(directory: Path) -> Stage:
 
 def votes_forced(directory: Path) -> Stage:
     """Return a three-node cluster in which all nodes are online again, but expected votes are still 1."""
-    stage = Stage(directory, World(3), apply_votequorum_command)
+    stage = Stage(directory, World(3))
     stage.world.expected = 1
     return stage
 
@@ -92,11 +78,11 @@ def dead(directory: Path) -> Stage:
 
     Of its guests, 100 has a replica on pve03, 101 has a replica on pve03 and an older one on pve01, and 102 has none.
     """
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(100, {"pve03": 120}, disks=2)
     world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
     world.guest(102, {})
-    return FailoverStage(directory, world, failover_stage.apply_failover_command)
+    return stage_with_dead_node(directory, world)
 
 
 def replicated(directory: Path) -> Stage:
@@ -109,26 +95,26 @@ def replicated(directory: Path) -> Stage:
     world.job("101-0", "pve02", disable=True)
     world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
     for vmid, nodes in {100: ("pve01", "pve02"), 101: ("pve01", "pve02"), 102: ("pve01",)}.items():
-        add_replicas(world, vmid, *nodes)
+        world.add_replicas(vmid, *nodes)
     return replication_stage.make_replication_stage(directory, world)
 
 
-def snapshots(directory: Path, *, lock: str = "") -> SnapshotStage:
+def snapshots(directory: Path, *, lock: str = "") -> Stage:
     """Return a cluster with three HA guests, each with one snapshot for each of the last three days."""
-    world = SnapshotWorld()
+    world = make_storage_world()
     for vmid, node in ((100, "pve01"), (101, "pve02"), (102, "pve03")):
         disk = f"local-zfs:vm-{vmid}-disk-0,size=4G"
         world.vm(vmid, node, f"scsi0: {disk}\n" + (f"lock: {lock}\n" if lock else ""), status="running")
         world.add(f"vm:{vmid}", node, exists=False)
-        conf = world.conf(vmid)
+        conf = world.config(vmid)
         for days in (3, 2, 1):
             name, age = f"auto-daily-202611{21 - days}-030000", 86400 * days
             parent = {"parent": conf.options["parent"]} if "parent" in conf.options else {}
             conf.snapshots[name] = parent | {"snaptime": str(int(NOW) - age), "scsi0": disk}
             conf.options["parent"] = name
             world.pools.snapshot(f"vm-{vmid}-disk-0", name, age, node)
-        world.write(vmid, conf)
-    return make_snapshot_stage(directory, world)
+        world.save(vmid, conf)
+    return Stage(directory, world)
 
 
 def locked(directory: Path) -> Stage:
@@ -141,21 +127,21 @@ def under_ha(directory: Path) -> Stage:
 
     A node affinity rule prefers pve01 and pve02 for both HA guests.
     """
-    world = _add_guests(HaCluster(3))
+    world = _add_guests(World(3))
     world.node_affinity("web", "vm:100,vm:101", "pve01,pve02")
-    return ha_stage.make_ha_stage(directory, world)
+    return Stage(directory, world)
 
 
 def with_groups(directory: Path) -> Stage:
     """Return a Proxmox VE 8 cluster with the guests of :func:`under_ha` and an HA group without resources."""
-    world = _add_guests(HaCluster(3))
+    world = _add_guests(World(3))
     for node in world.nodes.values():
         node.version = "8.4.14"
     world.group("web", "pve01")
-    return ha_stage.make_ha_stage(directory, world)
+    return Stage(directory, world)
 
 
-def _add_guests(world: HaCluster) -> HaCluster:
+def _add_guests(world: World) -> World:
     for vmid, node in ((100, "pve01"), (101, "pve02"), (102, "pve03")):
         world.vm(vmid, node, "memory: 512\n", status="running")
     world.add("vm:100", "pve01", state=None, wanted="ignored")
@@ -166,52 +152,16 @@ def _add_guests(world: HaCluster) -> HaCluster:
 def with_own_certificate(directory: Path) -> Stage:
     """Return a cluster in which pve02 has a custom certificate."""
     stage = certificate_stage.make_certificate_stage(directory)
-    stage.file("pve02", CUSTOM_CERTIFICATE).write_text(certificate()[0])
-    stage.reload("pve02")
-    stage.update_world()
+    stage.world.shared.files[file_of("pve02", CUSTOM_CERTIFICATE)] = certificate()[0]
+    reload_proxy(stage.world, "pve02")
     return stage
 
 
 def ordering(directory: Path) -> Stage:
     """Return a cluster in which the ACME CA issues an ordered certificate after five seconds."""
-    stage = CertificateStage(directory, World(3), _emulate_acme_order)
-    (stage.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
-    (stage.root / "shims" / "systemd-run").chmod(0o755)
-    (stage.pve / "priv" / "account-staging").write_text(
-        "account staging https://acme-staging-v02.api.letsencrypt.org/directory\n"
-    )
-    stage.update_world()
+    stage = certificate_stage.make_certificate_stage(directory)
+    stage.world.shared.files["priv/acme/staging"] = "https://acme-staging-v02.api.letsencrypt.org/directory"
     return stage
-
-
-def _emulate_acme_order(stage: Stage, name: str, argv: list[str]) -> None:
-    assert isinstance(stage, CertificateStage)
-    if argv[:3] == ["pvenode", "config", "set"]:
-        arguments = [argument.removeprefix("--") for argument in argv[3:]]
-        settings = "".join(
-            f"setting {key}: {value}\n" for key, value in zip(arguments[::2], arguments[1::2], strict=True)
-        )
-        # The fact source prints the account files verbatim, so the settings are stored as one of them.
-        (stage.pve / "priv" / "account-").write_text(settings)
-    if argv[:4] == ["task", "pvenode", "acme", "cert"]:
-        stage.world[name].overrides["detached-tasks"] = (
-            0,
-            "task acme-order\nunit active\nsaid Placing ACME order\n",
-            "",
-        )
-
-        def issue_certificate() -> None:
-            stage.file(name, CUSTOM_CERTIFICATE).write_text("FE")
-            stage.reload(name)
-            stage.world[name].overrides["detached-tasks"] = (
-                0,
-                "task acme-order\nunit inactive\nexit 0\nsaid TASK OK\n",
-                "",
-            )
-            stage.update_world()
-
-        stage.call_later(5.0, issue_certificate)
-    certificate_stage.apply_certificate_command(stage, name, argv)
 
 
 def certificate() -> tuple[str, str]:

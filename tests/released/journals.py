@@ -17,7 +17,8 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header
 from tests.released.changes import CHANGES, Change
 from tests.support.in_memory.node import NOW
-from tests.support.stage import Killed, Process, Stage
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 
 RUN = "20261121-032104-0001"
 
@@ -113,9 +114,13 @@ def install_run_files(stage: Stage, interrupted: InterruptedRun) -> None:
 
 
 def command_counts(stage: Stage) -> Counter[str]:
-    """Count the native commands that were run. Ignore --with-conntrack-state, which older releases did not pass."""
+    """Count the native commands that were run. Ignore --with-conntrack-state, which older releases did not pass.
+
+    A resume tests its logins and arms its revert timer again, so those commands do not count.
+    """
     lines = (f"{node}: {line}".removesuffix(" --with-conntrack-state 1") for node, line in stage.commands_run)
-    return Counter(_normalize(stage, line) for line in lines)
+    repeatable = re.compile(r"ssh .* true$|pvefleet-fallback|daemon-reload")
+    return Counter(_normalize(stage, line) for line in lines if not repeatable.search(line))
 
 
 def cluster_state(stage: Stage) -> str:
@@ -126,4 +131,7 @@ def cluster_state(stage: Stage) -> str:
 def _normalize(stage: Stage, text: str) -> str:
     """Remove the parts of *text* that vary: timestamps, directories, temporary file names and memory addresses."""
     timestamp = rf"(?<!\d){str(NOW)[:5]}\d{{5}}(?!\d)"
-    return re.sub(rf"{timestamp}| at 0x[0-9a-f]+|\.\w{{6}}(?=[ /]|$)", "", text.replace(str(stage.root), ""))
+    age_of_new_snapshot = r"(?<=, )-\d+\.0(?=\))"
+    return re.sub(
+        rf"{timestamp}|{age_of_new_snapshot}| at 0x[0-9a-f]+|\.\w{{6}}(?=[ /]|$)", "", text.replace(str(stage.root), "")
+    )

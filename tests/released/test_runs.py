@@ -28,10 +28,10 @@ from tests.released.journals import (
 )
 from tests.released.offered import PROCEDURES
 from tests.released.write import LOCAL
-from tests.support.certificate_stage import CertificateStage, fingerprint
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.certificates import fingerprint
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.node_files import populate_node_root
-from tests.support.stage import Stage
 
 INTERRUPTED_RUN_FILES = sorted(
     (path for release in RELEASE_DIRECTORIES for path in (release / "runs").iterdir()), key=lambda path: path.name
@@ -110,7 +110,6 @@ def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_relea
 ) -> None:
     interrupted = InterruptedRun.read(release / "runs/cluster.cert-delete.json")
     stage = cluster_with_interrupted_run(tmp_path / "stage", interrupted)
-    assert isinstance(stage, CertificateStage)
     backup = stage.root / f"nodes/pve02/pvefleet/backups/{RUN}"
     shutil.copytree(release / "backup", backup)
     # The restore script uses the node's hostname, which in this test is the hostname of the test host.
@@ -120,7 +119,7 @@ def test_undo_restores_a_deleted_certificate_from_the_backup_of_an_earlier_relea
 
     assert report is not None
     assert report.state is RunState.UNDONE, report.steps
-    assert stage.served["pve02"] == fingerprint(CHAIN)
+    assert stage.world["pve02"].served_certificate == fingerprint(CHAIN)
 
 
 @pytest.mark.slow

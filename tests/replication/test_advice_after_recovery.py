@@ -10,7 +10,6 @@ from pvefleet.replication.status_list_and_log import replication_report
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.replication_stage import add_replicas
 
 DISABLE = f"{PROGRAM} replication.disable 105-0"
 LOST_NODE = f"{PROGRAM} runbook.run lost-node --set node=pve03"
@@ -23,7 +22,7 @@ def cluster_after_recovery(*, jobs_reversed: bool) -> World:
     """
     world = make_storage_world(3)
     world.vm(105, "pve01", "scsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
-    add_replicas(world, 105, "pve01", "pve02", "pve03")
+    world.add_replicas(105, "pve01", "pve02", "pve03")
     source, target = ("pve01", "pve03") if jobs_reversed else ("pve03", "pve01")
     world.job("105-0", target, source=source, synced=None)
     world.job("105-1", "pve02", source=source, synced=None)

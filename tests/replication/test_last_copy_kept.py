@@ -27,8 +27,9 @@ from pvefleet.replication.create import CreateJob
 from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.update import EnableJob
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import make_failover_world
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.world import World
 
 DAY = 86400
 AGES = (10 * DAY, 2 * DAY, 3600, 300)
@@ -75,8 +76,8 @@ class Cluster:
         ]
         return max(runs, default=None)
 
-    def world(self) -> FailoverWorld:
-        world = FailoverWorld()
+    def world(self) -> World:
+        world = make_failover_world()
         world["pve02"].unreachable, world["pve02"].corosync = None, "running"
         text = "".join(f"scsi{disk}: local-zfs:vm-{GUEST}-disk-{disk},size=4G\n" for disk in range(self.disks))
         world.vm(GUEST, self.owner, text)

@@ -9,7 +9,6 @@ from pvefleet.replication.status_list_and_log import replication_report
 from tests.support.in_memory.state.replication import HOUR, MINUTE
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report
-from tests.support.replication_stage import add_replicas
 
 
 @pytest.fixture
@@ -19,8 +18,8 @@ def world() -> World:
     world.job("100-0", "pve02", synced=7 * MINUTE)
     world.shared.confs[("pve01", "qemu", 100)] += "scsi1: local-zfs:vm-100-disk-1,size=4G\n"
     for age in (22 * MINUTE, 7 * MINUTE):
-        add_replicas(world, 100, "pve01", "pve02", age=age)
-        add_replicas(world, 100, "pve01", "pve02", age=age, disk=1)
+        world.add_replicas(100, "pve01", "pve02", age=age)
+        world.add_replicas(100, "pve01", "pve02", age=age, disk=1)
     world.kill("pve01")
     return world
 
@@ -39,7 +38,7 @@ def test_replica_age_comes_from_the_target_snapshots_when_the_source_is_dead(wor
 
 
 def test_replica_age_after_an_interrupted_run_uses_the_last_snapshot_on_all_disks(world: World) -> None:
-    add_replicas(world, 100, "pve02", age=1 * MINUTE)
+    world.add_replicas(100, "pve02", age=1 * MINUTE)
 
     assert job_row(world).lag_seconds == 7 * MINUTE
 

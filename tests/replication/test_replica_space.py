@@ -23,7 +23,6 @@ from pvefleet.replication.declared_jobs import Declaration
 from pvefleet.replication.update import EnableJob
 from tests.support.in_memory.state.pools import GIB
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.replication_stage import add_replicas
 
 SETTINGS = JobSettings("*/15")
 CHANGES = (
@@ -37,7 +36,7 @@ def cluster(free_gib: float) -> World:
     """Return a cluster in which VM 100 has a disk of 4 GiB on pve01, and pve03 has a pool of 100 GiB."""
     world = make_storage_world(3)
     world.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n")
-    add_replicas(world, 100, "pve01")
+    world.add_replicas(100, "pve01")
     free = world.pools.free["pve03"] = int(free_gib * GIB)
     _, listing, _ = world.answer("pve03", "zfs-datasets")
     used = str(listing).replace("\tfilesystem\t96\t", f"\tfilesystem\t{100 * GIB - free}\t")

@@ -14,12 +14,13 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.declared_jobs import Declaration
-from tests.support.in_memory.world import World, make_storage_world
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
-from tests.support.replication_stage import add_replicas, configured_jobs, make_replication_stage, native_commands
-from tests.support.stage import Killed, Process, Stage
+from tests.support.replication_stage import make_replication_stage
 
 RUN = "20261121-032104-0001"
 BOTH = ("pve01", "pve02")
@@ -42,9 +43,9 @@ def make_stage(directory: Path) -> Stage:
     world.job("102-0", "pve01", on="pve02", comment="shop")
     world.job("102-1", "pve03", on="pve02")
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0,size=4G\ntags: db\n")
-    add_replicas(world, 100, "pve01", "pve02")
-    add_replicas(world, 101, "pve01")
-    add_replicas(world, 102, "pve01", "pve02", "pve03")
+    world.add_replicas(100, "pve01", "pve02")
+    world.add_replicas(101, "pve01")
+    world.add_replicas(102, "pve01", "pve02", "pve03")
     return make_replication_stage(directory, world)
 
 
@@ -75,13 +76,13 @@ def test_replication_apply_changes_only_differing_jobs_and_is_idempotent(stage: 
     assert step_ids(planned.report) == ["create/101-0", "update/100-0", "update/102-0"]
     assert runs.start(planned, process.run_context(), RUN).state is RunState.DONE
 
-    assert {job.id: (job.target, job.schedule) for job in configured_jobs(stage).values()} == {
+    assert {job.id: (job.target, job.schedule) for job in stage.world.replication_jobs.values()} == {
         "100-0": ("pve02", "*/5"),
         "101-0": ("pve02", "*/5"),
         "102-0": ("pve01", "*/5"),
         "102-1": ("pve03", "*/15"),
     }
-    assert configured_jobs(stage)["102-0"].options["comment"] == "shop"
+    assert stage.world.replication_jobs["102-0"].options["comment"] == "shop"
     assert step_ids(plan(stage, *declarations)) == []
 
 
@@ -114,15 +115,14 @@ def test_pruning_a_job_announces_the_unreplicated_data_on_its_target(stage: Stag
 @pytest.mark.slow
 def test_prune_deletes_undeclared_jobs_and_forces_deletion_of_jobs_without_a_guest(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, World)
     world.job("900-0", "pve02", exists=False, synced=None)
     process = stage.process("one")
 
     report = runs.start(make_plan(process, ApplyJobs((entry("100", *BOTH),), True)), process.run_context(), RUN)
 
     assert report.state is RunState.DONE
-    assert native_commands(stage) == ["pvesr delete 102-0", "pvesr delete 102-1", "pvesr delete 900-0 --force 1"]
-    assert set(configured_jobs(stage)) == {"100-0"}
+    assert stage.commands() == ["pvesr delete 102-0", "pvesr delete 102-1", "pvesr delete 900-0 --force 1"]
+    assert set(stage.world.replication_jobs) == {"100-0"}
 
 
 def test_a_replication_declaration_can_select_guests_by_tag(stage: Stage) -> None:
@@ -146,7 +146,6 @@ def test_replication_apply_rejects_duplicate_replicas_and_unknown_nodes_or_tags(
 
 def test_replication_apply_refuses_to_enable_a_job_whose_target_has_unreplicated_data(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, World)
     world.cfg = (world.cfg or "").replace("local: 100-0\n", "local: 100-0\n\tdisable\n")
     assert step_ids(plan(stage, entry("100", *BOTH))) == ["update/100-0"]
 
@@ -158,7 +157,6 @@ def test_replication_apply_refuses_to_enable_a_job_whose_target_has_unreplicated
 def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(stage: Stage) -> None:
     """After planning, data is written to the replica of job 100-0, for which no finding was accepted."""
     world = stage.world
-    assert isinstance(world, World)
     for job in ("100-0", "102-0"):
         world.cfg = (world.cfg or "").replace(f"local: {job}\n", f"local: {job}\n\tdisable\n")
     world.pools.volume("pve01", "vm-102-disk-0", written=1)
@@ -176,12 +174,11 @@ def test_accepting_data_loss_for_one_replication_job_does_not_cover_another_job(
     report = runs.start(planned, process.run_context(), RUN)
 
     assert report.state is not RunState.DONE
-    assert configured_jobs(stage)["100-0"].is_disabled
+    assert stage.world.replication_jobs["100-0"].is_disabled
 
 
 def test_replication_apply_refuses_a_tag_selector_when_a_guest_config_is_unreadable(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, World)
     world.shared.confs[("pve01", "qemu", 100)] = "a line that is none\n"
 
     with pytest.raises(
@@ -216,7 +213,7 @@ def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries(
         world = make_storage_world(3)
         for vmid in range(100, 100 + count):
             world.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n")
-            add_replicas(world, vmid, "pve01", "pve02")
+            world.add_replicas(vmid, "pve01", "pve02")
             if vmid % 2:
                 world.job(f"{vmid}-0", "pve02")
         procedure = ApplyJobs(tuple(entry(str(vmid), *BOTH, schedule="*/5") for vmid in range(100, 100 + count)))

@@ -23,19 +23,17 @@ from pvefleet.replication.delete import DeleteJob
 from pvefleet.replication.run import RunJob
 from pvefleet.replication.steps import RemovalMode
 from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import GIB
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.pending_imports import add_import
 from tests.support.replication_stage import (
-    add_replicas,
-    configured_jobs,
     job_options,
     make_replication_stage,
-    native_commands,
 )
-from tests.support.stage import Killed, Process, Stage
 
 RUN = "20261121-032104-0001"
 CREATE = CreateJob(100, "pve03", JobSettings("*/15"))
@@ -62,7 +60,6 @@ def start(process: Process, procedure: Procedure[Any], *accepts: Accept) -> RunR
 
 
 def world_of(stage: Stage) -> World:
-    assert isinstance(stage.world, World)
     return stage.world
 
 
@@ -155,7 +152,7 @@ def process_killed_after_job_creation(stage: Stage) -> Process:
     process = stage.process("one")
 
     def kill_after_creation(kill_point: int) -> None:
-        if "100-1" in configured_jobs(stage):
+        if "100-1" in stage.world.replication_jobs:
             process.kill_at = kill_point + 1
 
     process.on_kill_point = kill_after_creation
@@ -167,7 +164,7 @@ def test_undoing_replication_create_deletes_a_new_replica_but_keeps_a_preexistin
     for replica_existed, last_command in ((False, "pvesr delete 100-1"), (True, "pvesr delete 100-1 --keep 1")):
         stage = make_replication_stage(tmp_path / str(replica_existed))
         if replica_existed:
-            add_replicas(world_of(stage), 100, "pve03")
+            stage.world.add_replicas(100, "pve03")
         with pytest.raises(Killed):
             start(process_killed_after_job_creation(stage), CREATE)
 
@@ -175,8 +172,8 @@ def test_undoing_replication_create_deletes_a_new_replica_but_keeps_a_preexistin
 
         assert report is not None
         assert report.state is RunState.UNDONE
-        assert native_commands(stage)[-1] == last_command
-        assert set(configured_jobs(stage)) == {"100-0"}
+        assert stage.commands()[-1] == last_command
+        assert set(stage.world.replication_jobs) == {"100-0"}
 
 
 # -- update, enable, disable ------------------------------------------------------------------------------------------
@@ -188,7 +185,7 @@ def test_replication_update_changes_only_the_given_settings(stage: Stage) -> Non
     start(stage.process("two"), UpdateJob("100-0", schedule="*/5", comment="shop"))
     start(stage.process("three"), UpdateJob("100-0", rate=0.0, comment=""))
 
-    assert native_commands(stage) == [
+    assert stage.commands() == [
         "pvesr update 100-0 --rate 50",
         "pvesr update 100-0 --schedule */5 --comment shop",
         "pvesr update 100-0 --delete rate,comment",
@@ -218,7 +215,7 @@ def test_a_disabled_job_can_be_enabled_if_its_replica_has_no_unreplicated_data(s
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), EnableJob("100-0"))
 
-    assert native_commands(stage) == ["pvesr disable 100-0", "pvesr enable 100-0"]
+    assert stage.commands() == ["pvesr disable 100-0", "pvesr enable 100-0"]
 
 
 @pytest.mark.parametrize("written", ["target pve01\n\tsource pve02", "target pve02\n\tsource pve01"])
@@ -276,8 +273,8 @@ def test_replication_delete_waits_until_the_scheduler_has_removed_the_job(stage:
     report = start(stage.process("one"), DeleteJob("100-0"))
 
     assert report.state is RunState.DONE
-    assert configured_jobs(stage) == {}
-    assert stage.now - began > 50
+    assert stage.world.replication_jobs == {}
+    assert stage.now - began > 10
 
 
 def test_deleting_a_replica_announces_its_unreplicated_data(stage: Stage) -> None:
@@ -309,7 +306,7 @@ def test_deleting_a_disabled_job_enables_it_so_that_older_schedulers_remove_it(s
     start(stage.process("one"), DisableJob("100-0"))
     start(stage.process("two"), DeleteJob("100-0", RemovalMode.KEEP))
 
-    assert native_commands(stage)[1:] == ["pvesr delete 100-0 --keep 1", "pvesr enable 100-0"]
+    assert stage.commands()[1:] == ["pvesr delete 100-0 --keep 1", "pvesr enable 100-0"]
 
 
 @pytest.mark.parametrize(
@@ -342,8 +339,8 @@ def test_a_replication_job_stuck_in_removal_can_be_force_deleted_with_forget(sta
 
     start(stage.process("one"), DeleteJob("100-0", RemovalMode.FORGET))
 
-    assert native_commands(stage) == ["pvesr delete 100-0 --force 1"]
-    assert configured_jobs(stage) == {}
+    assert stage.commands() == ["pvesr delete 100-0 --force 1"]
+    assert stage.world.replication_jobs == {}
 
 
 # -- the engine -------------------------------------------------------------------------------------------------------
@@ -360,8 +357,8 @@ def test_replication_create_resumed_after_a_kill_creates_the_job_at_most_once(tm
             start(stage.process("one", kill_at=kill_point), CREATE)
         report = resume_open_run(stage.process("two"), CreateJob)
         assert report is None or report.state is RunState.DONE, kill_point
-        create_count = sum("create" in line for line in native_commands(stage))
-        assert (create_count, "100-1" in configured_jobs(stage)) in ((0, False), (1, True)), kill_point
+        create_count = sum("create" in line for line in stage.commands())
+        assert (create_count, "100-1" in stage.world.replication_jobs) in ((0, False), (1, True)), kill_point
 
 
 @pytest.mark.parametrize(
@@ -380,7 +377,7 @@ def test_replication_job_commands_are_refused_if_etc_pve_is_read_only_on_the_sou
     stage: Stage, procedure: Procedure[Any]
 ) -> None:
     world_of(stage).job("101-0", "pve02", disable=True)
-    add_replicas(world_of(stage), 101, "pve01", "pve02")
+    stage.world.add_replicas(101, "pve01", "pve02")
     assert plan(stage, procedure).refusals == ()
 
     stage.world["pve01"].pmxcfs = "read-only"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,15 +11,14 @@ from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.engine import planning, runs
 from pvefleet.replication.run import RunJob
-from tests.support.in_memory.world import World
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.programs.replication import SCHEDULER_SECONDS
+from tests.support.in_memory.stage import Stage
 from tests.support.replication_stage import (
-    REPLICATION_SECONDS,
-    SCHEDULER_INTERVAL_SECONDS,
     job_options,
     make_replication_stage,
-    run_replication_job,
+    start_replication,
 )
-from tests.support.stage import Process, Stage
 
 SCHEDULE_NOW_ON_OWNER = ("pve01", "pvesr schedule-now 100-0")
 
@@ -52,16 +50,12 @@ def test_replication_run_schedules_the_job_on_its_source_and_waits_for_completio
 
     assert report.state is RunState.DONE
     assert stage.commands_run == [SCHEDULE_NOW_ON_OWNER]
-    assert (
-        SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS
-        < stage.now - began
-        < SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS + 10
-    )
+    assert stage.seconds["replication"] < stage.now - began < SCHEDULER_SECONDS + stage.seconds["replication"] + 10
 
 
 @pytest.mark.slow
 def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(stage: Stage) -> None:
-    run_replication_job(stage, "100-0")
+    start_replication(stage, "100-0")
 
     report = start(stage.process("one"))
 
@@ -72,7 +66,7 @@ def test_replication_run_waits_for_a_run_in_progress_and_then_starts_a_new_one(s
 @pytest.mark.slow
 def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
     stage.world.job("100-1", "pve03")
-    run_replication_job(stage, "100-1")
+    start_replication(stage, "100-1")
 
     report = start(stage.process("one"))
 
@@ -82,16 +76,15 @@ def test_replication_run_waits_for_another_job_of_the_same_guest(stage: Stage) -
 
 @pytest.mark.slow
 def test_a_failed_replication_run_reports_its_error_and_does_not_block_later_runs(stage: Stage) -> None:
-    stage.call_later(
-        5, partial(run_replication_job, stage, "100-0", error="No common base snapshot on volume(s) x\nand more")
-    )
+    stage.world.obstacles["replication", 100] = "No common base snapshot on volume(s) x\nand more"
     began = stage.now
 
     report = start(stage.process("one"))
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, ExitCode.NEEDS_HANDS)
     assert "replication job 100-0 failed: No common base snapshot on volume(s) x" in report.steps[0].why
-    assert stage.now - began < 40
+    assert stage.now - began < SCHEDULER_SECONDS + stage.seconds["replication"] + 10
+    stage.world.obstacles.clear()
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
 
@@ -105,7 +98,7 @@ def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: 
 
     with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
         runs.start(make_plan(process), replace(process.run_context(), on_event=interrupt), "20261121-032104-0001")
-    stage.advance_time(SCHEDULER_INTERVAL_SECONDS + REPLICATION_SECONDS)
+    stage.advance_time(SCHEDULER_SECONDS + stage.seconds["replication"])
 
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE
 
@@ -113,8 +106,8 @@ def test_interrupting_the_wait_for_replication_does_not_block_later_runs(stage: 
 def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(stage: Stage) -> None:
     process = stage.process("one")
     planned = make_plan(process)
-    run_replication_job(stage, "100-0")
-    stage.advance_time(REPLICATION_SECONDS + 1)
+    start_replication(stage, "100-0")
+    stage.advance_time(stage.seconds["replication"] + 1)
 
     report = runs.start(planned, process.run_context(), "20261121-032104-0001")
 
@@ -123,7 +116,6 @@ def test_replication_run_starts_nothing_if_the_job_has_synced_since_planning(sta
 
 def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, World)
     world.pools.volume("pve02", "vm-100-disk-0", written=1)
 
     assert plan(stage).refusals == ("JOB-E-0005:100-0",)
@@ -131,7 +123,6 @@ def test_replication_run_is_refused_if_the_target_has_unreplicated_data(stage: S
 
 def test_replication_run_refuses_a_job_that_the_scheduler_would_skip_and_says_why(stage: Stage) -> None:
     world = stage.world
-    assert isinstance(world, World)
     text = world.cfg or ""
     reasons = []
     for config in (text.replace("\ttarget", "\tdisable\n\ttarget"), f"{text.rstrip()}\n\tremove_job full\n"):

@@ -18,11 +18,11 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_jobs import job_is_disabled, job_is_enabled
 from pvefleet.replication.steps import READS, disable_step, enable_step
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import apply_pvesr
-from tests.support.stage import Killed, Process, Stage
 
 RUN = "20261121-032104-0001"
 OFF, ON = "pvesr disable 100-0", "pvesr enable 100-0"
@@ -61,7 +61,7 @@ class Pause(Procedure[Premise]):
 def make_stage(directory: Path) -> Stage:
     world = make_storage_world(3)
     world.job("100-0", "pve02")
-    return Stage(directory, world, apply_pvesr)
+    return Stage(directory, world)
 
 
 def start(process: Process) -> RunReport:

@@ -16,8 +16,9 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from pvefleet.runbooks.print_view import paper_markdown
 from pvefleet.runbooks.values import NodeValue
-from tests.support.drain_stage import DrainWorld, make_ceph_world
+from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.recorded_ceph import without_quorum, world_from_recording
 
 UNKNOWN = 125
@@ -70,7 +71,7 @@ def ceph(tmp_path: Path) -> Ceph:
     return Ceph(tmp_path)
 
 
-def steps(world: DrainWorld, name: str, *settings: str) -> dict[str, FilledStep]:
+def steps(world: World, name: str, *settings: str) -> dict[str, FilledStep]:
     report = show_runbook(fleet_of(world), name, settings=settings, language="en")
     return {step.title: step for step in report.runbook.steps}
 

@@ -14,9 +14,9 @@ from pvefleet.engine.logbook import Logbook
 from pvefleet.runbooks.list_show_print_command import printable_runbook
 from tests.support.drain_stage import make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.runbook_shell import Shell
-from tests.support.stage import Stage, apply_corosync_restart
 
 NODES = ("pve01", "pve02", "pve03")
 FRESH = ClusterFingerprint("", ("f" * 64,))
@@ -34,7 +34,7 @@ FRESH = ClusterFingerprint("", ("f" * 64,))
 def test_run_of_a_cluster_rebuild_runbook_is_attributed_to_the_new_cluster_only_if_its_nodes_have_the_journal(
     tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, same_cluster: bool
 ) -> None:
-    context = Stage(tmp_path, World(3), apply_corosync_restart).process("one").run_context()
+    context = Stage(tmp_path, World(3)).process("one").run_context()
     options, started = json.dumps({"rebuilds": rebuilds}), "2026-11-21T03:21:04Z"
     header = Header(
         FORMAT,

@@ -12,8 +12,9 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks import recovery_history_command
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, PastRecovery, predict_recovery
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
-from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.world import World
 from tests.support.runbooks import with_a_dead_node
 
 AGE = SECONDS_SINCE_FAILURE + 60
@@ -21,7 +22,7 @@ BACKUP_LIST_HEADER = "Volid Format Type Size VMID\n"
 
 
 def drill_report(
-    world: FailoverWorld, rpo: float | None = None, rto: float | None = None, **proofs: PastRecovery
+    world: World, rpo: float | None = None, rto: float | None = None, **proofs: PastRecovery
 ) -> DrillReport:
     report = predict_recovery(
         world.facts(*DRILL_SECTIONS), "pve02", Objectives(rpo, rto), dict.fromkeys([200], *proofs.values())
@@ -34,7 +35,7 @@ def drill_findings(report: DrillReport) -> set[tuple[str, str]]:
     return {(finding.code, finding.subject) for finding in report.findings if finding.code.startswith("DRL")}
 
 
-def set_backup_listing(world: FailoverWorld, node: str, text: str) -> FailoverWorld:
+def set_backup_listing(world: World, node: str, text: str) -> World:
     world[node].overrides["backups"] = (0, f"zone +0100\n{BACKUP_LIST_HEADER}{text}", "")
     return world
 
@@ -44,7 +45,7 @@ def test_drill_predicts_the_same_target_and_replica_as_a_real_failover() -> None
 
     replicated, lost = drill_report(world).guests
 
-    (planned,) = decide_failover(world.failover_facts(), FailoverOptions("pve02")).going
+    (planned,) = decide_failover(failover_facts(world), FailoverOptions("pve02")).going
     assert (replicated.way, replicated.target, replicated.moment) == (
         DrillMethod.FAILOVER,
         planned.target,
@@ -86,7 +87,7 @@ def test_drill_uses_the_newest_backup_from_either_vzdump_or_proxmox_backup_serve
 
 
 def test_drill_ignores_a_backup_on_the_local_storage_of_the_lost_node() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(201, {}, node="pve03")
     set_backup_listing(world, "pve03", "local:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma vma backup 10 201\n")
 
@@ -120,7 +121,7 @@ def test_drill_treats_a_node_without_zfs_as_having_no_replicas_instead_of_unknow
 
 
 def test_drill_warns_that_a_replica_cannot_start_because_its_bridge_is_missing() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(200, {"pve03": 60}, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr9\n")
 
     report = drill_report(world)

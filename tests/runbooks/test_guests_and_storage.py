@@ -12,7 +12,7 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
-from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 
@@ -55,14 +55,14 @@ def commands(all_steps: Iterable[FilledStep]) -> list[str]:
     return [str(command) for step in all_steps for command in step.native]
 
 
-def with_backup(archive: str) -> DrainWorld:
+def with_backup(archive: str) -> World:
     world = make_drain_world()
     for node in world.nodes.values():
         node.overrides["backups"] = (0, f"zone +0000\n{archive} raw backup 4096 200\n", "")
     return world
 
 
-def with_replicated_guest(*, exists: bool = True) -> DrainWorld:
+def with_replicated_guest(*, exists: bool = True) -> World:
     """Return a cluster with VM 200 on pve02, its replica on pve03, and a backup that all nodes can read."""
     world = with_backup(VM_ARCHIVE)
     if exists:

@@ -7,11 +7,12 @@ import pytest
 from lab.spec import LabSpec
 from pvefleet.runbooks.lab_model import model_lab
 from pvefleet.runbooks.list_show_print_command import load_runbook_context
-from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 
 
-def spec_for(world: DrainWorld) -> LabSpec:
+def spec_for(world: World) -> LabSpec:
     return LabSpec(**model_lab(load_runbook_context(fleet_of(world), "rolling-reboot", (), "en").facts).spec)
 
 

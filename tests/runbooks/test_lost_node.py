@@ -12,18 +12,19 @@ from pvefleet.failover.salvage import Salvage
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
 from pvefleet.status.command import cluster_status
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import make_failover_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.pools import DATA
+from tests.support.in_memory.world import World
 from tests.support.runbooks import with_a_recovered_guest
 
 
-def steps(world: FailoverWorld, *settings: str) -> tuple[FilledStep, ...]:
+def steps(world: World, *settings: str) -> tuple[FilledStep, ...]:
     return show_runbook(fleet_of(world), "lost-node", settings=("node=pve02", *settings), language="en").runbook.steps
 
 
-def actions(world: FailoverWorld) -> list[str]:
+def actions(world: World) -> list[str]:
     """Return the pvefleet commands that follow the power-off, with "repair" in place of the manual step."""
     return [
         action
@@ -32,7 +33,7 @@ def actions(world: FailoverWorld) -> list[str]:
     ]
 
 
-def status_warnings(world: FailoverWorld) -> list[str]:
+def status_warnings(world: World) -> list[str]:
     return [finding.message for finding in cluster_status(fleet_of(world)).findings if finding.code == "REP-W-0027"]
 
 
@@ -50,7 +51,7 @@ def test_lost_node_runbook_protects_unreplicated_data_of_a_guest_that_ha_has_alr
 
 
 def test_lost_node_runbook_commands_suspend_failback_for_an_ha_guest_still_on_the_dead_node() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(200, {"pve03": 60})
     world.add("vm:200", "pve02")
 
@@ -78,7 +79,7 @@ def test_lost_node_runbook_suspends_failback_in_the_ha_group_on_a_cluster_with_g
 
 @pytest.mark.parametrize("synced", [900, None])
 def test_lost_node_runbook_ignores_a_guest_that_only_replicates_to_the_dead_node(synced: int | None) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.job("100-0", "pve02", on="pve01", synced=synced, tried=60, fails=1)
 
     assert (actions(world), status_warnings(world)) == (["repair"], [])
@@ -102,7 +103,7 @@ def test_status_and_power_on_warn_if_powering_on_a_node_would_overwrite_unreplic
     )
 
 
-def record_in_black_box(world: FailoverWorld, *guests: LastGuest) -> None:
+def record_in_black_box(world: World, *guests: LastGuest) -> None:
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {int(NOW)}\n", "")
     world["pve01"].overrides["last-seen"] = (0, LastSeen("pve02", NOW - 700, "", guests).line, "")
 
@@ -121,7 +122,7 @@ def test_status_uses_the_black_box_to_identify_a_recovered_guest_if_the_job_stat
 def test_lost_node_runbook_starts_guests_recorded_as_running_and_asks_about_unrecorded_ones_without_onboot(
     language: str,
 ) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     for vmid, onboot in ((200, 1), (201, 0), (202, 0), (203, 1), (204, 0)):
         world.guest(vmid, {"pve03": 60}, f"onboot: {onboot}\n")
     awaited = LastGuest(202, "", "stopped", (), awaited_since=NOW - 2000)
@@ -139,7 +140,7 @@ def test_lost_node_runbook_starts_guests_recorded_as_running_and_asks_about_unre
 
 @pytest.mark.slow
 def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_running() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):
         world.guest(vmid, {"pve03": 60}, option)
     record_in_black_box(world, LastGuest(202, "old", "stopped", ()))
@@ -153,7 +154,7 @@ def test_lost_node_runbook_asks_before_starting_each_guest_that_may_have_been_ru
 
 
 def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is_back_on_the_node() -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(200, {"pve03": 60})
 
     assert [str(check.test) for check in steps(world)[-1].after] == [
@@ -161,12 +162,12 @@ def test_lost_node_runbook_verifies_after_the_failback_that_each_guest_config_is
     ]
 
 
-def with_returned_node() -> FailoverWorld:
+def with_returned_node() -> World:
     """Return a cluster in which pve02 is online again.
 
     HA has recovered CT 301 from pve02, where the container wrote 4 KiB after the last replication.
     """
-    world = FailoverWorld()
+    world = make_failover_world()
     world["pve02"].unreachable, world["pve02"].corosync = None, "running"
     world.ct(301, "pve03", "rootfs: local-zfs:subvol-301-disk-0,size=4G\n", status="running")
     world.job("301-0", "pve02", on="pve03", synced=None, tried=60, fails=1, exists=False)

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.drain_stage import make_ceph_world, make_drain_world
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import make_failover_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
@@ -55,8 +55,8 @@ def write(path: Path, text: str = "") -> Path:
     return path
 
 
-def with_a_replicated_guest(*, ha: bool) -> FailoverWorld:
-    world = FailoverWorld()
+def with_a_replicated_guest(*, ha: bool) -> World:
+    world = make_failover_world()
     world.guest(200, {"pve03": 60})
     if ha:
         world.add("vm:200", "pve02")

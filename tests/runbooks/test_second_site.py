@@ -29,9 +29,9 @@ from pvefleet.runbooks.list_show_print_command import (
 )
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.rehearse_command import rehearse_runbook
+from tests.support.drain_stage import make_empty_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.state.backups import vm_config
-from tests.support.restore_stage import RestoreWorld
 from tests.support.runbook_shell import Shell
 
 TABLE = Standby("prod", "nas", (("local-zfs", "tank"),), (("vmbr0", "vmbr1"),))
@@ -61,7 +61,7 @@ class Sites:
     """``prod`` has the guests in CONFIGS. The standby has their backups, and a guest 103 of its own."""
 
     def __init__(self, table: Standby | None = TABLE) -> None:
-        self.table, self.prod, self.standby = table, RestoreWorld(2), RestoreWorld(2)
+        self.table, self.prod, self.standby = table, make_empty_world(2), make_empty_world(2)
         self.prod.name, self.standby.name = "prod", "dr"
         for vmid, text in CONFIGS.items():
             (self.prod.ct if vmid == 102 else self.prod.vm)(vmid, "pve02", text, status="running")

@@ -11,7 +11,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
 from pvefleet.runbooks.print_view import paper_markdown as printed
 from tests.support.drain_stage import make_ceph_world, make_drain_world
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import make_failover_world
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
 from tests.support.rehearsals import SHIPPED_RUNBOOKS
@@ -59,7 +59,7 @@ def test_every_destructive_command_in_a_shipped_runbook_tests_a_precondition_fir
 def test_lost_node_runbook_renames_an_old_disk_only_if_the_guest_has_its_disk_on_another_node(
     shell: Shell, owner: str, *, owner_has_disk: bool, renamed: bool
 ) -> None:
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(200, {"pve03": 60})
     world.add("vm:200", "pve02")
     shell.file(f"etc/pve/nodes/{owner}/qemu-server/200.conf")
@@ -72,8 +72,8 @@ def test_lost_node_runbook_renames_an_old_disk_only_if_the_guest_has_its_disk_on
     assert result.stdout == ("set\nrename\n" if renamed else "STOP\n")
 
 
-def replicated_guest(*, ha: bool = False) -> FailoverWorld:
-    world = FailoverWorld()
+def replicated_guest(*, ha: bool = False) -> World:
+    world = make_failover_world()
     world.guest(200, {"pve03": 60, "pve01": 400})
     if ha:
         world.add("vm:200", "pve02")

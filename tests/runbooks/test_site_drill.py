@@ -21,16 +21,20 @@ from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import WorldNode
 from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.report_output import lines_that_must_fit, present
 from tests.support.restore_plans import GIB, free_space
-from tests.support.restore_stage import RestoreWorld
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
 
 TABLE = Standby("prod", "nas", (("fast", "local-zfs"),), (("vmbr9", "vmbr0"),))
 TIMED_OUT = (124, "", "")
 
 
-class StandbyWorld(RestoreWorld):
+class StandbyWorld(World):
+    def __init__(self) -> None:
+        super().__init__(storages=ALL_STORAGES)
+
     def _archive_configs(self, _node: WorldNode) -> tuple[int, str, str]:
         blocks = (f"@config {volid}\n{text}" for volid, text in self.archives.items() if text)
         return 0, "".join(blocks), ""
@@ -55,7 +59,7 @@ def config(vmid: int, more: str = "") -> str:
 class Sites:
     """The cluster prod and its standby, which is named lab."""
 
-    prod: RestoreWorld = field(default_factory=RestoreWorld)
+    prod: World = field(default_factory=World)
     standby: StandbyWorld = field(default_factory=StandbyWorld)
     table: Standby | None = TABLE
     policy: Policy = field(default_factory=Policy)

@@ -13,6 +13,8 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.apply import ApplySnapshots
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.apply_snapshots import (
@@ -23,8 +25,6 @@ from tests.support.scenarios.apply_snapshots import (
     snapshots_by_guest,
     world_with_daily_snapshots,
 )
-from tests.support.snapshot_stage import make_snapshot_stage
-from tests.support.stage import Killed, Process
 
 RUN = "20261121-032104-0001"
 
@@ -45,17 +45,18 @@ def refusal_reasons(report: RunReport) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_snapshot_apply_counts_the_new_snapshot_towards_the_retention_limit(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
 
     assert start(stage.process("one")).state is RunState.DONE
     assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS
-    vm100_commands = [line for line in stage.run if " 100 " in line]
+    vm100_commands = [line for line in stage.guest_commands if " 100 " in line]
     assert vm100_commands == [f"qm snapshot 100 {NEW_SNAPSHOT}", f"qm delsnapshot 100 {OLD_SNAPSHOTS[0]}"]
 
 
 @pytest.mark.slow
 def test_snapshot_apply_keeps_the_old_snapshots_if_creating_the_new_one_fails(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots(), fails={101: "out of space"})
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage.world.obstacles["snapshot", 101] = "out of space"
 
     assert start(stage.process("one")).state is RunState.PARTLY
     assert snapshots_by_guest(stage) == EXPECTED_SNAPSHOTS | {101: OLD_SNAPSHOTS}
@@ -65,12 +66,12 @@ def test_snapshot_apply_keeps_the_old_snapshots_if_creating_the_new_one_fails(tm
 def test_snapshot_apply_refuses_only_the_guests_on_a_nearly_full_storage(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
     for vmid in (100, 101):
-        conf = cluster.conf(vmid)
+        conf = cluster.config(vmid)
         conf.options["scsi0"] = f"local-zfs:vm-{vmid}-disk-0"
-        cluster.write(vmid, conf)
+        cluster.save(vmid, conf)
     head = "Name Type Status Total Used Available %\n"
     cluster["pve02"].overrides["room-storages"] = (0, f"{head}local-zfs zfspool active 100 91 9 91.00%\n", "")
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -84,10 +85,10 @@ def test_snapshot_apply_refuses_only_the_guests_on_a_nearly_full_storage(tmp_pat
 @pytest.mark.slow
 def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succeeds(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
-    conf = cluster.conf(101)
+    conf = cluster.config(101)
     conf.options["scsi1"] = "/dev/sdb"
-    cluster.write(101, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(101, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -103,7 +104,7 @@ def test_snapshot_apply_skips_a_guest_that_cannot_be_snapshotted_and_still_succe
 def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
     cluster.shared.confs[cluster.place(101)] = "what is this\n"
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -111,23 +112,23 @@ def test_snapshot_apply_takes_no_snapshot_of_a_guest_with_an_unparsable_config(t
     assert refusal_reasons(report)["create/101"].startswith(
         "no snapshot is taken, because none could be pruned: the guest's configuration could not be parsed: "
     )
-    assert not any(" 101 " in line for line in stage.run)
+    assert not any(" 101 " in line for line in stage.guest_commands)
 
 
 @pytest.mark.slow
 def test_snapshot_apply_reports_a_snapshot_missing_on_disk_and_prunes_the_others(tmp_path: Path) -> None:
     cluster = world_with_daily_snapshots()
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.options["scsi0"] = "local-zfs:vm-100-disk-0,size=4G"
     names = ["auto-daily-20261116-030000", *OLD_SNAPSHOTS]
     conf.snapshots = {
         name: {"snaptime": str(int(NOW) - 86400 * (5 - index)), "scsi0": conf.options["scsi0"]}
         for index, name in enumerate(names)
     }
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     for name in names[1:]:
         cluster.pools.snapshot("vm-100-disk-0", name, 1000.0, "pve01")
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     report = start(stage.process("one"))
 
@@ -143,7 +144,7 @@ def test_snapshot_apply_only_running_skips_stopped_guests_and_refuses_unknown_st
     running = replace(
         APPLY, create=replace(APPLY.create, only_running=True), prune=replace(APPLY.prune, only_running=True)
     )
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_daily_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_daily_snapshots())
     assert planned(stage.process("one"), running).report.steps == ()
 
     stage.world["pve02"].overrides["guest-processes"] = (1, "", "no such file")
@@ -155,11 +156,11 @@ def test_snapshot_apply_only_running_skips_stopped_guests_and_refuses_unknown_st
 
 @pytest.mark.sweep
 def test_snapshot_apply_completes_when_resumed_after_a_kill(tmp_path: Path) -> None:
-    points = KillPoints(make_snapshot_stage(tmp_path / "calm", world_with_daily_snapshots()))
+    points = KillPoints(Stage(tmp_path / "calm", world_with_daily_snapshots()))
     start(points.process)
 
     for kill_point in points.each(points.process.kill_points_passed // 2):
-        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_daily_snapshots())
+        stage = Stage(tmp_path / f"killed-{kill_point}", world_with_daily_snapshots())
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=kill_point))
         if resume_open_run(stage.process("two"), ApplySnapshots) is not None:

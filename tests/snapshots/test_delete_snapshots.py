@@ -18,13 +18,14 @@ from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion
 from pvefleet.snapshots.retention import Keep
 from tests.findings.change_cases.guests import add_job_with_replica, lose_disk, with_snapshots
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.operation_count import count_operations
 from tests.support.pasting import refusals_for_command
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Killed, Process
 
 RUN = "20261121-032104-0001"
 
@@ -37,7 +38,7 @@ def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Plan
     return planning.plan(procedure, process.run_context().observe(procedure.reads), accepts)
 
 
-def run(stage: SnapshotStage, procedure: Any, *accepts: Accept) -> RunReport:
+def run(stage: Stage, procedure: Any, *accepts: Accept) -> RunReport:
     process = stage.process("one")
     plan = planned(process, procedure, *accepts)
     assert plan.report.refusals == ()
@@ -50,15 +51,15 @@ def phases(report: RunReport) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_snapshot_delete_removes_the_named_snapshot_from_every_guest_that_has_it(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history())
-    conf = stage.guests.conf(101)
+    stage = Stage(tmp_path / "stage", world_with_snapshot_history())
+    conf = stage.world.config(101)
     del conf.snapshots["by-hand"]
-    stage.guests.write(101, conf)
+    stage.world.save(101, conf)
 
     report = run(stage, delete("by-hand"))
 
     assert phases(report) == {"delete/100/by-hand": "done", "delete/102/by-hand": "done"}
-    assert all("by-hand" not in stage.guests.snapshots(vmid) for vmid in (100, 101, 102))
+    assert all("by-hand" not in stage.world.snapshots(vmid) for vmid in (100, 101, 102))
     assert planned(stage.process("two"), delete("by-hand")).report.refusals == (
         "none of the selected guests has a snapshot named by-hand",
     )
@@ -76,26 +77,26 @@ def test_snapshot_delete_names_the_missing_disks_as_its_reason_to_keep_a_snapsho
 
 @pytest.mark.slow
 def test_snapshot_prune_deletes_the_oldest_first_and_keeps_manual_snapshots(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2))
+    stage = Stage(tmp_path / "stage", world_with_snapshot_history(2))
 
     report = run(stage, prune(Keep(last=2)))
 
     assert list(phases(report)) == [f"delete/{vmid}/auto-202611{day}-030000" for vmid in (100, 101) for day in (18, 19)]
     left = ["by-hand", "auto-20261120-030000", "auto-20261121-030000"]
-    assert sorted(stage.guests.snapshots(100)) == sorted(left)
+    assert sorted(stage.world.snapshots(100)) == sorted(left)
     assert planned(stage.process("two"), prune(Keep(last=2))).report.steps == ()
 
 
 def test_pruning_by_pattern_spares_incomplete_protected_and_proxmox_internal_snapshots(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.ct(100, "pve01")
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     names = ("vzdump", "__replicate_100-0_1__", "half", "dear", "plain", "newest")
     conf.snapshots |= {name: {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
     conf.snapshots["half"]["snapstate"] = "prepare"
     conf.snapshots["dear"]["description"] = "before the merger\nkeep until 2030"
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY), Series(match="*")))
 
@@ -107,20 +108,20 @@ def test_snapshot_prune_does_not_count_an_unusable_snapshot_as_the_newest(tmp_pa
 
     The snapshot before it is then the last usable one and must be kept.
     """
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     for vmid in (100, 101):
         cluster.vm(vmid, "pve01", f"scsi0: local-zfs:vm-{vmid}-disk-0\n")
-        conf = cluster.conf(vmid)
+        conf = cluster.config(vmid)
         disk = {"scsi0": conf.options["scsi0"]}
         names = ("auto-20261101-030000", "auto-20261102-030000", "newer")
         conf.snapshots |= {name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
-        cluster.write(vmid, conf)
+        cluster.save(vmid, conf)
         for name in names[: 3 if vmid == 100 else 2]:
             cluster.pools.snapshot(f"vm-{vmid}-disk-0", name, 1000, "pve01")
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["newer"]["snapstate"] = "prepare"
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     plan = planned(stage.process("one"), prune(Keep(older_than=DAY)))
 
@@ -129,10 +130,10 @@ def test_snapshot_prune_does_not_count_an_unusable_snapshot_as_the_newest(tmp_pa
 
 def test_snapshot_prune_keeps_a_snapshot_with_an_unparsable_time(tmp_path: Path) -> None:
     cluster = world_with_snapshot_history(1)
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["auto-20261118-030000"]["snaptime"] = "long ago"
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=1))).report.steps
 
@@ -141,19 +142,19 @@ def test_snapshot_prune_keeps_a_snapshot_with_an_unparsable_time(tmp_path: Path)
 
 def test_snapshot_prune_completes_an_interrupted_deletion(tmp_path: Path) -> None:
     cluster = world_with_snapshot_history(1)
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["auto-20261119-030000"]["snapstate"] = "delete"
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     assert set(phases(run(stage, prune(Keep(last=4)))).values()) == {"done"}
-    assert stage.run == ["qm delsnapshot 100 auto-20261119-030000"]
+    assert stage.guest_commands == ["qm delsnapshot 100 auto-20261119-030000"]
 
 
 def test_snapshot_delete_and_prune_report_and_skip_guests_with_an_unparsable_config(tmp_path: Path) -> None:
     cluster = world_with_snapshot_history(2)
     cluster.shared.confs[cluster.place(100)] = "what is this\n"
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     for procedure in (delete("by-hand"), prune(Keep(last=1))):
         report = planned(stage.process("one"), procedure).report
@@ -166,10 +167,10 @@ def test_snapshot_delete_and_prune_report_and_skip_guests_with_an_unparsable_con
 
 def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path: Path) -> None:
     cluster = world_with_snapshot_history(1, days=3)
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots |= {f"auto-weekly-2026110{index}-030000": {"snaptime": str(1000 + index)} for index in range(1, 5)}
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     steps = planned(stage.process("one"), prune(Keep(last=3), Series("weekly"))).report.steps
 
@@ -179,19 +180,21 @@ def test_pruning_by_label_considers_only_the_snapshots_with_that_label(tmp_path:
 @pytest.mark.slow
 def test_a_snapshot_deletion_is_retried_if_the_dataset_is_busy(tmp_path: Path) -> None:
     busy = "zfs error: cannot destroy snapshot rpool/data/vm-100-disk-0@by-hand: dataset is busy"
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(2), fails={100: busy})
-    stage.call_later(15.0, stage.fails.clear)
+    stage = Stage(tmp_path / "stage", world_with_snapshot_history(2))
+    stage.world.obstacles["delsnapshot", 100] = busy
+    stage.call_later(15.0, stage.world.obstacles.clear)
 
     report = run(stage, delete("by-hand"))
 
     assert set(phases(report).values()) == {"done"}
-    assert "by-hand" not in stage.guests.snapshots(100)
-    assert "lock" not in stage.guests.conf(100).options
+    assert "by-hand" not in stage.world.snapshots(100)
+    assert "lock" not in stage.world.config(100).options
 
 
 @pytest.mark.slow
 def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history(6), seconds=2.0)
+    stage = Stage(tmp_path / "stage", world_with_snapshot_history(6))
+    stage.seconds["delsnapshot"] = 2.0
     node = stage.world["pve01"]
     stage.call_later(3.0, lambda: setattr(node, "pmxcfs", "read-only"))
     stage.call_later(15.0, lambda: setattr(node, "pmxcfs", "running"))
@@ -199,15 +202,14 @@ def test_snapshot_deletions_complete_after_a_short_quorum_loss(tmp_path: Path) -
     report = run(stage, prune(Keep(last=1)))
 
     assert set(phases(report).values()) == {"done"}
-    assert all(len(stage.guests.snapshots(100 + number)) == 2 for number in range(6))
-    assert all("lock" not in stage.guests.conf(100 + number).options for number in range(6))
+    assert all(len(stage.world.snapshots(100 + number)) == 2 for number in range(6))
+    assert all("lock" not in stage.world.config(100 + number).options for number in range(6))
 
 
 @pytest.mark.slow
 def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(
-        tmp_path / "stage", world_with_snapshot_history(2), fails={100: "could not find any snapshots to destroy"}
-    )
+    stage = Stage(tmp_path / "stage", world_with_snapshot_history(2))
+    stage.world.obstacles["delsnapshot", 100] = "could not find any snapshots to destroy"
 
     report = run(stage, prune(Keep(last=2)))
 
@@ -220,40 +222,40 @@ def test_a_failed_snapshot_deletion_leaves_no_lock_and_stops_only_its_own_guest(
         ),
         "delete/100/auto-20261119-030000": ("waiting", ""),
     }
-    assert "lock" not in stage.guests.conf(100).options
-    assert len(stage.guests.snapshots(101)) == 3
+    assert "lock" not in stage.world.config(100).options
+    assert len(stage.world.snapshots(101)) == 3
 
 
 def test_deleting_an_incomplete_snapshot_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
     cluster = world_with_snapshot_history(1)
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["half"] = {"snaptime": "1000", "snapstate": "prepare"}
     conf.options["lock"] = "snapshot"
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("half")).report.refusals == ("SNT-W-0006:100/half",)
     run(stage, delete("half"), Accept("SNT-W-0006", "100/half", "its maker was killed"))
 
-    assert stage.run == ["qm delsnapshot 100 half --force 1"]
-    assert "half" not in stage.guests.snapshots(100)
+    assert stage.guest_commands == ["qm delsnapshot 100 half --force 1"]
+    assert "half" not in stage.world.snapshots(100)
 
 
-def replicated(*snapshots: str) -> SnapshotWorld:
+def replicated(*snapshots: str) -> World:
     """Return a cluster with a replicated VM that has one manual snapshot and whose disk has *snapshots*."""
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.job("100-0", "pve02")
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["by-hand"] = {"snaptime": "1000", "scsi0": conf.options["scsi0"]}
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     for index, name in enumerate(snapshots):
         cluster.pools.snapshot("vm-100-disk-0", name, 1000.0 - index, "pve01")
     return cluster
 
 
 def test_snapshot_delete_first_runs_a_replication_job_that_lacks_its_own_snapshot(tmp_path: Path) -> None:
-    rolled_back = make_snapshot_stage(tmp_path / "one", replicated("by-hand"))
-    usual = make_snapshot_stage(tmp_path / "two", replicated("by-hand", "__replicate_100-0_1794999000__"))
+    rolled_back = Stage(tmp_path / "one", replicated("by-hand"))
+    usual = Stage(tmp_path / "two", replicated("by-hand", "__replicate_100-0_1794999000__"))
 
     plan = planned(rolled_back.process("one"), delete("by-hand")).report
 
@@ -274,7 +276,7 @@ def test_snapshot_delete_passes_enabled_jobs_to_its_task_if_the_disks_are_unread
     cluster.cfg = (cluster.cfg or "").replace("\ttarget", f"{state}\ttarget")
     cluster["pve01"].overrides |= {"zfs-datasets": (1, "", "no answer"), "zfs-snapshots": (1, "", "no answer")}
 
-    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("by-hand"))
+    plan = planned(Stage(tmp_path / "stage", cluster).process("one"), delete("by-hand"))
 
     (lane,) = plan.lanes
     assert [step.id for step in lane.steps] == ["delete/100/by-hand"]
@@ -284,16 +286,16 @@ def test_snapshot_delete_passes_enabled_jobs_to_its_task_if_the_disks_are_unread
 
 
 def test_snapshot_delete_reports_running_vms_that_may_pause_for_a_qcow2_deletion(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     for vmid, status in ((100, "running"), (101, "stopped")):
         cluster.vm(vmid, "pve01", f"scsi0: local:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n", status=status)
     cluster.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\nide2: local:iso/x.qcow2,media=cdrom\n", status="running")
     for vmid in (100, 101, 102):
-        conf = cluster.conf(vmid)
+        conf = cluster.config(vmid)
         conf.snapshots["old"] = {"snaptime": "1000"}
-        cluster.write(vmid, conf)
+        cluster.save(vmid, conf)
 
-    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("old")).report
+    plan = planned(Stage(tmp_path / "stage", cluster).process("one"), delete("old")).report
 
     assert [(finding.code, finding.message) for finding in plan.findings] == [
         ("SNT-I-0024", "these VMs may pause while their qcow2 snapshots are deleted: 100")
@@ -304,7 +306,7 @@ def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first
     cluster = replicated("by-hand")
     cluster.cfg = (cluster.cfg or "").replace("\ttarget", "\tdisable\n\ttarget")
 
-    plan = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), delete("by-hand")).report
+    plan = planned(Stage(tmp_path / "stage", cluster).process("one"), delete("by-hand")).report
 
     assert [(finding.code, finding.subject) for finding in plan.findings] == [("SNT-W-0009", "100-0")]
     assert [step.id for step in plan.steps] == ["delete/100/by-hand"]
@@ -313,23 +315,23 @@ def test_the_snapshot_delete_plan_warns_about_a_disabled_job_that_must_run_first
 @pytest.mark.slow
 def test_deleting_a_snapshot_missing_on_a_zfs_disk_uses_force_and_must_be_accepted(tmp_path: Path) -> None:
     cluster = replicated("__replicate_100-0_1794999000__")
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("by-hand")).report.refusals == ("SNT-W-0007:100/by-hand",)
     run(stage, delete("by-hand"), Accept("SNT-W-0007", "", "lost in the failover"))
 
-    assert stage.run == ["qm delsnapshot 100 by-hand --force 1"]
+    assert stage.guest_commands == ["qm delsnapshot 100 by-hand --force 1"]
 
 
 def test_deleting_a_snapshot_missing_on_an_lvm_thin_disk_is_refused_unless_accepted(tmp_path: Path) -> None:
     """An interrupted deletion has removed the snapshot from one disk, so every retry without force would fail."""
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", "scsi0: local-lvm:vm-100-disk-0\n")
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["old"] = {"snaptime": "1000", "snapstate": "delete", "scsi0": conf.options["scsi0"]}
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0",)}
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     assert planned(stage.process("zero"), delete("old")).report.refusals == ("SNT-W-0007:100/old",)
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): ("vm-100-disk-0", "snap_vm-100-disk-0_old")}
@@ -337,21 +339,21 @@ def test_deleting_a_snapshot_missing_on_an_lvm_thin_disk_is_refused_unless_accep
 
 
 def test_snapshot_prune_needs_force_only_for_the_snapshot_that_is_missing_on_a_disk(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\nscsi1: local-zfs:vm-100-disk-1\n")
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     disks = {key: conf.options[key] for key in ("scsi0", "scsi1")}
     names = [f"auto-2026110{day}-030000" for day in range(1, 6)]
     conf.snapshots |= {name: disks | {"snaptime": str(1000 + index)} for index, name in enumerate(names)}
     # The first snapshot was taken before the second disk was added.
     del conf.snapshots[names[0]]["scsi1"]
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     for name in names:
         cluster.pools.snapshot("vm-100-disk-0", name, 1000, "pve01")
     for name in (names[1], *names[3:]):
         cluster.pools.snapshot("vm-100-disk-1", name, 1000, "pve01")
 
-    report = planned(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), prune(Keep(last=1))).report
+    report = planned(Stage(tmp_path / "stage", cluster).process("one"), prune(Keep(last=1))).report
 
     assert report.refusals == (f"SNT-W-0007:100/{names[2]}",)
 
@@ -367,12 +369,10 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
     procedure = prune(Keep(daily=9))
 
     def operations(guests: int) -> int:
-        cluster = SnapshotWorld()
+        cluster = make_storage_world()
         for vmid in range(100, 100 + guests):
             cluster.vm(vmid, f"pve{vmid % 3 + 1:02d}", text)
-        facts = (
-            make_snapshot_stage(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
-        )
+        facts = Stage(tmp_path / str(guests), cluster).process("one").run_context().observe(procedure.reads)
         assert len(planning.plan(procedure, facts, ()).report.steps) == guests
         # A copy of the facts has no cached results.
         return count_operations(lambda: planning.plan(procedure, replace(facts), ()))
@@ -383,7 +383,7 @@ def test_the_prune_plan_grows_linearly_with_the_guests(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: Path) -> None:
     def operations(snapshots_per_guest: int) -> int:
-        cluster = SnapshotWorld()
+        cluster = make_storage_world()
         text = "".join(
             f"\n[auto-{20260000 + index}-000000]\nsnaptime: {1_700_000_000 + index}\n"
             for index in range(snapshots_per_guest)
@@ -392,10 +392,7 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
             cluster.vm(vmid, "pve01", text)
         procedure = prune(Keep(last=3))
         facts = (
-            make_snapshot_stage(tmp_path / str(snapshots_per_guest), cluster)
-            .process("one")
-            .run_context()
-            .observe(procedure.reads)
+            Stage(tmp_path / str(snapshots_per_guest), cluster).process("one").run_context().observe(procedure.reads)
         )
         return count_operations(lambda: planning.plan(procedure, facts, ()))
 
@@ -405,25 +402,25 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
 def test_a_killed_prune_deletes_only_the_planned_snapshots_after_resume_or_undo(tmp_path: Path, how: Any) -> None:
-    uninterrupted = make_snapshot_stage(tmp_path / "calm", world_with_snapshot_history(2))
+    uninterrupted = Stage(tmp_path / "calm", world_with_snapshot_history(2))
     points = KillPoints(uninterrupted)
     procedure = prune(Keep(last=3))
     runs.start(planned(points.process, procedure), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
-        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_snapshot_history(2))
+        stage = Stage(tmp_path / f"killed-{kill_point}", world_with_snapshot_history(2))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(planned(process, procedure), process.run_context(), RUN)
         report = resume_open_run(stage.process("two"), PruneSnapshots, how, sweep=how.__name__)
         for vmid in (100, 101):
-            assert len(stage.guests.snapshots(vmid)) in (4, 5), kill_point
-            assert report is None or how is runs.undo or len(stage.guests.snapshots(vmid)) == 4, kill_point
+            assert len(stage.world.snapshots(vmid)) in (4, 5), kill_point
+            assert report is None or how is runs.undo or len(stage.world.snapshots(vmid)) == 4, kill_point
         assert report is None or report.state in (RunState.DONE, RunState.UNDONE), (kill_point, report.steps)
 
 
 def test_deletion_impact_counts_the_snapshots_and_names_the_guests(tmp_path: Path) -> None:
-    process = make_snapshot_stage(tmp_path / "stage", world_with_snapshot_history()).process("one")
+    process = Stage(tmp_path / "stage", world_with_snapshot_history()).process("one")
 
     assert planned(process, delete("by-hand", "100,101")).report.impact == (
         "2 snapshots of guests 100, 101 will be deleted permanently",

@@ -13,36 +13,39 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.scenarios.create_snapshots import kill_snapshot_task
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,
     make_rollback,
     plan_rollback,
     world_with_three_snapshots,
 )
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 
 BUSY = "zfs error: cannot rollback 'rpool/data/{volume}': dataset is busy"
 LATER_RUN = "20261121-040000-0002"
 
 
-def fail_rollback(directory: Path, *, ha: bool = False, killed: bool = False) -> SnapshotStage:
+def fail_rollback(directory: Path, *, ha: bool = False, killed: bool = False) -> Stage:
     """Return an in-memory cluster on which a rollback with --start has failed midway and the cause is fixed."""
-    stage = make_snapshot_stage(
-        directory, world_with_three_snapshots(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}})
-    )
+    stage = Stage(directory, world_with_three_snapshots(ha=ha))
+    if killed:
+        kill_snapshot_task(stage, "rollback", 100)
+    else:
+        stage.world.obstacles["rollback", 100] = "I/O error"
     process = stage.process("first")
     assert (
         runs.start(plan_rollback(process, make_rollback(start=True)), process.run_context(), RUN).state
         is RunState.STUCK
     )
     assert stage.leftover_files() == ["pve01: 100 is locked"]
-    stage.fails.clear()
-    stage.dies.clear()
+    stage.world.obstacles.clear()
     return stage
 
 
-def follow(stage: SnapshotStage, command: str) -> RunReport:
+def follow(stage: Stage, command: str) -> RunReport:
     """Run a printed snapshot.rollback command."""
     _, task, guest, snapshot, *options = shlex.split(command)
     assert task == RollbackGuest.name
@@ -52,11 +55,11 @@ def follow(stage: SnapshotStage, command: str) -> RunReport:
     return runs.start(plan, process.run_context(), "20261121-050000-0003")
 
 
-def locked_world() -> SnapshotWorld:
+def locked_world() -> World:
     cluster = world_with_three_snapshots()
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.options["lock"] = "rollback"
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     cluster["pve01"].vms[100] = "stopped"
     return cluster
 
@@ -70,18 +73,13 @@ def test_resuming_a_failed_rollback_removes_the_lock_of_its_own_task(tmp_path: P
     report = resume_open_run(stage.process("second"), RollbackGuest)
 
     assert report is not None
-    assert (report.state, stage.leftover_files(), stage.guests["pve01"].vms[100]) == (RunState.DONE, [], "running")
+    assert (report.state, stage.leftover_files(), stage.world["pve01"].vms[100]) == (RunState.DONE, [], "running")
 
 
 def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Path) -> None:
-    site = make_snapshot_stage(tmp_path / "plan", world_with_three_snapshots()).process("plan").run_context()
+    site = Stage(tmp_path / "plan", world_with_three_snapshots()).process("plan").run_context()
     (lane,) = planning.plan(make_rollback(), site.observe(RollbackGuest.reads), ()).lanes
-    later = (
-        make_snapshot_stage(tmp_path / "later", locked_world())
-        .process("later")
-        .run_context()
-        .observe(RollbackGuest.reads)
-    )
+    later = Stage(tmp_path / "later", locked_world()).process("later").run_context().observe(RollbackGuest.reads)
 
     reasons = {check(later).why for check in lane.steps[0].gate}
 
@@ -91,17 +89,21 @@ def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Pa
 def test_the_lock_of_a_running_rollback_is_not_removed(tmp_path: Path) -> None:
     cluster = locked_world()
     cluster.task("pve01", "qmrollback", 100)
-    stage = make_snapshot_stage(tmp_path, cluster)
+    stage = Stage(tmp_path, cluster)
     process = stage.process("first")
 
     report = runs.start(plan_rollback(process, make_rollback(wait=5.0)), process.run_context(), RUN)
 
-    assert (report.state, stage.run, stage.leftover_files()) == (RunState.REFUSED, [], ["pve01: 100 is locked"])
+    assert (report.state, stage.guest_commands, stage.leftover_files()) == (
+        RunState.REFUSED,
+        [],
+        ["pve01: 100 is locked"],
+    )
 
 
 def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) -> None:
     plan = plan_rollback(
-        make_snapshot_stage(tmp_path, locked_world()).process("plan"),
+        Stage(tmp_path, locked_world()).process("plan"),
         make_rollback("one"),
         Accept("SNT-W-0016", "100", "unused"),
     )
@@ -111,10 +113,9 @@ def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) 
 
 @pytest.mark.slow
 def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(
-        tmp_path, world_with_three_snapshots(), fails={100: BUSY.format(volume="vm-100-disk-0")}
-    )
-    stage.call_later(8.0, stage.fails.clear)
+    stage = Stage(tmp_path, world_with_three_snapshots())
+    stage.world.obstacles["rollback", 100] = BUSY.format(volume="vm-100-disk-0")
+    stage.call_later(8.0, stage.world.obstacles.clear)
     process = stage.process("first")
 
     assert runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN).state is RunState.DONE
@@ -132,9 +133,9 @@ def test_a_rollback_is_retried_if_the_dataset_is_briefly_busy(tmp_path: Path) ->
 def test_the_rollback_error_for_a_busy_dataset_says_how_to_find_its_users(
     tmp_path: Path, volume: str, command: str
 ) -> None:
-    process = make_snapshot_stage(
-        tmp_path, world_with_three_snapshots(), fails={100: BUSY.format(volume=volume)}
-    ).process("first")
+    stage = Stage(tmp_path, world_with_three_snapshots())
+    stage.world.obstacles["rollback", 100] = BUSY.format(volume=volume)
+    process = stage.process("first")
 
     report = runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
 
@@ -150,7 +151,7 @@ def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_p
     assert report is not None
     assert (report.not_undone, report.exit_code) == (("rollback/100",), ExitCode.NEEDS_HANDS)
     assert follow(stage, report.next_command).state is RunState.DONE
-    assert (stage.leftover_files(), stage.guests["pve01"].vms[100]) == ([], "running")
+    assert (stage.leftover_files(), stage.world["pve01"].vms[100]) == ([], "running")
 
 
 @pytest.mark.slow
@@ -166,7 +167,8 @@ def test_aborting_a_failed_rollback_advises_a_command_that_repairs_the_guest(tmp
 
 @pytest.mark.slow
 def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path, world_with_three_snapshots(), cannot_start={100})
+    stage = Stage(tmp_path, world_with_three_snapshots())
+    stage.world.obstacles["start", 100] = "no such bridge"
     process = stage.process("first")
 
     report = runs.start(plan_rollback(process, make_rollback(start=True)), process.run_context(), RUN)
@@ -177,7 +179,7 @@ def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_pat
 
 @pytest.mark.slow
 def test_removing_a_rollback_lock_advises_repeating_the_rollback(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path, locked_world())
+    stage = Stage(tmp_path, locked_world())
     site = stage.process("unlock").run_context()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])
 

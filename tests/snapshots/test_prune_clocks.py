@@ -11,8 +11,9 @@ from pvefleet.engine import planning
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 from tests.support.scenarios.delete_snapshots import DAY, prune, world_with_snapshot_history
-from tests.support.snapshot_stage import SnapshotWorld, make_snapshot_stage
 
 YEAR = 365 * DAY
 
@@ -21,16 +22,16 @@ def name(day: int) -> str:
     return f"auto-202611{day}-030000"
 
 
-def shift(world: SnapshotWorld, seconds: int, *names: str) -> None:
+def shift(world: World, seconds: int, *names: str) -> None:
     """Change the dates of snapshots of VM 100."""
-    conf = world.conf(100)
+    conf = world.config(100)
     for snapshot in names or conf.snapshots:
         conf.snapshots[snapshot]["snaptime"] = str(int(conf.snapshots[snapshot]["snaptime"]) + seconds)
-    world.write(100, conf)
+    world.save(100, conf)
 
 
-def plan(directory: Path, world: SnapshotWorld, procedure: PruneSnapshots) -> planning.Planned:
-    context = make_snapshot_stage(directory, world).process("one").run_context()
+def plan(directory: Path, world: World, procedure: PruneSnapshots) -> planning.Planned:
+    context = Stage(directory, world).process("one").run_context()
     return planning.plan(procedure, context.observe(procedure.reads), ())
 
 

@@ -18,9 +18,10 @@ from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.scenarios.delete_snapshots import prune
 from tests.support.scenarios.snapshots_rollback_guest import RUN, make_rollback, world_with_three_snapshots
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
 
 DISK = "rpool/data/vm-100-disk-0"
 SYNC = "__replicate_100-0_1794999700__"
@@ -31,18 +32,18 @@ APPLY = ApplySnapshots(CreateSnapshots("@all", "next"), PRUNE)
 NEWER = Accept("SNT-W-0016", "100", "not needed")
 
 
-def answer(cluster: SnapshotWorld, rows: str = "", holds: str = "", node: str = "pve01") -> SnapshotWorld:
+def answer(cluster: World, rows: str = "", holds: str = "", node: str = "pve01") -> World:
     cluster[node].overrides["zfs-references"] = (0, f"rpool\t1\t-\t-\n{rows}@holds\n{holds}", "")
     return cluster
 
 
-def hold(cluster: SnapshotWorld, name: str, tag: str = "off site", node: str = "pve01") -> SnapshotWorld:
+def hold(cluster: World, name: str, tag: str = "off site", node: str = "pve01") -> World:
     return answer(
         cluster, f"{DISK}@{name}\t{TXG[name]}\t1\t-\n", f"{DISK}@{name}\t{tag}\tMon Dec 28 07:34 2026\n", node
     )
 
 
-def replicated() -> SnapshotWorld:
+def replicated() -> World:
     cluster = world_with_three_snapshots(replicated=True)
     cluster.pools.snapshot("vm-100-disk-0", SYNC, 300, "pve01")
     source, replica = (cluster.pools.volume(node, "vm-100-disk-0") for node in ("pve01", "pve02"))
@@ -50,7 +51,7 @@ def replicated() -> SnapshotWorld:
     return cluster
 
 
-def plan(cluster: SnapshotWorld, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
+def plan(cluster: World, procedure: Procedure[Any], *accepts: Accept) -> planning.Planned:
     return planning.plan(procedure, cluster.guest_facts(*procedure.reads), accepts)
 
 
@@ -61,7 +62,7 @@ def blocker(planned: planning.Planned, key: str) -> Finding:
     return finding
 
 
-def run(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept) -> RunState:
+def run(stage: Stage, procedure: Procedure[Any], *accepts: Accept) -> RunState:
     site = stage.process("one").run_context()
     planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
     assert planned.report.refusals == ()
@@ -114,18 +115,18 @@ def test_deleting_snapshots_warns_once_if_the_holds_on_a_replica_are_unreadable(
 def test_a_snapshot_deletion_waits_for_a_running_zfs_send(
     procedure: Procedure[Any], accepts: tuple[Accept, ...], tmp_path: Path
 ) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", hold(world_with_three_snapshots(), "two", ".send-283-1"))
+    stage = Stage(tmp_path / "stage", hold(world_with_three_snapshots(), "two", ".send-283-1"))
     before_release: list[list[str]] = []
 
     def end_send() -> None:
-        before_release.append(stage.guests.snapshots(100))
-        answer(stage.guests)
+        before_release.append(stage.world.snapshots(100))
+        answer(stage.world)
 
     stage.call_later(30.0, end_send)
 
     assert run(stage, procedure, *accepts) is RunState.DONE
     assert "two" in before_release[0]
-    assert "two" not in stage.guests.snapshots(100)
+    assert "two" not in stage.world.snapshots(100)
 
 
 @pytest.mark.parametrize("procedure", [DELETE, PRUNE, make_rollback()], ids=["delete", "prune", "rollback"])
@@ -136,9 +137,9 @@ def test_a_hold_or_bookmark_on_a_retained_snapshot_blocks_no_deletion_or_rollbac
 
 def test_a_hold_on_the_ram_state_volume_blocks_the_snapshot_deletion() -> None:
     cluster, held = world_with_three_snapshots(), "rpool/data/vm-100-state-two@backup"
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["two"]["vmstate"] = "local-zfs:vm-100-state-two"
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     answer(cluster, f"{held}\t2000\t1\t-\n", f"{held}\tkeep\tMon Dec 28 07:34 2026\n")
 
     assert blocker(plan(cluster, DELETE), "SNT-E-0035:100/two").commands == (f"zfs release keep {held}",)
@@ -155,15 +156,16 @@ def test_newer_bookmarks_block_a_rollback_except_on_the_replica() -> None:
 
 @pytest.mark.slow
 def test_a_bookmark_created_during_a_rollback_run_stops_it_with_the_guest_running(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), seconds=20.0)
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
+    stage.seconds["delsnapshot"] = 20.0
 
     def make_bookmark() -> None:
-        answer(stage.guests, f"{DISK}#late\t1005\t-\t-\n")
+        answer(stage.world, f"{DISK}#late\t1005\t-\t-\n")
 
     stage.call_later(10.0, make_bookmark)
 
     assert run(stage, make_rollback("two"), NEWER) is not RunState.DONE
-    assert (stage.run, stage.guests["pve01"].vms[100]) == (["qm delsnapshot 100 three"], "running")
+    assert (stage.guest_commands, stage.world["pve01"].vms[100]) == (["qm delsnapshot 100 three"], "running")
 
 
 @pytest.mark.parametrize(("node", "code"), [("pve01", "SNT-E-0035"), ("pve02", "SNT-W-0037")])
@@ -187,19 +189,19 @@ def test_a_rollback_names_the_tool_whose_snapshots_block_it() -> None:
 
 @pytest.mark.slow
 def test_snapshot_apply_prunes_all_expired_snapshots_except_the_held_one(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", hold(world_with_three_snapshots(), "one"))
+    stage = Stage(tmp_path / "stage", hold(world_with_three_snapshots(), "one"))
 
     assert run(stage, APPLY) is not RunState.DONE
-    assert (sorted(stage.guests.snapshots(100)), stage.leftover_files()) == (["next", "one", "three"], [])
+    assert (sorted(stage.world.snapshots(100)), stage.leftover_files()) == (["next", "one", "three"], [])
 
 
 @pytest.mark.slow
 def test_snapshot_apply_takes_the_snapshot_but_prunes_nothing_if_holds_are_unknown(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
-    stage.guests["pve01"].overrides["zfs-references"] = (124, "", "")
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
+    stage.world["pve01"].overrides["zfs-references"] = (124, "", "")
 
     assert run(stage, APPLY) is not RunState.DONE
-    assert sorted(stage.guests.snapshots(100)) == ["next", "one", "three", "two"]
+    assert sorted(stage.world.snapshots(100)) == ["next", "one", "three", "two"]
 
 
 @pytest.mark.parametrize(
@@ -234,7 +236,7 @@ def test_a_rollback_is_refused_if_the_pool_lacks_the_disk() -> None:
 
 @pytest.mark.parametrize("listing", [None, ()], ids=["failed", "empty"])
 def test_a_rollback_is_refused_if_lvm_does_not_list_the_disk(listing: tuple[str, ...] | None) -> None:
-    cluster, disk = SnapshotWorld(), "scsi0: local-lvm:vm-100-disk-0\n"
+    cluster, disk = make_storage_world(), "scsi0: local-lvm:vm-100-disk-0\n"
     cluster.vm(100, "pve01", f"{disk}\n[three]\n{disk}snaptime: 1\n")
     cluster.storage_contents["pve01"] = {("local-lvm", "lvmthin"): listing}
 

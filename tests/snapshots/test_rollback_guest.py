@@ -11,6 +11,9 @@ from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.process import Killed
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.snapshots_rollback_guest import (
@@ -19,14 +22,12 @@ from tests.support.scenarios.snapshots_rollback_guest import (
     plan_rollback,
     world_with_three_snapshots,
 )
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Killed
 
 QCOW2 = "100/vm-100-disk-0.qcow2"
 ACCEPT_DELETING_NEWER = Accept("SNT-W-0016", "100", "they are of no use")
 
 
-def run(stage: SnapshotStage, procedure: RollbackGuest, *accepts: Accept) -> RunReport:
+def run(stage: Stage, procedure: RollbackGuest, *accepts: Accept) -> RunReport:
     process = stage.process("one")
     plan = plan_rollback(process, procedure, *accepts)
     assert plan.report.refusals == ()
@@ -38,40 +39,40 @@ def codes(plan: planning.Planned) -> list[str]:
 
 
 def test_a_rollback_to_the_newest_snapshot_runs_a_single_qm_rollback(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
     plan = plan_rollback(stage.process("zero"), make_rollback(start=True))
     assert (codes(plan), plan.report.confirmation) == (["SNT-I-0015"], "100 three")
 
     report = run(stage, make_rollback(start=True))
 
     assert report.state is RunState.DONE
-    assert stage.run == ["qm rollback 100 three --start 1"]
+    assert stage.guest_commands == ["qm rollback 100 three --start 1"]
 
 
 @pytest.mark.slow
 def test_a_rollback_deletes_newer_snapshots_first_once_that_is_accepted(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
     assert plan_rollback(stage.process("zero"), make_rollback("one")).report.refusals == ("SNT-W-0016:100",)
 
     report = run(stage, make_rollback("one"), ACCEPT_DELETING_NEWER)
 
     assert report.state is RunState.DONE
-    assert stage.run == ["qm delsnapshot 100 three", "qm delsnapshot 100 two", "qm rollback 100 one"]
+    assert stage.guest_commands == ["qm delsnapshot 100 three", "qm delsnapshot 100 two", "qm rollback 100 one"]
 
 
 def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_file(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2,size=4G\n")
     cluster.storage_contents["pve01"] = {
         ("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))
     }
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {
         name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two", "three"))
     }
-    cluster.write(100, conf)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    cluster.save(100, conf)
+    stage = Stage(tmp_path / "stage", cluster)
     assert plan_rollback(stage.process("one"), make_rollback("one")).report.refusals == ()
 
     chain = "nfs: nas\n\tserver 10.0.0.1\n\tpath /mnt/pve/nas\n\tsnapshot-as-volume-chain 1\n"
@@ -83,32 +84,27 @@ def test_newer_snapshots_block_a_rollback_on_a_volume_chain_but_not_in_a_qcow2_f
 
 
 def test_newer_qcow2_snapshots_do_not_block_a_rollback_if_volume_chains_are_disabled(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
     cluster.storage_contents["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {name: disk | {"snaptime": str(1000 + index)} for index, name in enumerate(("one", "two"))}
-    cluster.write(100, conf)
+    cluster.save(100, conf)
     text = "nfs: nas\n\tserver 10.0.0.1\n\tpath /mnt/pve/nas\n\tsnapshot-as-volume-chain 0\n"
     for name in cluster.nodes:
         cluster[name].overrides["replication-storages"] = (0, text, "")
 
-    assert (
-        plan_rollback(
-            make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")
-        ).report.refusals
-        == ()
-    )
+    assert plan_rollback(Stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")).report.refusals == ()
 
 
 def test_a_rollback_is_refused_if_the_zfs_snapshots_cannot_be_read(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots()
     cluster["pve01"].overrides["zfs-snapshots"] = (124, "", "")
 
-    assert plan_rollback(
-        make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")
-    ).report.refusals == ("SNT-E-0028:100",)
+    assert plan_rollback(Stage(tmp_path / "stage", cluster).process("one"), make_rollback("one")).report.refusals == (
+        "SNT-E-0028:100",
+    )
 
 
 def test_a_rollback_is_refused_if_the_ha_configuration_cannot_be_read(tmp_path: Path) -> None:
@@ -116,25 +112,25 @@ def test_a_rollback_is_refused_if_the_ha_configuration_cannot_be_read(tmp_path: 
     for name in cluster.nodes:
         cluster[name].overrides["ha-files"] = (124, "", "")
 
-    report = plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback()).report
+    report = plan_rollback(Stage(tmp_path / "stage", cluster).process("one"), make_rollback()).report
 
     assert report.refusals == ("OUT-W-0004:ha.files", "SNT-E-0029:100")
 
 
 def test_a_rollback_to_an_incomplete_snapshot_is_refused(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots()
-    conf = cluster.conf(100)
+    conf = cluster.config(100)
     conf.snapshots["three"]["snapstate"] = "prepare"
-    cluster.write(100, conf)
+    cluster.save(100, conf)
 
-    assert plan_rollback(
-        make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback()
-    ).report.refusals == ("SNT-E-0018:100",)
+    assert plan_rollback(Stage(tmp_path / "stage", cluster).process("one"), make_rollback()).report.refusals == (
+        "SNT-E-0018:100",
+    )
 
 
 def test_a_failed_write_test_on_etc_pve_refuses_the_rollback_before_the_guest_stops(tmp_path: Path) -> None:
     """The node appears healthy, because the mode of /etc/pve/local lags behind the real state of pmxcfs."""
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots())
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
     touch = stage.root / "shims" / "touch"
     touch.write_text('#!/bin/sh\ncase $1 in */pvefleet-100) exit 1 ;; esac\nexec /usr/bin/touch "$@"\n')
     touch.chmod(0o755)
@@ -143,12 +139,12 @@ def test_a_failed_write_test_on_etc_pve_refuses_the_rollback_before_the_guest_st
 
     step = report.steps[0]
     assert step.why == "pve01 reported: /etc/pve is not writable: the rollback would stop the guest and then fail"
-    assert (report.state, stage.run, stage.guests["pve01"].vms[100]) == (RunState.REFUSED, [], "running")
+    assert (report.state, stage.guest_commands, stage.world["pve01"].vms[100]) == (RunState.REFUSED, [], "running")
 
 
 def test_a_rollback_is_refused_if_it_would_delete_another_tools_snapshot(tmp_path: Path) -> None:
     plan = plan_rollback(
-        make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(foreign="autosnap_hourly")).process("one"),
+        Stage(tmp_path / "stage", world_with_three_snapshots(foreign="autosnap_hourly")).process("one"),
         make_rollback(),
     )
 
@@ -158,20 +154,21 @@ def test_a_rollback_is_refused_if_it_would_delete_another_tools_snapshot(tmp_pat
 
 @pytest.mark.slow
 def test_a_rollback_sets_an_ha_guest_to_ignored_and_restores_its_state(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
 
     report = run(stage, make_rollback())
 
     assert [step.id for step in report.steps] == ["ha/ignore/vm:100", "rollback/100", "ha/back/vm:100", "verify"]
     assert report.state is RunState.DONE
-    assert "state started" in stage.guests.ha.resources
+    assert "state started" in stage.world.ha.resources
 
 
 @pytest.mark.slow
 def test_a_rollback_of_a_replicated_guest_runs_replication_afterwards(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots(replicated=True)
+    cluster.pools.volume("pve02", "vm-100-disk-0").snapshots += cluster.pools.volume("pve01", "vm-100-disk-0").snapshots
     cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794999700__", 300, "pve01", "pve02")
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
     assert codes(plan_rollback(stage.process("zero"), make_rollback())) == ["SNT-I-0015", "SNT-I-0019"]
 
     report = run(stage, make_rollback())
@@ -186,14 +183,14 @@ def test_a_rollback_needs_no_replication_if_the_replica_is_older_than_the_snapsh
     cluster.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1794998500__", 1500, "pve01", "pve02")
     cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.sort(key=lambda snapshot: -snapshot[2])
 
-    report = run(make_snapshot_stage(tmp_path / "stage", cluster), make_rollback())
+    report = run(Stage(tmp_path / "stage", cluster), make_rollback())
 
     assert {step.id: step.phase for step in report.steps[:-1]} == {"rollback/100": "done", "run/100-0": "already"}
 
 
 @pytest.mark.slow
 def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(replicated=True))
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots(replicated=True))
 
     report = run(stage, make_rollback("two"), ACCEPT_DELETING_NEWER)
 
@@ -203,16 +200,16 @@ def test_a_job_without_its_own_snapshot_replicates_before_and_after_a_rollback(t
 
 @pytest.mark.slow
 def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
-    conf = stage.guests.conf(100)
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
+    conf = stage.world.config(100)
     conf.options["lock"] = "backup"
-    stage.guests.write(100, conf)
-    stage.guests.task("pve01", "vzdump", 100)
+    stage.world.save(100, conf)
+    stage.world.task("pve01", "vzdump", 100)
 
     def finish_backup() -> None:
-        assert "state started" in stage.guests.ha.resources
+        assert "state started" in stage.world.ha.resources
         del conf.options["lock"]
-        stage.guests.write(100, conf)
+        stage.world.save(100, conf)
 
     stage.call_later(60.0, finish_backup)
 
@@ -222,18 +219,18 @@ def test_a_rollback_waits_for_a_backup_before_setting_the_ha_resource_to_ignored
 @pytest.mark.slow
 def test_a_rollback_is_retried_after_a_timeout_on_the_migration_lock_file(tmp_path: Path) -> None:
     busy = "can't lock file '/var/lock/pve-manager/pve-migrate-100' - got timeout"
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(), fails={100: busy})
-    stage.call_later(12.0, stage.fails.clear)
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots())
+    stage.call_later(12.0, stage.fail("^qm rollback", busy).remove)
 
     assert run(stage, make_rollback()).state is RunState.DONE
-    assert len(stage.run) > 1
+    assert len(stage.guest_commands) > 1
 
 
 def test_a_rollback_is_refused_if_etc_pve_is_read_only(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots()
     cluster["pve01"].pmxcfs = "read-only"
 
-    plan = plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("one"), make_rollback())
+    plan = plan_rollback(Stage(tmp_path / "stage", cluster).process("one"), make_rollback())
 
     assert plan.report.refusals == ("SNT-E-0022:100",)
 
@@ -242,7 +239,7 @@ def test_the_rollback_plan_warns_about_a_disabled_replication_job(tmp_path: Path
     cluster = world_with_three_snapshots(replicated=True)
     cluster.cfg = cluster.cfg.replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable 1\n")
 
-    assert codes(plan_rollback(make_snapshot_stage(tmp_path / "stage", cluster).process("zero"), make_rollback())) == [
+    assert codes(plan_rollback(Stage(tmp_path / "stage", cluster).process("zero"), make_rollback())) == [
         "SNT-I-0015",
         "SNT-W-0020",
     ]
@@ -251,7 +248,7 @@ def test_the_rollback_plan_warns_about_a_disabled_replication_job(tmp_path: Path
 def test_a_rollback_is_rejected_if_the_snapshot_is_missing_on_disk_or_in_the_config(tmp_path: Path) -> None:
     cluster = world_with_three_snapshots()
     cluster.pools.volume("pve01", "vm-100-disk-0").snapshots.pop(0)
-    stage = make_snapshot_stage(tmp_path / "stage", cluster)
+    stage = Stage(tmp_path / "stage", cluster)
 
     assert plan_rollback(stage.process("one"), make_rollback("one")).report.refusals == ("SNT-E-0018:100",)
     with pytest.raises(UsageError, match="guest 100 has no snapshot named four"):
@@ -260,7 +257,8 @@ def test_a_rollback_is_rejected_if_the_snapshot_is_missing_on_disk_or_in_the_con
 
 @pytest.mark.slow
 def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_cleaned(tmp_path: Path) -> None:
-    stage = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots(ha=True), fails={100: "can't rollback"})
+    stage = Stage(tmp_path / "stage", world_with_three_snapshots(ha=True))
+    stage.world.obstacles["rollback", 100] = "can't rollback"
 
     report = run(stage, make_rollback())
 
@@ -268,29 +266,29 @@ def test_a_failed_rollback_leaves_the_ha_resource_ignored_until_the_run_is_clean
     assert report.left == ("set HA resource vm:100 to ignored",)
     cleaned = resume_open_run(stage.process("two"), RollbackGuest, runs.clean, sweep="cleaned")
     assert cleaned is not None
-    assert "state started" in stage.guests.ha.resources
+    assert "state started" in stage.world.ha.resources
 
 
 @pytest.mark.sweep
 def test_a_rollback_resumed_after_a_kill_rolls_the_guest_back_exactly_once(tmp_path: Path) -> None:
-    uninterrupted = make_snapshot_stage(tmp_path / "calm", world_with_three_snapshots(ha=True))
+    uninterrupted = Stage(tmp_path / "calm", world_with_three_snapshots(ha=True))
     points = KillPoints(uninterrupted)
     runs.start(plan_rollback(points.process, make_rollback()), points.process.run_context(), RUN)
 
     for kill_point in points.each(5):
-        stage = make_snapshot_stage(tmp_path / f"killed-{kill_point}", world_with_three_snapshots(ha=True))
+        stage = Stage(tmp_path / f"killed-{kill_point}", world_with_three_snapshots(ha=True))
         process = stage.process("one", kill_at=kill_point)
         with pytest.raises(Killed):
             runs.start(plan_rollback(process, make_rollback()), process.run_context(), RUN)
         report = resume_open_run(stage.process("two"), RollbackGuest)
         if report is not None:
             assert report.state is RunState.DONE, (kill_point, report.steps)
-            assert stage.run == ["qm rollback 100 three"], kill_point
-            assert "state started" in stage.guests.ha.resources, kill_point
+            assert stage.guest_commands == ["qm rollback 100 three"], kill_point
+            assert "state started" in stage.world.ha.resources, kill_point
 
 
 def test_rollback_impact_states_data_loss_downtime_and_deleted_snapshots(tmp_path: Path) -> None:
-    process = make_snapshot_stage(tmp_path / "stage", world_with_three_snapshots()).process("one")
+    process = Stage(tmp_path / "stage", world_with_three_snapshots()).process("one")
 
     assert plan_rollback(process, make_rollback("one"), ACCEPT_DELETING_NEWER).report.impact == (
         "VM 100 on pve01 loses all data written since 2026-11-18T10:16:40Z",

@@ -17,20 +17,22 @@ from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import make_storage_world
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.kill_points import KillPoints
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, make_snapshot_stage
-from tests.support.stage import Killed, Process
+from tests.support.scenarios.create_snapshots import kill_snapshot_task
 
 
-def stage_with_lock(directory: Path, lock: str = "") -> SnapshotStage:
-    cluster = SnapshotWorld()
+def stage_with_lock(directory: Path, lock: str = "") -> Stage:
+    cluster = make_storage_world()
     cluster.vm(100, "pve01", f"lock: {lock}\n" if lock else "")
     cluster.vm(101, "pve02")
-    return make_snapshot_stage(directory, cluster)
+    return Stage(directory, cluster)
 
 
-def planned(stage: SnapshotStage, *accepts: Accept, guest: str = "100") -> planning.Planned:
+def planned(stage: Stage, *accepts: Accept, guest: str = "100") -> planning.Planned:
     procedure = UnlockGuest(guest)
     return planning.plan(procedure, stage.process("one").run_context().observe(procedure.reads), accepts)
 
@@ -47,7 +49,7 @@ def test_snapshot_unlock_removes_a_stale_lock(tmp_path: Path) -> None:
     report = runs.start(plan, stage.process("two").run_context(), "20261121-032104-0001")
 
     assert report.state is RunState.DONE
-    assert "lock" not in stage.guests.conf(100).options
+    assert "lock" not in stage.world.config(100).options
 
 
 @pytest.mark.parametrize(
@@ -70,17 +72,17 @@ def test_snapshot_unlock_refuses_a_lock_that_a_running_task_may_hold(
     tmp_path: Path, lock: str, node: str, kind: str, vmid: int | str, refused: bool
 ) -> None:
     stage = stage_with_lock(tmp_path / "stage", lock)
-    stage.guests.task(node, kind, vmid)
+    stage.world.task(node, kind, vmid)
 
     assert ("SNT-E-0011" in finding_codes(planned(stage).report)) is refused
 
 
 def test_snapshot_unlock_refuses_a_container_whose_vzdump_snapshot_is_in_progress(tmp_path: Path) -> None:
-    cluster = SnapshotWorld()
+    cluster = make_storage_world()
     cluster.ct(100, "pve01", "lock: snapshot\n\n[vzdump]\nsnapstate: prepare\nsnaptime: 1\n")
     cluster.task("pve01", "vzdump", "")
 
-    assert finding_codes(planned(make_snapshot_stage(tmp_path / "stage", cluster)).report) == ["SNT-E-0011"]
+    assert finding_codes(planned(Stage(tmp_path / "stage", cluster)).report) == ["SNT-E-0011"]
 
 
 def test_snapshot_unlock_refuses_the_lock_of_a_suspended_guest(tmp_path: Path) -> None:
@@ -94,14 +96,14 @@ def test_removing_a_create_or_destroyed_lock_warns_that_the_guest_may_be_incompl
     assert (plan.report.refusals, finding_codes(plan.report)) == ((), ["SNT-W-0034"])
 
     assert runs.start(plan, stage.process("two").run_context(), "20261121-032104-0001").state is RunState.DONE
-    assert "lock" not in stage.guests.conf(100).options
+    assert "lock" not in stage.world.config(100).options
 
 
 def test_snapshot_unlock_refuses_a_migrate_lock_while_another_node_is_offline(tmp_path: Path) -> None:
     """A migration task runs on the source node, which may be the offline node."""
     for lock, codes in (("migrate", ["SNT-E-0012"]), ("snapshot", [])):
         stage = stage_with_lock(tmp_path / lock, lock)
-        stage.guests.kill("pve03")
+        stage.world.kill("pve03")
         assert finding_codes(planned(stage).report) == codes
 
 
@@ -136,10 +138,12 @@ def test_snapshot_unlock_rejects_a_selector_that_matches_several_guests(tmp_path
 def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_the_run(
     tmp_path: Path, procedure: Procedure[Any], accept: str
 ) -> None:
-    def make_stage(directory: Path) -> SnapshotStage:
-        cluster = SnapshotWorld()
+    def make_stage(directory: Path) -> Stage:
+        cluster = make_storage_world()
         cluster.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
-        return make_snapshot_stage(directory, cluster, dies={100})
+        stage = Stage(directory, cluster)
+        kill_snapshot_task(stage, "delsnapshot", 100)
+        return stage
 
     def begin(process: Process) -> None:
         site = process.run_context()
@@ -153,12 +157,12 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
         with pytest.raises(Killed):
             begin(stage.process("one", kill_at=kill_point))
         stage.advance_time(10.0)
-        stale_lock = stage.guests.conf(100).options.get("lock")
+        stale_lock = stage.world.config(100).options.get("lock")
         resume_open_run(stage.process("two"), type(procedure), runs.clean, sweep="cleaned, and its guest unlocked")
         release_stray_leases(stage.process("two"))
         if stale_lock:
             plan = planned(stage, *([Accept(accept, "100", "it is rolled back anew")] if accept else []))
             assert runs.start(plan, stage.process("three").run_context(), "20261121-032204-0002").state is RunState.DONE
             locks += 1
-        assert "lock" not in stage.guests.conf(100).options, kill_point
+        assert "lock" not in stage.world.config(100).options, kill_point
     assert locks

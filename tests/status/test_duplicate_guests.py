@@ -10,17 +10,17 @@ from pvefleet.status.command import cluster_status
 from tests.gates.faults import TIMED_OUT
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.snapshot_stage import SnapshotWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 
-def running_twice(second_node: str = "pve01") -> SnapshotWorld:
-    world = SnapshotWorld()
+def running_twice(second_node: str = "pve01") -> World:
+    world = make_storage_world()
     world.vm(104, "pve02", status="running")
     world[second_node].unconfigured_vms.add(104)
     return world
 
 
-def codes(world: SnapshotWorld) -> list[str]:
+def codes(world: World) -> list[str]:
     return [finding.code for finding in cluster_status(fleet_of(world)).findings]
 
 
@@ -64,7 +64,7 @@ def test_status_is_not_ok_if_the_tasks_of_a_node_with_a_duplicate_guest_are_unkn
 
 
 def test_the_same_vmid_on_a_standalone_host_is_not_a_duplicate_guest() -> None:
-    world = SnapshotWorld()
+    world = make_storage_world()
     world.vm(104, "pve02", status="running")
     world.add_standalone_node("pve04").vms[104] = "running"
 

@@ -14,24 +14,23 @@ from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
+from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
 from tests.support.in_memory.state.pools import DATA
-from tests.support.in_memory.world import make_storage_world
-from tests.support.power_stage import PowerWorld
-from tests.support.replication_stage import add_replicas
+from tests.support.in_memory.world import World, make_storage_world
 
 
-def rejoined(*vmids: int) -> PowerWorld:
-    world = PowerWorld()
+def rejoined(*vmids: int) -> World:
+    world = make_empty_world()
     for vmid in vmids:
         world.vm(vmid, "pve02", "onboot: 1\nmemory: 64\n")
     world["pve02"].overrides["machine-states"] = machine_states_answer({}, missed_after_join=vmids)
     return world
 
 
-def onboot_findings(world: PowerWorld) -> list[Finding]:
+def onboot_findings(world: World) -> list[Finding]:
     findings = status_report(world.facts(*STATUS_SECTIONS)).findings
     return [finding for finding in findings if finding.code == "GST-W-0025"]
 
@@ -76,7 +75,7 @@ def test_an_onboot_guest_that_must_not_be_started_now_is_not_reported_as_missed(
 def test_no_start_is_advised_for_a_guest_of_which_only_a_replica_remains() -> None:
     world = make_storage_world(3)
     world.job("100-0", "pve02")
-    add_replicas(world, 100, "pve01", "pve02")
+    world.add_replicas(100, "pve01", "pve02")
     del world.pools.volumes["pve01"][f"{DATA}/vm-100-disk-0"]
     world["pve01"].vms[100] = "stopped"
     world["pve01"].overrides["machine-states"] = machine_states_answer({}, missed_after_join=[100])

@@ -17,14 +17,14 @@ from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import suspected_locks
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.state.machine_states import failed_start, machine_states_answer
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.pasting import refusals_for_command
-from tests.support.snapshot_stage import SnapshotWorld
 
 INCOMPLETE = "\n[half]\nsnapstate: delete\n"
 
 
-def locked(config: str, status: str = "stopped") -> SnapshotWorld:
-    world = SnapshotWorld()
+def locked(config: str, status: str = "stopped") -> World:
+    world = make_storage_world()
     world.vm(104, "pve02", config, status=status)
     return world
 
@@ -33,7 +33,7 @@ def guest_findings(facts: ClusterFacts) -> list[Finding]:
     return [finding for finding in status_report(facts).findings if finding.code.startswith(("GST", "SNP"))]
 
 
-def findings_of(world: SnapshotWorld) -> list[Finding]:
+def findings_of(world: World) -> list[Finding]:
     return guest_findings(world.facts(*STATUS_SECTIONS))
 
 

@@ -15,8 +15,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import facts_of
 from tests.support.in_memory.world import World
-from tests.support.stage import facts_of
 
 Summary = tuple[str, str, str]
 

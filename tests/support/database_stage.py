@@ -16,14 +16,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from lab.database_faults import damage
+from lab.pve.cfs import CommandError
 from lab.pve.pmxcfs.load_check import CannotLoad
 from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
 from pvefleet.facts.database_check_program import DATABASE_FILE, HOST_COROSYNC_CONF, REPAIRS, node_report
 from pvefleet.recovery.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
+from tests.support.in_memory.call import Call, Work
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage
 
 NODE, REPAIR_ID = "pve02", "20261121-032100-0001"
 WRITTEN_AT = int(NOW) - 1000
@@ -39,12 +41,6 @@ FILES: Mapping[str, bytes] = {
 }
 """The content of /etc/pve. A path that ends in a slash is an empty directory."""
 STANDALONE_FILES = {path: data for path, data in FILES.items() if path != "corosync.conf"}
-_SYSTEMD_RUN = """\
-#!/bin/sh
-for order; do :; done
-printf '%s' "$order" >"$STAGE_NODE/order"
-echo "systemd-run repair" >>"$STAGE_ASKED"
-"""
 
 
 def write_database(path: Path, files: Mapping[str, bytes], at: int = WRITTEN_AT) -> None:
@@ -187,55 +183,27 @@ class Host:
         return True
 
 
-@dataclass
-class DatabaseStage(Stage):
-    """A cluster whose node pve02 is a :class:`Host`."""
-
-    def __post_init__(self) -> None:
-        Stage.__post_init__(self)
-        (self.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
-        (self.root / "shims" / "systemd-run").chmod(0o755)
-        # The facts, not systemctl, show whether the task is still running.
-        (self.root / "shims" / "systemctl").write_text("#!/bin/sh\nexit 3\n")
-
-    def install(self, fault: str, *, clustered: bool = True) -> None:
-        self.host = Host.install(self.root / "host", fault, clustered=clustered)
-        # The engine's scripts write to this directory instead of /var/lib/pvefleet.
-        (self.root / "nodes" / NODE / "pvefleet").mkdir(parents=True)
-        (self.host.root / "var/lib/pvefleet").symlink_to(f"../../../nodes/{NODE}/pvefleet")
-        self.update_world()
-
-    def update_world(self) -> None:
-        """Update the cluster model from the host's current state."""
-        node = self.world[NODE]
-        node.pmxcfs = "running" if "pve-cluster" in self.host.active else "stopped"
-        node.overrides["database-check"] = (0, json.dumps(node_report(self.host.root)), "")
-        node.overrides["ha-watchdog"] = (0, "armed\n" if self.host.watchdog.exists() else "released\n", "")
+def show_host(stage: Stage) -> None:
+    """Show the present state of the Host, which is the stage's ``node_program``, in the facts of pve02."""
+    node, host = stage.world[NODE], stage.node_program
+    node.pmxcfs = "running" if "pve-cluster" in host.active else "stopped"
+    node.outputs["database-check"] = (0, json.dumps(node_report(host.root)), "")
+    node.outputs["ha-watchdog"] = (0, "armed\n" if host.watchdog.exists() else "released\n", "")
 
 
-def _run_task(stage: Stage, name: str, argv: list[str]) -> None:
-    assert isinstance(stage, DatabaseStage)
-    if argv[0] != "systemd-run":
-        return
-    answers = stage.world[name].overrides
-    answers["detached-tasks"] = (0, "task repair-db\nunit active\nsaid stopping pmxcfs\n", "")
-    directory = stage.root / "nodes" / name
-    text = (directory / "order").read_text().replace(f"{directory}/pvefleet", "/var/lib/pvefleet")
-    order = SwapOrder(*json.loads(text))
-
-    def end() -> None:
-        status, output = 0, "starting pmxcfs"
-        try:
-            stage.host.execute_order(order)
-        except Unchanged as error:
-            status, output = EXIT_UNCHANGED, f"error: {error}"
-        answers["detached-tasks"] = (0, f"task repair-db\nunit inactive\nexit {status}\nsaid {output}\n", "")
-        stage.update_world()
-
-    stage.call_later(4.0, end)
+def _swap_database(call: Call) -> Work:
+    call.print("stopping pmxcfs")
+    yield 4.0
+    try:
+        call.stage.node_program.execute_order(SwapOrder(*json.loads(call.argv[-1])))
+    except Unchanged as error:
+        raise CommandError(f"error: {error}", EXIT_UNCHANGED) from error
+    finally:
+        show_host(call.stage)
+    return "starting pmxcfs"
 
 
-def make_database_stage(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> DatabaseStage:
+def make_database_stage(directory: Path, fault: str = "duplicate-file", *, clustered: bool = True) -> Stage:
     """Return a cluster of three, or a standalone node, in which pmxcfs on pve02 is stopped and has this fault."""
     world = World(3)
     for vmid in range(100, 130):
@@ -247,7 +215,10 @@ def make_database_stage(directory: Path, fault: str = "duplicate-file", *, clust
         world.listed, world[NODE].corosync = [NODE], "absent"
         world.nodes = {NODE: world[NODE]}
         world.standalone_nodes.add(NODE)
-        world[NODE].overrides["authkey"] = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
-    stage = DatabaseStage(directory, world, _run_task)
-    stage.install(fault, clustered=clustered)
+    stage = Stage(directory, world)
+    stage.node_program = host = Host.install(directory / "host", fault, clustered=clustered)
+    (stage.node(NODE) / "pvefleet").mkdir()
+    (host.root / "var/lib/pvefleet").symlink_to(f"../../../nodes/{NODE}/pvefleet")
+    stage.on(r"^python3 .*/repair\.py ", _swap_database)
+    show_host(stage)
     return stage

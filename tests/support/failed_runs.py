@@ -61,13 +61,11 @@ def cluster_state(stage: Any) -> State:
     state: dict[str, object] = {
         f"{name} is a member": True for name in world.nodes if name not in world.standalone_nodes
     }
-    state |= {f"{name} has a certificate": True for name in getattr(stage, "certified", ())}
+    state |= {f"{name} has a certificate": True for name, node in world.nodes.items() if node.has_certificate}
     for name, node in world.nodes.items():
         state |= {f"{vmid} also runs on {name}": True for vmid in node.unconfigured_vms}
     known = journal_copies.read_runs(stage.process("operator").run_context())
     state |= {f"run {run.header.id} is open": True for run in known.runs if not run.closed}
-    if not hasattr(world, "shared"):
-        return state
     for (name, kind, vmid), text in world.shared.confs.items():
         conf, statuses = guest_config.parse(text), world[name].vms if kind == "qemu" else world[name].containers
         state |= {f"{vmid} node": name, f"{vmid} status": statuses.get(vmid, "stopped")}
@@ -75,10 +73,9 @@ def cluster_state(stage: Any) -> State:
         state |= {f"{vmid} snapshot {key}": options.get("snapstate", "") for key, options in conf.snapshots.items()}
     jobs = replication_config.parse(world.cfg or "")
     state |= {f"job {name} is disabled": job.is_disabled for name, job in jobs.items()}
-    if hasattr(world, "ha"):
-        state |= {f"{entry.id} HA": entry.options.get("state") for entry in section.parse(world.ha.resources).values()}
-        state |= {f"{name} is in maintenance": True for name in world.ha.manager.get("node_request", ())}
-        state["HA is disarmed"] = "disarm" in world.ha.manager
+    state |= {f"{entry.id} HA": entry.options.get("state") for entry in section.parse(world.ha.resources).values()}
+    state |= {f"{name} is in maintenance": True for name in world.ha.manager.get("node_request", ())}
+    state["HA is disarmed"] = "disarm" in world.ha.manager
     return state
 
 
@@ -97,7 +94,7 @@ class FailedRun:
         self.start, self.operator = cluster_state(self.stage), StageOperator(self.stage, monkeypatch)
         risks = scenario.plan(self.stage).report.accepted
         self.accept = tuple(f"{risk.code}:{risk.subject}={risk.reason}" for risk in risks)
-        self.fault = NativeFault(self.stage, call, leftover, kill_pvefleet=lambda: self.operator.process.die())
+        self.fault = NativeFault(self.stage, call, leftover, kill_pvefleet=lambda: self.operator.process.kill())
         self.advice = self.operator.change(scenario.procedure, self.accept)
         assert self.fault.was_triggered
 

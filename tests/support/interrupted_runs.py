@@ -8,8 +8,8 @@ from typing import Any
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import last_epoch
+from tests.support.in_memory.process import Process
 from tests.support.kill_points import ends_closed
-from tests.support.stage import Process
 from tests.support.sweep_sampling import SWEPT
 
 

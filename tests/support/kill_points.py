@@ -16,7 +16,7 @@ import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from tests.support.stage import Stage
+from tests.support.in_memory.stage import Stage
 from tests.support.sweep_sampling import SAMPLE, SAMPLING, SWEPT, sample_kill_points
 
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})

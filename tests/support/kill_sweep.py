@@ -19,8 +19,9 @@ from typing import NoReturn, TypeVar
 
 import pytest
 
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.kill_points import KillPoints
-from tests.support.stage import Killed, Process, Stage
 from tests.support.sweep_sampling import SAMPLE, SWEPT
 
 S = TypeVar("S", bound=Stage)

@@ -7,13 +7,13 @@ injects the leftovers into a run.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from lab.pve import guest_config
-from lab.pve.replication import config as replication_config
+from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.programs import replication, restore
 from tests.support.in_memory.state.pools import Volume
 
 
@@ -30,42 +30,8 @@ class Ending(StrEnum):
     """pvefleet is killed. The task runs for some more minutes, and is then killed too."""
 
 
-@dataclass(frozen=True)
-class Call:
-    """One native command, such as ``qm migrate 100 pve03`` on pve02, in the cluster *world*."""
-
-    world: Any
-    node: str
-    argv: tuple[str, ...]
-    now: float
-
-    @property
-    def vmid(self) -> int:
-        return int(self.argv[2].partition("-")[0])
-
-    @property
-    def is_container(self) -> bool:
-        return self.argv[0] == "pct"
-
-    def statuses(self, node: str = "") -> dict[int, str]:
-        owner = self.world[node or self.node]
-        return owner.containers if self.is_container else owner.vms
-
-    def volumes(self) -> dict[str, Volume]:
-        """Return the guest's ZFS volumes on its node."""
-        volumes = self.world.pools.volumes.get(self.node, {})
-        return {name: volume for name, volume in volumes.items() if f"-{self.vmid}-disk-" in name}
-
-    def edit(self, change: Callable[[guest_config.GuestConfig], object]) -> None:
-        """Change the guest's configuration."""
-        confs = self.world.shared.confs
-        key = next(key for key in confs if key[2] == self.vmid)
-        conf = guest_config.parse(confs[key])
-        change(conf)
-        confs[key] = conf.to_text()
-
-    def lock(self, name: str) -> None:
-        self.edit(lambda conf: conf.options.update(lock=name))
+def _vmid(call: Call) -> int:
+    return int(call.argv[2].partition("-")[0])
 
 
 def unchanged(_call: Call) -> None:
@@ -82,7 +48,7 @@ def unchanged(_call: Call) -> None:
 
 def stopped(call: Call) -> None:
     """``QemuServer::vm_reboot`` and ``LXC::vm_reboot`` shut the guest down, and the separate start fails."""
-    call.statuses()[call.vmid] = "stopped"
+    call.world.statuses(_vmid(call))[_vmid(call)] = "stopped"
 
 
 def locked_on_source(call: Call) -> None:
@@ -90,17 +56,17 @@ def locked_on_source(call: Call) -> None:
 
     ``LXC::Migrate::prepare`` has already shut a container down.
     """
-    call.lock("migrate")
-    for name in call.volumes():
+    call.world.set_lock(_vmid(call), "migrate")
+    for name in call.world.disks(_vmid(call)):
         call.world.pools.volumes.setdefault(call.argv[3], {}).setdefault(name, Volume())
-    if call.is_container:
+    if call.argv[0] == "pct":
         stopped(call)
 
 
 def instance_on_target(call: Call) -> None:
     """``QemuMigrate::phase2`` starts QEMU on the target, where it waits for the RAM. Only the cleanup stops it."""
     locked_on_source(call)
-    call.world[call.argv[3]].unconfigured_vms.add(call.vmid)
+    call.world[call.argv[3]].unconfigured_vms.add(_vmid(call))
 
 
 def locked_on_target(call: Call) -> None:
@@ -108,56 +74,49 @@ def locked_on_target(call: Call) -> None:
 
     A VM is running on the target by then. A container is started only after the unlock.
     """
-    target, world = call.argv[3], call.world
+    target, world, vmid = call.argv[3], call.world, _vmid(call)
     locked_on_source(call)
-    kind = "lxc" if call.is_container else "qemu"
-    world.shared.confs[target, kind, call.vmid] = world.shared.confs.pop((call.node, kind, call.vmid))
-    call.statuses(target)[call.vmid] = call.statuses().pop(call.vmid)
-    jobs = replication_config.parse(world.cfg or "")
-    for job in jobs.values():
-        if job.guest == call.vmid:
-            job.options |= {"source": target, "target": call.node if job.target == target else job.target}
-    world.cfg = replication_config.text(jobs) or None
+    status = world.statuses(vmid).pop(vmid)
+    for name, volume in world.disks(vmid).items():
+        world.pools.volumes[target][name] = replace(volume, snapshots=list(volume.snapshots))
+    world.move_config(vmid, target)
+    world.statuses(vmid)[vmid] = status
+    replication.adopt_jobs(world, target)
 
 
 def incomplete_snapshot(call: Call) -> None:
     """``AbstractConfig::__snapshot_prepare`` writes the lock and the section before any disk has the snapshot."""
 
-    def prepare(conf: guest_config.GuestConfig) -> None:
-        conf.snapshots[call.argv[3]] = conf.options | {"snaptime": str(int(call.now)), "snapstate": "prepare"}
-
-    call.edit(prepare)
-    call.lock("snapshot")
+    config = call.world.config(_vmid(call))
+    config.snapshots[call.argv[3]] = config.options | {"snaptime": str(int(call.stage.now)), "snapstate": "prepare"}
+    call.world.save(_vmid(call), config)
+    call.world.set_lock(_vmid(call), "snapshot")
 
 
 def half_deleted_snapshot(call: Call) -> None:
     """``AbstractConfig::snapshot_delete`` sets the lock and ``snapstate``, and reverts neither after an error."""
-    call.edit(lambda conf: conf.snapshots[call.argv[3]].update(snapstate="delete"))
-    call.lock("snapshot-delete")
+    config = call.world.config(_vmid(call))
+    config.snapshots[call.argv[3]]["snapstate"] = "delete"
+    call.world.save(_vmid(call), config)
+    call.world.set_lock(_vmid(call), "snapshot-delete")
 
 
 def snapshot_without_disks(call: Call) -> None:
     """``AbstractConfig::snapshot_delete`` destroys a disk's snapshot before it removes the disk from the section."""
     half_deleted_snapshot(call)
-    for volume in call.volumes().values():
+    for volume in call.world.disks(_vmid(call)).values():
         volume.snapshots[:] = [snapshot for snapshot in volume.snapshots if snapshot[0] != call.argv[3]]
-
-
-MISSING_SNAPSHOT_ERROR = "zfs error: could not find any snapshots to destroy; check snapshot names."
-"""``ZFSPoolPlugin::volume_snapshot_delete`` fails for such a snapshot. Only a forced deletion ignores that."""
 
 
 def half_rolled_back(call: Call) -> None:
     """``AbstractConfig::snapshot_rollback`` stops and locks the guest, and has no cleanup for a disk that fails."""
     stopped(call)
-    call.lock("rollback")
+    call.world.set_lock(_vmid(call), "rollback")
 
 
 def _begin_replication(call: Call) -> dict[str, Any]:
-    job = replication_config.parse(call.world.cfg)[call.argv[2]]
-    states = call.world.states.setdefault(call.node, {}).setdefault(str(call.vmid), {})
-    state = states.setdefault(f"local/{job.target}", {"last_sync": 0, "last_iteration": 0, "fail_count": 0})
-    state["last_try"] = int(call.now)
+    state = replication.job_state(call.world, call.name, call.world.replication_jobs[call.argv[2]])
+    state["last_try"] = int(call.stage.now)
     return state
 
 
@@ -170,23 +129,22 @@ def failed_replication(call: Call) -> None:
 def interrupted_replication(call: Call) -> None:
     """The PID from ``ReplicationState::record_job_start`` stays, without an error. So does the new snapshot."""
     _begin_replication(call).update(pid=77, ptime="770")
-    for volume in call.volumes().values():
-        volume.snapshots.append((f"__replicate_{call.argv[2]}_{int(call.now)}__", 77, NOW - call.now))
+    for volume in call.world.disks(_vmid(call)).values():
+        volume.snapshots.append((f"__replicate_{call.argv[2]}_{int(call.stage.now)}__", 77, NOW - call.stage.now))
 
 
-_EMPTY_CONFIG = 'echo "memory: 128" >"$config"'
-"""``QemuServer::restore_vma_archive`` frees the new volumes, and ``API2::Qemu::create_vm`` only removes the lock."""
-_PARTIAL_VOLUME = """\
-printf 'lock: create\\nmemory: 128\\n' >"$config"
-number=0
-while [ -e "$STAGE_NODE/zfs/vm-$2-disk-$number" ]; do number=$((number + 1)); done
-echo partial >"$STAGE_NODE/zfs/vm-$2-disk-$number"
-"""
-"""``AbstractConfig::create_and_lock_config`` comes first. No configuration names the volumes until the restore ends."""
-_NO_CONFIG = 'rm -f "$STAGE_NODE/../../pve/firewall/$2.fw"'
-"""``API2::LXC::create_vm`` frees the new volumes, and deletes the configuration and the firewall rules."""
-_PARTIAL_SUBVOL = _PARTIAL_VOLUME.replace("vm-$2", "subvol-$2").replace(r"memory: 128\n", "")
-"""``API2::LXC::create_vm`` also writes the configuration last. Until then, that has only the lock."""
+def failed_restore(call: Call) -> None:
+    """A VM keeps an empty configuration, and a container has none."""
+    restore.leave_failed_restore(call, _vmid(call))
+
+
+def partial_volume(call: Call) -> None:
+    """``AbstractConfig::create_and_lock_config`` comes first. No configuration names the volumes until the end."""
+    kind, text = ("lxc", "") if call.argv[0] == "pct" else ("qemu", restore.PLACEHOLDER)
+    call.world.shared.confs[call.name, kind, _vmid(call)] = f"lock: create\n{text}"
+    call.world.update_guest_lists(_vmid(call))
+    restore.allocate(call, _vmid(call), "partial")
+
 
 _JOIN_BREAKS = (
     # Cluster::Setup::join logs in before it changes anything.
@@ -207,9 +165,7 @@ class Leftover:
         verbs: the subcommands of ``qm``, ``pct``, ``pvesr`` or ``pvecm`` that can end like this, or ``qmrestore``.
         leave: applies the leftover to the cluster.
         error: what the command prints, for :attr:`Ending.ERROR`.
-        shell: applies the leftover at once, for a command whose calling script reads it. It gets the command's
-            arguments, and the path of the guest's configuration in ``$config``.
-        join_break: the value for ``JoinStage.breaks_off``.
+        join_break: the value for ``WorldNode.join_break``.
         vm_only: the leftover does not exist for a container.
         irreversible: the guest's previous state is lost, so only the goal is an acceptable end.
     """
@@ -219,7 +175,6 @@ class Leftover:
     ending: Ending
     leave: Callable[[Call], None] = unchanged
     error: str = ""
-    shell: str = ""
     join_break: str = ""
     vm_only: bool = False
     irreversible: bool = False
@@ -248,10 +203,10 @@ LEFTOVERS = (
     *_interrupted("without disks", ("delsnapshot",), snapshot_without_disks),
     Leftover("half rolled back", ("rollback",), _ERROR, half_rolled_back, "zfs error: I/O error", irreversible=True),
     *_interrupted("half rolled back", ("rollback",), half_rolled_back, irreversible=True),
-    Leftover("empty configuration", ("qmrestore",), _ERROR, error="vma: write failed", shell=_EMPTY_CONFIG),
-    *_interrupted("partial volume", ("qmrestore",), unchanged, shell=_PARTIAL_VOLUME),
-    Leftover("no configuration", ("restore",), _ERROR, error="command 'tar' failed: exit code 2", shell=_NO_CONFIG),
-    *_interrupted("partial volume", ("restore",), unchanged, shell=_PARTIAL_SUBVOL),
+    Leftover("empty configuration", ("qmrestore",), _ERROR, failed_restore, error="vma: write failed"),
+    *_interrupted("partial volume", ("qmrestore",), partial_volume),
+    Leftover("no configuration", ("restore",), _ERROR, failed_restore, error="command 'tar' failed: exit code 2"),
+    *_interrupted("partial volume", ("restore",), partial_volume),
     Leftover("failed job", ("schedule-now",), _ERROR, failed_replication),
     Leftover("interrupted job", ("schedule-now",), _KILLED, interrupted_replication),
     Leftover("interrupted job", ("schedule-now",), Ending.POWER_CUT, interrupted_replication),

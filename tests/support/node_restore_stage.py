@@ -7,39 +7,28 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from lab.pve.cfs import CommandError
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.core.node import CommandResult
 from pvefleet.guests import hold_program
 from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
 from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.recovery.node_restore.situation import Inputs
+from tests.support.in_memory.call import Call
 from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.state.guests import Copy
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage
 
 NODE = "pve02"
 FINGERPRINT = ClusterFingerprint("a" * 64, ("c" * 64,))
 NETWORK = "".join(f"auto eno{n}\niface eno{n} inet static\n\taddress 10.{77 + n}.0.2/24\n\n" for n in (0, 1))
-_SHIMS = {
-    "ping": "exit 1",
-    "systemctl": "exit 3",
-    "systemd-run": 'for stage; do :; done; echo "restore $stage" >>"$STAGE_ASKED"',
-    "python3": """\
-for last; do :; done
-case $5:$last in
-stage:*) cat >"$STAGE_NODE/stdin"; echo "restore stage" ;;
-*:keep_network) echo "restore $last" ;;
-/etc/pve:*) action=$6; shift 7; echo "$action $*" ;;
-esac >>"$STAGE_ASKED"
-""",
-}
 
 
 def mac(nodeid: int, link: int) -> str:
@@ -51,7 +40,6 @@ class RebuildWorld(World):
 
     def __init__(self, count: int = 3, **options: Any) -> None:
         super().__init__(count, storages=ALL_STORAGES, **options)
-        self.record = ""
         self.nas = ["nas:100/vm-100-disk-0.raw"]
         self.vm(100, NODE, "onboot: 1\nscsi0: nas:100/vm-100-disk-0.raw,size=4G\n")
         self.vm(101, NODE, "onboot: 1\nscsi0: local-zfs:vm-101-disk-0,size=4G\n")
@@ -59,33 +47,20 @@ class RebuildWorld(World):
     def reinstall(self, *names: str) -> None:
         for node in map(self.__getitem__, names):
             node.corosync, node.authority = "absent", f"{node.nodeid:064x}"
-            node.overrides |= {
-                "authkey": (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory"),
-                "vmlist": (0, '{\n"version": 1\n}\n', ""),
-            }
+            self.own[node.name] = Copy()
 
     def rejoin(self, name: str) -> None:
         self[name].corosync, self[name].authority = "running", FINGERPRINT.authorities[0]
-        for source in ("authkey", "vmlist"):
-            self[name].overrides.pop(source, None)
+        self.own.pop(name, None)
 
     def hold(self, *vmids: int, **values: object) -> None:
         guest = {"by": "node.restore", "since": 1, "complete": True, "ha_state": "", "onboot": True}
         guests = {vmid: guest | {"replication_jobs": [], "backup_jobs": {}} | values for vmid in vmids}
-        self.record = json.dumps({"format": 1, "guests": guests, "disabled_jobs": []})
-
-    def _held_guests(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, "" if node.corosync == "absent" else self.record, ""
+        self.shared.files[hold_program.RECORD] = json.dumps({"format": 1, "guests": guests, "disabled_jobs": []})
 
     def _held_volumes(self, node: WorldNode) -> tuple[int, str, str]:
         local = [f"local-zfs:{name.rpartition('/')[2]}" for name in self.pools.volumes.get(node.name, ())]
         return 0, "storage nas\nstorage local-zfs\n" + "".join(f"volume {name}\n" for name in self.nas + local), ""
-
-    def _interfaces(self, node: WorldNode) -> tuple[int, str, str]:
-        interfaces = json.loads(super()._interfaces(node)[1])
-        for link in range(self.links):
-            interfaces[link + 1] |= {"link_type": "ether", "address": mac(node.nodeid, link)}
-        return 0, json.dumps(interfaces), ""
 
 
 def host_files(files: Mapping[str, str], *, nodeid: int = 2) -> HostFiles:
@@ -117,81 +92,66 @@ def make_node_restore(backup: Backup, inputs: Mapping[str, Any] | None = None, *
 
 
 @dataclass
-class RebuildStage(Stage):
-    """An in-memory cluster whose directory ``host`` is the root of pve02, and whose ``pve`` is /etc/pve."""
+class RestoreProgram:
+    """Runs the real program of ``node.restore`` on the directory *host*, which is the root of pve02.
 
-    world: RebuildWorld
+    Attributes:
+        programs: the native commands of that program, which are only recorded.
+        failing: the stage of the program that ends with an error.
+    """
 
-    def __post_init__(self) -> None:
-        Stage.__post_init__(self)
-        for name, text in _SHIMS.items():
-            (self.root / "shims" / name).write_text(f"#!/bin/sh\n{text}\n")
-            (self.root / "shims" / name).chmod(0o755)
-        self.logins = tuple((name, "") for name in self.world.nodes)
-        self.host, self.pve = self.root / "host", self.root / "pve"
-        self.programs: list[str] = []
-        self.ended: list[str] = []
-        self.failing = ""
-        files = {"host/etc/network/interfaces": "auto lo\n", "host/root/.ssh/authorized_keys": "ssh-ed25519 AAAA me\n"}
-        files |= {"host/var/lib/pve-cluster/config.db": "fresh", f"pve/{hold_program.RECORD}": self.world.record}
-        files |= {f"pve/nodes/{n}/qemu-server/{vmid}.conf": t for (n, _, vmid), t in self.world.shared.confs.items()}
-        for path, text in files.items():
-            (self.root / path).parent.mkdir(parents=True, exist_ok=True)
-            (self.root / path).write_text(text)
-        (self.root / "nodes" / NODE / "pvefleet").mkdir(parents=True)
-        (self.host / "var/lib/pvefleet").symlink_to(f"../../../nodes/{NODE}/pvefleet")
+    stage: Stage = field(repr=False)
+    host: Path
+    programs: list[str] = field(default_factory=list)
+    failing: str = ""
 
     def run_program(self, *argv: str) -> tuple[int, str]:
         self.programs.append(" ".join(argv))
         if argv == ("systemctl", "start", "corosync"):
-            self.world.rejoin(NODE)
+            self.stage.world.rejoin(NODE)
         return 0, ""
 
-    def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        result = Stage.run_script(self, name, argv, text)
-        state, answers = self.host / DIRECTORY / "state.json", self.world[NODE].overrides
-        if state.exists():
+    def run_stage(self, call: Call) -> str:
+        name = call.argv[-1]
+        getattr(Restore(self.host, self.run_program), name)(*([call.read_stdin().encode()] if name == "stage" else []))
+        for file in (self.host / "etc/pve/nodes" / NODE).glob("qemu-server/*.conf") if name == "guests" else ():
+            if not call.world.place(int(file.stem)):
+                call.world.vm(int(file.stem), NODE, file.read_text())
+        self.publish()
+        if name == self.failing:
+            raise CommandError("", 1)
+        return ""
+
+    def publish(self, _node: str = "") -> None:
+        if (state := self.host / DIRECTORY / "state.json").exists():
             staged = "staged" if state.with_name("payload.json").exists() else ""
-            answers["restore-state"] = (0, f"{NODE}\n\n{staged}\n{state.read_text()}", "")
-            exits = {stage: int(stage == self.failing) for stage in self.ended}
-            tasks = "".join(f"task restore-{stage}\nunit inactive\nexit {code}\n" for stage, code in exits.items())
-            answers["detached-tasks"] = (0, tasks, "")
-        return result
+            self.stage.world[NODE].outputs["restore-state"] = (0, f"{NODE}\n\n{staged}\n{state.read_text()}", "")
 
 
-def _effects(stage: Stage, name: str, argv: list[str]) -> None:
-    assert isinstance(stage, RebuildStage)
-    if argv[0] == "restore":
-        stdin = stage.root / "nodes" / name / "stdin"
-        getattr(Restore(stage.host, stage.run_program), argv[1])(*([stdin.read_bytes()] if argv[1] == "stage" else []))
-        stdin.unlink(missing_ok=True)
-        stage.ended.append(argv[1])
-        if argv[1] == "guests":
-            _publish_restored_guests(stage)
-    elif argv[0] in ("hold", "release"):
-        files, vmids = hold_program.Mounted(stage.pve), list(map(int, argv[1:]))
-        hold_program.hold(files, vmids, "node.restore", 1) if argv[0] == "hold" else hold_program.release(files, vmids)
-        stage.world.record = files.read(hold_program.RECORD)
+def make_rebuild_stage(directory: Path, world: RebuildWorld) -> Stage:
+    """Return a running cluster for *world*. Its ``node_program`` is a :class:`RestoreProgram`."""
+    stage = Stage(directory, world, logins=tuple((name, "") for name in world.nodes))
+    stage.node_program = program = RestoreProgram(stage, directory / "host")
+    files = {"etc/network/interfaces": "auto lo\n", "root/.ssh/authorized_keys": "ssh-ed25519 AAAA me\n"}
+    for path, text in (files | {"var/lib/pve-cluster/config.db": "fresh"}).items():
+        (program.host / path).parent.mkdir(parents=True, exist_ok=True)
+        (program.host / path).write_text(text)
+    (stage.node(NODE) / "pvefleet").mkdir()
+    (program.host / "var/lib/pvefleet").symlink_to(f"../../../nodes/{NODE}/pvefleet")
+    stage.on(r"^python3 -I -S (-c SCRIPT stage|\S+/program\.py \w+)$", program.run_stage)
+    stage.after_script.append(program.publish)
+    return stage
 
 
-def _publish_restored_guests(stage: RebuildStage) -> None:
-    """Show the configurations that the restore program has written to the whole cluster, as pmxcfs does."""
-    in_use = {vmid for _, _, vmid in stage.world.shared.confs}
-    for file in (stage.host / "etc/pve/nodes" / NODE).glob("qemu-server/*.conf"):
-        if int(file.stem) not in in_use:
-            stage.world.vm(int(file.stem), NODE, file.read_text())
-            (stage.pve / "nodes" / NODE / "qemu-server" / file.name).write_text(file.read_text())
-
-
-def stage_with_reinstalled_node(directory: Path, *names: str) -> RebuildStage:
+def stage_with_reinstalled_node(directory: Path, *names: str) -> Stage:
     """Return a cluster in which pve02, and the nodes in *names*, are fresh installations."""
     world = RebuildWorld()
     world.reinstall(NODE, *names)
-    return RebuildStage(directory, world, _effects)
+    return make_rebuild_stage(directory, world)
 
 
-def stage_with_held_guest(directory: Path) -> RebuildStage:
+def stage_with_held_guest(directory: Path) -> Stage:
     """Return a healthy cluster in which VM 100 is held, although its disk is back."""
     world = RebuildWorld()
     world.hold(100)
-    return RebuildStage(directory, world, _effects)
+    return make_rebuild_stage(directory, world)

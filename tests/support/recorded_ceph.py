@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.drain_stage import DrainWorld, make_ceph_world
+from tests.support.drain_stage import make_ceph_world
+from tests.support.in_memory.world import World
 
 _FIXTURES = Path(__file__).parents[1] / "fixtures/ceph-18.2/ok-to-stop"
 
@@ -16,7 +17,7 @@ def ok_to_stop(state: str, daemons: str) -> tuple[int, str, str]:
     return int(code), out, err
 
 
-def world_from_recording(state: str) -> DrainWorld:
+def world_from_recording(state: str) -> World:
     """Return a cluster whose monitors give the recorded status and OSD map. Every node may stop."""
     world = make_ceph_world()
     assert world.ceph is not None
@@ -30,7 +31,7 @@ def world_from_recording(state: str) -> DrainWorld:
     return world
 
 
-def edit_recording(world: DrainWorld, source: str, old: str, new: str) -> DrainWorld:
+def edit_recording(world: World, source: str, old: str, new: str) -> World:
     """Replace *old* in the recorded answer of *source*, for a state that was not recorded."""
     for node in world.nodes.values():
         code, text, error = node.overrides[source]
@@ -39,7 +40,7 @@ def edit_recording(world: DrainWorld, source: str, old: str, new: str) -> DrainW
     return world
 
 
-def without_quorum() -> DrainWorld:
+def without_quorum() -> World:
     """Return a cluster in which every query times out, as it does while two of the three monitors are stopped."""
     world = world_from_recording("healthy")
     for node in world.nodes.values():
@@ -47,7 +48,7 @@ def without_quorum() -> DrainWorld:
     return world
 
 
-def with_other_error() -> DrainWorld:
+def with_other_error() -> World:
     """Return a cluster with a HEALTH_ERR that has no finding of its own."""
     old = '"MGR_MODULE_DEPENDENCY":{"severity":"HEALTH_WARN"'
     return edit_recording(
@@ -55,7 +56,7 @@ def with_other_error() -> DrainWorld:
     )
 
 
-def degraded_with_all_osds_up() -> DrainWorld:
+def degraded_with_all_osds_up() -> World:
     """Return a cluster that is recovering after an OSD has come back."""
     world = edit_recording(world_from_recording("osd-down"), "ceph-status", '"num_up_osds":2', '"num_up_osds":3')
     return edit_recording(world, "ceph-osds", '"up":0', '"up":1')

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from tests.support.in_memory.state.replication import ABSENT
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.replication_stage import add_replicas
 
 
 def with_guests_on_pve02(count: int = 3) -> World:
     """Return a cluster in which pve02 has VM 101, which is replicated to pve01, and VM 104, which has onboot."""
     world = make_storage_world(count)
     world.job("101-0", "pve01", on="pve02")
-    add_replicas(world, 101, "pve02", "pve01")
+    world.add_replicas(101, "pve02", "pve01")
     world.vm(104, "pve02", "scsi0: local-zfs:vm-104-disk-0,size=4G\nonboot: 1\n")
     world.pools.volume("pve02", "vm-104-disk-0")
     return world

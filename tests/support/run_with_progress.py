@@ -23,13 +23,13 @@ from pvefleet.engine.journal import run_state
 from pvefleet.fleet.environment import current_environment
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
 from pvefleet.views.progress import progress
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.snapshots_rollback_guest import (
     RUN,
     make_rollback,
     plan_rollback,
     world_with_three_snapshots,
 )
-from tests.support.snapshot_stage import make_snapshot_stage
 
 UNDISTURBED_OUTCOME = {"run": ["qm rollback 100 three"], "state": "done", "ha": "vm: 100\n\tstate started\n\n"}
 """The outcome of the run if all of its output can be written."""
@@ -45,7 +45,7 @@ def run_rollback_with_progress(
         as_json: print the events to standard output as JSON lines.
         before: is called before each event, with the event's number.
     """
-    stage = make_snapshot_stage(directory / "stage", world_with_three_snapshots(ha=True))
+    stage = Stage(directory / "stage", world_with_three_snapshots(ha=True))
     process = stage.process("one")
 
     def body() -> RunReport:
@@ -63,7 +63,7 @@ def run_rollback_with_progress(
     with hangup_as_interrupt():
         code = run_and_print(body, FleetContext(Config(), empty_fleet(current_environment())), None, json_lines=True)
     (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
-    run_outcome = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.guests.ha.resources}
+    run_outcome = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.world.ha.resources}
     return int(code), run_outcome, len(process.events)
 
 

@@ -11,8 +11,9 @@ from pvefleet.runbooks.filling import fill_runbook, templates_for
 from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Runbook
 from pvefleet.runbooks.values import cluster_values
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import failover_facts, make_failover_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 
 FRONT_MATTER = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
 """The front matter and title. They take six lines if no further keys are inserted."""
@@ -22,9 +23,9 @@ def parse_test_runbook(body: str, front: str = "") -> Runbook:
     return grammar.parse_runbook(FRONT_MATTER.format(front) + body, name="own", language="en", file="own.md")
 
 
-def with_a_dead_node() -> FailoverWorld:
+def with_a_dead_node() -> World:
     """Return a cluster in which pve02 is down. Its VM 200 has a replica on pve03, and its VM 201 has none."""
-    world = FailoverWorld()
+    world = make_failover_world()
     world.guest(200, {"pve03": 60})
     world.guest(201, {})
     return world
@@ -32,9 +33,9 @@ def with_a_dead_node() -> FailoverWorld:
 
 def with_a_recovered_guest(
     *, prefers_dead_node: bool = True, job_disabled: bool = False, job_running: bool = False, **ha: Any
-) -> FailoverWorld:
+) -> World:
     """Return a cluster in which HA has recovered VM 300 from the dead pve02 on pve03, which has reversed its job."""
-    world = FailoverWorld()
+    world = make_failover_world()
     world.vm(300, "pve03", "scsi0: local-zfs:vm-300-disk-0,size=4G\n", status="running")
     flags: dict[str, Any] = {"disable": 1} if job_disabled else {}
     if job_running:
@@ -49,8 +50,8 @@ def with_a_recovered_guest(
 
 
 def fill_test_runbook(
-    runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None
+    runbook: Runbook, given: Mapping[str, str] | None = None, world: World | None = None
 ) -> FilledRunbook:
     world = world or with_a_dead_node()
-    values = cluster_values(world.failover_facts(), fleet_of(world).entries)
+    values = cluster_values(failover_facts(world), fleet_of(world).entries)
     return fill_runbook(runbook, resolve_parameters(runbook, templates_for(runbook, values, str), given or {}))

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.stage import Stage
+from tests.support.in_memory.stage import Stage
 
 _SHELL = """\
 #!/bin/sh
 # All other nodes use the normal shell.
-case $STAGE_ASKED in "{node}/"*) ;; *) exec /bin/sh "$@" ;; esac
+case $STAGE_NODE in "{node}") ;; *) exec /bin/sh "$@" ;; esac
 depth=outer
 [ "$1" != -c ] || depth=inner
 DEPTH=$depth BASH_ENV={directory}/trap exec bash "$@"
@@ -67,5 +67,5 @@ def kill_script(stage: Stage, node: str, *, at: int = 0, whole: bool = False) ->
     shell = directory / "sh"
     shell.write_text(_SHELL.format(directory=directory, node=stage.root / "nodes" / node))
     shell.chmod(0o755)
-    stage.shell = str(shell)
+    stage.sh = str(shell)
     return count

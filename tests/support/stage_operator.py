@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 import shlex
-import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -16,6 +16,7 @@ import pytest
 from invoke import Config
 
 from fabfile import ns
+from lab.pve.cfs import CommandError
 from pvefleet.app import change, consent, run_retry, runs
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
@@ -27,15 +28,14 @@ from pvefleet.core.advice import Fix, fix_text, steps_of
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.run_context import RunContext
-from pvefleet.facts import held_run
 from pvefleet.failover import command as failover_command
 from pvefleet.maintenance import command as drain_command
 from pvefleet.views.headline import headline
 from tests.support.in_memory.node import NOW
-from tests.support.stage import Killed, Process, Stage
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.standby import SiteWorld, with_other_cluster
-from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 _NATIVE = re.compile(r"on (\w+): (.*)")
 
@@ -92,7 +92,8 @@ class StageOperator:
         """Run a command line, and return the advised command, or an empty string if there is none."""
         if native := _NATIVE.fullmatch(line):
             self.transcript.append(f"$ {line}")
-            self._run_native(native[1], shlex.split(native[2]))
+            with suppress(CommandError):
+                self.stage.run(native[1], native[2])
             return ""
         return self._attempt(line, partial(self._run_task, shlex.split(line)[1:]))
 
@@ -100,7 +101,7 @@ class StageOperator:
         self.transcript.append(f"$ {line}")
         self.monkeypatch.setattr(sys, "argv", shlex.split(line))
         self.process, self._plan = self.stage.process("operator"), None
-        self._show_leases()
+        self.stage.show_leases()
         for node in self.stage.world.nodes.values():
             node.clock = self.stage.now - NOW
         try:
@@ -157,21 +158,3 @@ class StageOperator:
         confirm, accept = common["confirm"] or "", tuple(common["accept"] or ())
         options = ChangeOptions(plan=bool(common["plan"]), yes=True, confirm=confirm, accept=accept)
         return dispatch_change(context.fleet, task.body(context, **arguments), options)
-
-    def _run_native(self, node: str, argv: list[str]) -> None:
-        if argv[:2] == ["systemctl", "stop"]:
-            self.stage.world[node].unconfigured_vms.remove(int(argv[2].removesuffix(".scope")))
-        else:
-            self.stage.run_script(node, ("/bin/sh",), f"PATH=/usr/local/sbin:/usr/bin:/bin\n{shlex.join(argv)}\n")
-
-    def _show_leases(self) -> None:
-        """Let ``cluster.status`` see the leases that the nodes hold."""
-        for name, node in self.stage.world.nodes.items():
-            directory = self.stage.root / "nodes" / name / "pvefleet"
-            node.overrides.pop("held-run", None)
-            if (directory / "lease").exists():
-                script = held_run.SOURCES[0].shell.replace(held_run.FOLDER, str(directory))
-                result = subprocess.run(
-                    ["/bin/sh", "-c", script], capture_output=True, timeout=HANG_TIMEOUT_SECONDS, check=False
-                )
-                node.overrides["held-run"] = (0, result.stdout.decode(), "")

@@ -7,7 +7,8 @@ from pathlib import Path
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.stage import Stage, StageNode
+from tests.support.in_memory.process import StageNode
+from tests.support.in_memory.stage import Stage
 
 
 class StageEnvironment(Environment):

@@ -6,7 +6,6 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from fabfile import ns
@@ -24,11 +23,13 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.takeovers import Takeover
 from pvefleet.fleet.fleet import Fleet
-from tests.support import drain_stage, pasting
+from tests.support import pasting
 from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.process import Process
 from tests.support.in_memory.state.backups import HOUR, vm_config
-from tests.support.restore_stage import KEY, RestoreStage, RestoreWorld
-from tests.support.stage import Process
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
+from tests.support.restore_stage import KEY
 
 STANDBY_OF_PROD = Standby("prod", "nas", bridges=(("vmbr1", "vmbr0"),))
 PROD_IS_OFF = "--off @prod=fire"
@@ -53,7 +54,7 @@ CONFIGS = {
 OTHER_UUID = "99999999-0000-0000-0000-000000000000"
 
 
-class SiteWorld(RestoreWorld):
+class SiteWorld(World):
     """One of the two clusters.
 
     Attributes:
@@ -65,8 +66,10 @@ class SiteWorld(RestoreWorld):
     """
 
     def __init__(self, name: str, bridge: str) -> None:
-        super().__init__()
-        self.name, self.bridge, self.key = name, bridge, name.encode().hex().ljust(64, "0")
+        super().__init__(name=name, storages=ALL_STORAGES)
+        for node in self.nodes.values():
+            node.boot_number, node.cpu_model = 1, "Xeon 1"
+        self.bridge, self.key = bridge, name.encode().hex().ljust(64, "0")
         self.other: Any = None
         self.standby: tuple[Standby, ...] = ()
         self.pinging: set[str] = set()
@@ -79,7 +82,7 @@ class SiteWorld(RestoreWorld):
         (self.ct if is_container else self.vm)(vmid, node, text, status=status, name="")
         self.pools.volume(node, f"{'subvol' if is_container else 'vm'}-{vmid}-disk-0")
 
-    def config(self, vmid: int) -> str:
+    def config_text(self, vmid: int) -> str:
         """Return a guest's configuration."""
         return next(text for place, text in self.shared.confs.items() if place[2] == vmid)
 
@@ -115,7 +118,7 @@ class SiteWorld(RestoreWorld):
         """Stop guests, and record their hold for *site* without running the hold program."""
         holds = self.holds
         for vmid in vmids:
-            onboot, is_managed = "onboot: 1" in self.config(vmid), f"vm: {vmid}\n" in self.ha.resources
+            onboot, is_managed = "onboot: 1" in self.config_text(vmid), f"vm: {vmid}\n" in self.ha.resources
             settings = {"onboot": onboot, "ha_state": "started" * is_managed, "replication_jobs": [], "backup_jobs": {}}
             holds[vmid] = {"by": "guest.shutdown" if site else "node.restore", "since": 1, "complete": True} | settings
             if site:
@@ -124,7 +127,7 @@ class SiteWorld(RestoreWorld):
             self.ha.resources = self.ha.resources.replace(f"{vmid}\n\tstate started", f"{vmid}\n\tstate ignored")
             self.ha.manager.get("service_status", {}).pop(f"vm:{vmid}", None)
         self.set_status("stopped", *vmids)
-        self.answer_all("held-guests", json.dumps({"format": 1, "guests": holds, "disabled_jobs": []}))
+        self.shared.files["pvefleet-held-guests.json"] = json.dumps({"format": 1, "guests": holds, "disabled_jobs": []})
 
     def take_over(self, source_vmid: int, vmid: int = 0) -> None:
         """Add a running guest of prod, as a finished takeover leaves it."""
@@ -133,7 +136,7 @@ class SiteWorld(RestoreWorld):
         uuid, name = re.search(r"uuid=\S+", text), text.split()[1]
         identity = (uuid[0] if uuid else "mac=bc:24:11:00:01:02",)
         record = Takeover(vmid, "prod", source_vmid, identity, "nas:backup/gone", int(NOW) - HOUR, KEY, name)
-        self.answer_all("takeovers", f"{self.answer('pve01', 'takeovers')[1]!s}{record.text}\n")
+        self.shared.files[f"pvefleet-takeovers/{vmid}.json"] = f"{record.text}\n"
 
     def lose(self, *names: str, bmc: Power | None = None) -> None:
         """Make the nodes in *names*, or all nodes, unreachable. Their BMCs report the power state *bmc*."""
@@ -212,24 +215,6 @@ def procedure_of(world: SiteWorld, arguments: str) -> Any:
     """Return the procedure that a command builds."""
     with pasting.task_result(world, f"{PROGRAM} {arguments}") as (_, procedure, _):
         return procedure
-
-
-def _effects(stage: Any, node: str, argv: list[str]) -> None:
-    if argv[0] in ("qm", "pct") and argv[1] == "stop":
-        stage.shut_down(int(argv[2]), 0, force=True)
-    else:
-        drain_stage.apply_drain_command(stage, node, argv)
-
-
-def make_standby_stage(directory: Path, world: SiteWorld) -> RestoreStage:
-    """Return an in-memory cluster for *world*, with files for its held guests and takeover records."""
-    stage = RestoreStage(directory, world, _effects)
-    if world.holds:
-        (stage.pve / "pvefleet-held-guests.json").write_text(str(world.answer("pve01", "held-guests")[1]))
-    for line in str(world.answer("pve01", "takeovers")[1]).splitlines():
-        (records := stage.pve / "pvefleet-takeovers").mkdir(exist_ok=True)
-        (records / f"{json.loads(line)['vmid']}.json").write_text(f"{line}\n")
-    return stage
 
 
 def run_standby_command(process: Process, arguments: str) -> RunReport:

@@ -14,7 +14,7 @@ from pvefleet.facts import cluster
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import FactsScript, NodeReading
 from pvefleet.facts.sources import Answer
-from tests.support import stage
+from tests.support.in_memory import stage
 from tests.support.sweep_sampling import SAMPLING
 
 _SAMPLE = 3

@@ -12,18 +12,18 @@ from pvefleet.cluster.run import PlanReport, RunState
 from pvefleet.core.errors import Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.late_resume import DAY, add_disk, rollback_killed_before_it_began, take_snapshot
-from tests.support.snapshot_stage import SnapshotStage
 from tests.support.timeouts import Timeouts
 
 
-def replace_guest(stage: SnapshotStage) -> None:
-    conf = stage.guests.conf(100)
+def replace_guest(stage: Stage) -> None:
+    conf = stage.world.config(100)
     conf.options["smbios1"] = "uuid=22222222-2222-2222-2222-222222222222"
-    stage.guests.write(100, conf)
+    stage.world.save(100, conf)
 
 
-MANUAL_CHANGES: dict[str, Callable[[SnapshotStage], None]] = {
+MANUAL_CHANGES: dict[str, Callable[[Stage], None]] = {
     "a day of work": lambda stage: stage.advance_time(DAY),
     "a restart": lambda stage: stage.world.finished_task("pve01", "qmstart", 100, at=stage.now + 2),
     "a new disk": add_disk,

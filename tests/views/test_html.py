@@ -27,6 +27,7 @@ from pvefleet.status.html_view import status_page
 from pvefleet.status.reports import status_report
 from pvefleet.status.view import node_table, status_lines
 from pvefleet.views.timeline import timeline_page
+from tests.support.failover_world import failover_facts
 from tests.support.runbooks import fill_test_runbook, parse_test_runbook, with_a_dead_node
 
 RECORDINGS = Path(__file__).parents[2] / "docs/recordings"
@@ -50,7 +51,7 @@ class Page(HTMLParser):
 
 
 def of_status() -> str:
-    report = status_report(with_a_dead_node().failover_facts())
+    report = status_report(failover_facts(with_a_dead_node()))
     return status_page(replace(report, findings=(replace(report.findings[0], message=HOSTILE),)))
 
 

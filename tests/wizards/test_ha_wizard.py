@@ -16,9 +16,8 @@ from pvefleet.core.inventory import BmcEntry, Endpoint
 from pvefleet.wizards.ha_command import wizard
 from pvefleet.wizards.ha_report import HaWizardReport
 from pvefleet.wizards.report import StageOutcome
-from tests.support import ha_stage
 from tests.support.fleets import WorldEnvironment, fleet_of
-from tests.support.ha_stage import HaCluster, ha_manager_commands
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import present
 from tests.support.staged_fleet import fleet_for_stage
@@ -29,7 +28,6 @@ LOCAL = "memory: 2048\nscsi0: local:{0}/vm-{0}-disk-0.qcow2,size=4G\n"
 
 def add_guests(world: World) -> None:
     """Add the non-HA VMs 104 and 105 (running) and 106 (stopped), and the HA resource vm:107."""
-    assert isinstance(world, World | HaCluster)
     for vmid, node, status in ((104, "pve01", "running"), (105, "pve02", "running"), (106, "pve03", "stopped")):
         world.vm(vmid, node, SHARED.format(vmid), status=status)
     world.vm(107, "pve03", SHARED.format(107), status="running")
@@ -152,9 +150,9 @@ def test_the_ha_wizard_leaves_the_shutdown_policy_to_the_operator_as_a_manual_co
 
 @pytest.mark.slow
 def test_the_ha_wizard_runs_all_planned_stages_and_has_nothing_to_do_on_a_second_run(tmp_path: Path) -> None:
-    world = HaCluster(3)
+    world = World(3)
     add_guests(world)
-    stage = ha_stage.make_ha_stage(tmp_path / "stage", world)
+    stage = Stage(tmp_path / "stage", world)
     answers = tmp_path / "answers.toml"
     answers.write_text('guests = "104,105"\napart = ["104,105"]\nprefer = ["104=pve01"]\n')
     fleet, options = fleet_for_stage(stage, tmp_path / "state"), ChangeOptions(yes=True, as_json=True)
@@ -162,7 +160,7 @@ def test_the_ha_wizard_runs_all_planned_stages_and_has_nothing_to_do_on_a_second
     report = wizard(fleet, answers=str(answers), language="en", options=options)
 
     assert [(result.outcome, result.why) for result in report.stages] == [(StageOutcome.DONE, "")] * 3
-    assert ha_manager_commands(stage) == [
+    assert stage.commands("^ha-manager") == [
         "ha-manager add vm:104 --state started",
         "ha-manager add vm:105 --state started",
         "ha-manager rules add resource-affinity apart-104-105 --resources=vm:104,vm:105 --affinity=negative",

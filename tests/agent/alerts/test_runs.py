@@ -20,8 +20,8 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from tests.support.alerting import Watcher
 from tests.support.drain_stage import make_drain_stage
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Stage, apply_corosync_restart
 
 RUN = "20261121T032104Z-reboot"
 STOPPED = ("firing", "RUN-W-0001", RUN)
@@ -181,7 +181,7 @@ def test_node_reboot_silences_the_alerts_for_the_findings_that_it_causes(tmp_pat
 
 @pytest.mark.slow
 def test_corosync_restart_silences_the_alerts_for_every_finding_that_it_causes(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
     watched = Watched(stage, Watcher(stage.world))
 
     assert watched.run(RestartCorosync(("pve02",))) is RunState.DONE
@@ -193,7 +193,7 @@ def test_corosync_restart_silences_the_alerts_for_every_finding_that_it_causes(t
 
 
 def test_a_run_writes_no_expected_findings_file_if_no_node_has_alerts_configured(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), apply_corosync_restart)
+    stage = Stage(tmp_path / "stage", World(3))
 
     assert start(stage, RestartCorosync(("pve02",))) is RunState.DONE
     assert list(stage.root.rglob("expected")) == []

@@ -31,10 +31,10 @@ from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, Header
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.drain_stage import make_drain_world
 from tests.support.emergency_nodes import AUTHKEY_DIGEST, FakeGuest, Site
 from tests.support.fleets import fleet_of
-from tests.support.in_memory.world import WorldConnection
+from tests.support.in_memory.world import World, WorldConnection
 from tests.support.site_stage import make_site_stage as staged_site
 from tests.support.staged_fleet import fleet_for_stage
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
@@ -53,7 +53,7 @@ class Cluster:
         gone: the nodes that have sent their final records.
     """
 
-    world: DrainWorld
+    world: World
     site: Site
     hanging: set[str] = field(default_factory=set)
     gone: set[str] = field(default_factory=set)
@@ -120,7 +120,7 @@ def kill(cluster: Cluster, name: str) -> None:
     cluster.site.nodes[name].off_at = 0
 
 
-STATES: dict[str, Callable[[DrainWorld], object]] = {
+STATES: dict[str, Callable[[World], object]] = {
     "a backup": lambda world: world.task("pve02", "vzdump", 101),
     "a lock": lambda world: world.vm(105, "pve02", "lock: backup\n", status="running"),
     "a dead node": lambda world: world.kill("pve03"),

@@ -6,6 +6,7 @@ reports the consequences.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -18,18 +19,18 @@ from pvefleet.corosync.expected_votes.procedure import Premise, RestoreExpectedV
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
 from tests.support.gates import check_name
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.evidence_expected_votes import (
     RUN,
-    apply_votequorum_command,
     make_proof,
     plan_expected_votes,
     run_expected_votes,
     stage_with_one_survivor,
 )
-from tests.support.stage import Killed, Process, Stage
 
 
 @pytest.fixture
@@ -55,12 +56,12 @@ def test_expected_votes_can_be_lowered_again_after_a_corosync_reload_reset_them(
     """After ``pvecm delnode`` or any other change of corosync.conf, corosync sums the votes of the nodelist again."""
     process = stage.process("one")
     runs.start(plan_expected_votes(process), process.run_context(), RUN)
-    apply_votequorum_command(stage, "pve01", ["corosync-cfgtool", "-R"])
+    stage.run("pve01", "corosync-cfgtool -R")
 
     report = runs.start(plan_expected_votes(process), process.run_context(), "20261121-032504-0002")
 
     assert report.state is RunState.DONE
-    assert stage.commands_run == [("pve01", "corosync-quorumtool -e 1")] * 2
+    assert stage.commands("quorumtool") == ["corosync-quorumtool -e 1"] * 2
 
 
 @pytest.mark.parametrize("alive", [True, False])
@@ -87,7 +88,7 @@ def test_lowering_expected_votes_is_refused_if_the_number_does_not_restore_quoru
 
 
 def test_lowering_expected_votes_is_refused_if_all_nodes_are_online(tmp_path: Path) -> None:
-    stage = Stage(tmp_path / "stage", World(3), apply_votequorum_command)
+    stage = Stage(tmp_path / "stage", World(3))
 
     assert "EXP-E-0004:lab" in plan_expected_votes(stage.process("one"), 3).report.refusals
 
@@ -120,7 +121,7 @@ def test_expected_votes_gate_refuses_if_a_node_proves_alive_after_the_run_has_st
 
 
 def make_stage_with_one_survivor(directory: Path) -> Stage:
-    stage = Stage(directory, World(3), apply_votequorum_command)
+    stage = Stage(directory, World(3))
     for node in ("pve02", "pve03"):
         stage.world.kill(node)
     stage.proofs = (make_proof("pve02"), make_proof("pve03"))
@@ -180,7 +181,7 @@ def test_undo_and_clean_of_a_killed_run_restore_expected_votes_only_when_all_nod
 @pytest.mark.sweep
 def test_restoring_expected_votes_resumes_from_any_kill_point_without_repeating_the_reload(tmp_path: Path) -> None:
     def make_healthy_stage(directory: Path) -> Stage:
-        stage = Stage(directory, World(3), apply_votequorum_command)
+        stage = Stage(directory, World(3))
         stage.world.expected = 1
         return stage
 
@@ -277,8 +278,7 @@ def test_lowering_expected_votes_removes_the_stale_lock_of_a_delnode_but_not_a_n
     lock.mkdir()
     if whose == "somebody else's":
         # Another process takes the lock as soon as quorum is restored.
-        shim = stage.root / "shims" / "corosync-quorumtool"
-        shim.write_text(f"{shim.read_text()}touch -d @1000000000 {lock}\n")
+        stage.after("^corosync-quorumtool -e", lambda _: os.utime(lock, (10**9, 10**9)))
     process = stage.process("one")
 
     report = run_expected_votes(process)

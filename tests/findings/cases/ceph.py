@@ -10,18 +10,19 @@ from tests.findings.cases.common import (
     storage_check_findings,
 )
 from tests.support import recorded_ceph
-from tests.support.drain_stage import DrainWorld, make_ceph_world
+from tests.support.drain_stage import make_ceph_world
+from tests.support.in_memory.world import World
 
 
-def ceph_answers(source: Callable[..., DrainWorld], *state: str) -> Callable[[DrainWorld], None]:
-    def install(world: DrainWorld) -> None:
+def ceph_answers(source: Callable[..., World], *state: str) -> Callable[[World], None]:
+    def install(world: World) -> None:
         for name, node in source(*state).nodes.items():
             world[name].overrides |= node.overrides
 
     return install
 
 
-def leave_noout_set(world: DrainWorld) -> None:
+def leave_noout_set(world: World) -> None:
     assert world.ceph is not None
     world.run_ceph("pve01", ["osd", "set", "noout"])
     world.run_ceph("pve01", ["config-key", "set", "pvefleet/noout", "node.shutdown pve03"])

@@ -24,23 +24,23 @@ from tests.findings.cases.common import (
     three_nodes,
     with_ha_resources,
 )
-from tests.support.drain_stage import DrainWorld, make_ceph_world, make_drain_world
+from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
 
 
-def with_pending_kernel(world: DrainWorld) -> DrainWorld:
+def with_pending_kernel(world: World) -> World:
     pve02_answers("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")(world)
     return world
 
 
-def node_shutdown_findings(world: DrainWorld) -> Sequence[Finding]:
+def node_shutdown_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a shutdown that is started on the workstation "office"."""
     shutdown = Shutdown("pve02", here="office")
     return tuple(shutdown.findings(world.facts(*shutdown.reads)))
 
 
-def update_findings(world: DrainWorld) -> Sequence[Finding]:
+def update_findings(world: World) -> Sequence[Finding]:
     update = Reboot(("pve02",), update=True)
     return tuple(update.findings(world.facts(*update.reads)))
 
@@ -49,15 +49,15 @@ def next_boot_findings(world: World) -> Sequence[Finding]:
     return status_report(world.facts(NEXT_BOOT)).findings
 
 
-def cluster_shutdown_findings(world: DrainWorld) -> Sequence[Finding]:
+def cluster_shutdown_findings(world: World) -> Sequence[Finding]:
     return tuple(ShutdownCluster().findings(world.facts(*ShutdownCluster.reads)))
 
 
-def emergency_shutdown_findings(world: DrainWorld) -> Sequence[Finding]:
+def emergency_shutdown_findings(world: World) -> Sequence[Finding]:
     return tuple(EmergencyShutdown().findings(world.facts(*EmergencyShutdown.reads)))
 
 
-def auto_start_findings(world: DrainWorld) -> Sequence[Finding]:
+def auto_start_findings(world: World) -> Sequence[Finding]:
     return tuple(ShutdownCluster(auto_start=True).findings(world.facts(*ShutdownCluster.reads)))
 
 
@@ -69,7 +69,7 @@ def leave_shutdown_marker(world: World) -> None:
     world["pve01"].overrides["last-shutdown"] = (0, "20261121-032104-0001 manual earlier-boot 0\n", "")
 
 
-def with_agent() -> DrainWorld:
+def with_agent() -> World:
     world = make_drain_world()
     world["pve01"].overrides["agent"] = (0, f"{VERSION} 0\n", "")
     return world
@@ -80,14 +80,14 @@ def migration_findings(world: World) -> Sequence[Finding]:
     return tuple(move.findings(world.facts(*move.reads)))
 
 
-def two_nodes_with_guests() -> DrainWorld:
+def two_nodes_with_guests() -> World:
     """Return a two-node cluster with guests and a voting QDevice."""
     world = make_drain_world(2)
     world.device = QDeviceModel()
     return world
 
 
-def with_two_ha_vms() -> DrainWorld:
+def with_two_ha_vms() -> World:
     world = make_drain_world()
     world.add("vm:110", "pve01")
     return world
@@ -99,7 +99,7 @@ def pending_upgrade(step: str, *, removed: int = 0) -> Fault:
     return pve02_answers("upgrade", f"{counts}\n{step}\n")
 
 
-def add_passthrough_vm(world: DrainWorld) -> None:
+def add_passthrough_vm(world: World) -> None:
     world.vm(105, "pve02", "hostpci0: 0000:01:00.0\n", status="running")
 
 

@@ -15,7 +15,6 @@ from pvefleet.ha.checks import ha_report
 from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
 from tests.findings.cases.case import Fault
-from tests.support.drain_stage import DrainWorld
 from tests.support.in_memory.world import World
 
 
@@ -31,7 +30,7 @@ def ha_findings(world: World) -> Sequence[Finding]:
     return ha_report(world.ha_facts()).findings
 
 
-def reboot_findings(world: DrainWorld) -> Sequence[Finding]:
+def reboot_findings(world: World) -> Sequence[Finding]:
     """Return the findings of a reboot that is started on the workstation "office"."""
     reboot = Reboot(("pve02",), here="office")
     return tuple(reboot.findings(world.facts(*reboot.reads)))

@@ -12,12 +12,10 @@ from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import add_resource
 from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.replication_stage import add_replicas
 
 
 def replication_findings(world: World) -> Sequence[Finding]:
-    sections = (HA,) if isinstance(world, World) else ()
-    return replication_report(world.replication(*sections), rpo_seconds=3 * DAY).findings
+    return replication_report(world.replication(HA), rpo_seconds=3 * DAY).findings
 
 
 def with_replication_job() -> World:
@@ -60,7 +58,7 @@ def jobs_of_a_dead_node(world: World) -> None:
 
 
 def only_replica_has_volumes(world: World) -> None:
-    add_replicas(world, 100, "pve02")
+    world.add_replicas(100, "pve02")
 
 
 def jobs_of_an_unlisted_node(world: World) -> None:

@@ -7,19 +7,20 @@ from collections.abc import Callable
 from pvefleet.core.errors import UnreachableReason
 from tests.findings.cases.case import Fault
 from tests.findings.change_cases.case import command_case, kill, policy, set_on
-from tests.support.drain_stage import DrainWorld, make_drain_world
-from tests.support.failover_world import SECONDS_SINCE_FAILURE, FailoverWorld
+from tests.support.drain_stage import make_drain_world
+from tests.support.failover_world import SECONDS_SINCE_FAILURE, make_failover_world
 from tests.support.in_memory.state.replication import DAY
+from tests.support.in_memory.world import World
 
 FAILOVER = "guest.failover pve02"
 DISK = "vm-100-disk-0"
 
 
-def lost_guest(config: str = "", *, nodes: int = 3, **replica_ages: int) -> Callable[[], FailoverWorld]:
+def lost_guest(config: str = "", *, nodes: int = 3, **replica_ages: int) -> Callable[[], World]:
     """Return a builder for a cluster whose dead node pve02 has VM 100, by default with a recent replica on pve03."""
 
-    def build() -> FailoverWorld:
-        world = FailoverWorld(nodes)
+    def build() -> World:
+        world = make_failover_world(nodes)
         world.guest(100, replica_ages or {"pve03": 60}, config)
         return world
 
@@ -30,27 +31,27 @@ def replica(**fields: int) -> Fault:
     return lambda world: world.pools.volume("pve03", DISK, **fields)
 
 
-def without_crm(world: FailoverWorld) -> None:
+def without_crm(world: World) -> None:
     world.add("vm:100", "pve02")
     world.ha.manager_age = SECONDS_SINCE_FAILURE
 
 
-def without_jobs(world: FailoverWorld) -> None:
+def without_jobs(world: World) -> None:
     world.cfg = ""
 
 
-def mention_pve02(world: FailoverWorld) -> None:
+def mention_pve02(world: World) -> None:
     world.node_mentions.append(("jobs.cfg", "vzdump: nightly", "node pve02"))
 
 
-def unavailable_pool(world: FailoverWorld) -> None:
+def unavailable_pool(world: World) -> None:
     world.pools.unavailable["pve01", "rpool"] = ""
 
 
-def unreplicated_data(*, disable: bool) -> Callable[[], DrainWorld]:
+def unreplicated_data(*, disable: bool) -> Callable[[], World]:
     """Return a builder for a cluster in which pve02 has newer data of VM 120, which was failed over to pve03."""
 
-    def build() -> DrainWorld:
+    def build() -> World:
         world = make_drain_world()
         world.job("120-0", "pve02", on="pve03", **({"disable": 1} if disable else {}))
         world.replicated(120, 0, 60, "pve02", "pve03")
@@ -60,7 +61,7 @@ def unreplicated_data(*, disable: bool) -> Callable[[], DrainWorld]:
     return build
 
 
-def add_local_vm(world: DrainWorld) -> None:
+def add_local_vm(world: World) -> None:
     world.guest(200, {})
 
 

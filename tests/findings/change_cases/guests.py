@@ -5,32 +5,32 @@ from __future__ import annotations
 from tests.findings.cases.case import Fault
 from tests.findings.cases.common import disarm_ha
 from tests.findings.change_cases.case import answers, command_case, kill, policy
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world, make_empty_world
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import vm_config
 from tests.support.in_memory.state.machine_states import machine_states_answer
 from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.state.replication import DAY
-from tests.support.restore_stage import RestoreWorld
+from tests.support.in_memory.world import World
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
 
 FULL_POOL = "Name Type Status Total Used Available %\nlocal-zfs zfspool active 100 91 9 91.00%\n"
 
 
-def with_backup(status: str = "stopped") -> RestoreWorld:
-    world = RestoreWorld()
+def with_backup(status: str = "stopped") -> World:
+    world = make_empty_world()
     world.vm(100, "pve02", vm_config(100), status=status)
     world.pools.volume("pve02", "vm-100-disk-0")
     world.backup(100, age=DAY)
     return world
 
 
-def add_replica(world: RestoreWorld) -> None:
+def add_replica(world: World) -> None:
     world.job("100-0", "pve03", on="pve02")
     world.replicated(100, 0, 60, "pve02", "pve03")
 
 
-def hold_guest(world: RestoreWorld) -> None:
+def hold_guest(world: World) -> None:
     guest = '{"by": "node.restore", "since": 1, "complete": true, "ha_state": "", "onboot": true, '
     guest += '"replication_jobs": [], "backup_jobs": {}}'
     for name in world.nodes:
@@ -38,13 +38,13 @@ def hold_guest(world: RestoreWorld) -> None:
         answers(name, "held-volumes", "storage local-zfs\nvolume local-zfs:vm-100-disk-0\n")(world)
 
 
-def add_listed_backup(world: RestoreWorld) -> None:
+def add_listed_backup(world: World) -> None:
     listing = "".join(f"{volid} vma.zst backup {2**30} 100\n" for volid in world.archives)
     for name in world.nodes:
         answers(name, "backups", f"zone +0000\n{listing}")(world)
 
 
-def failed_restore_test(world: RestoreWorld) -> None:
+def failed_restore_test(world: World) -> None:
     set_restore_test_records(world, {100: [restore_test_result("failed")]})
 
 
@@ -57,16 +57,16 @@ def qemu_state(state: str) -> Fault:
     return lambda world: world["pve02"].overrides.update({"machine-states": answer})
 
 
-def ha_error(world: DrainWorld) -> None:
+def ha_error(world: World) -> None:
     world.add("vm:100", "pve02", state="error")
 
 
-def stop_ha_services(world: DrainWorld) -> None:
+def stop_ha_services(world: World) -> None:
     answers("pve02", "ha-units", "inactive\ninactive\nactive\n")(world)
     world.ha.lrm_ages["pve02"] = 600
 
 
-def with_snapshots(more: str = "") -> DrainWorld:
+def with_snapshots(more: str = "") -> World:
     """Return a cluster whose VM 120 on pve01 has the snapshots "old" and "new"."""
     world, disk = make_drain_world(), "scsi0: local-zfs:vm-120-disk-0,size=4G\n"
     old = f"\n[old]\n{disk}snaptime: {int(NOW) - 2 * DAY}\n"
@@ -79,16 +79,16 @@ def with_snapshots(more: str = "") -> DrainWorld:
     return world
 
 
-def add_disabled_job(world: DrainWorld) -> None:
+def add_disabled_job(world: World) -> None:
     world.job("120-0", "pve03", disable=1)
 
 
-def add_job_with_replica(world: DrainWorld) -> None:
+def add_job_with_replica(world: World) -> None:
     world.job("120-0", "pve03")
     world.replicated(120, 0, 60, "pve01", "pve03")
 
 
-def lose_disk(world: DrainWorld) -> None:
+def lose_disk(world: World) -> None:
     del world.pools.volumes["pve01"][f"{DATA}/vm-120-disk-0"]
 
 

@@ -7,10 +7,9 @@ from tests.findings.cases.cluster import boot_removed_node, four_nodes_with_qdev
 from tests.findings.cases.common import three_nodes, with_guests
 from tests.findings.cases.guests import guest_of_removed_node
 from tests.findings.change_cases.case import answers, command_case, kill, set_on
-from tests.support.drain_stage import DrainWorld, make_drain_world
+from tests.support.drain_stage import make_drain_world
 from tests.support.in_memory.world import World
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
-from tests.support.replication_stage import add_replicas
 
 AUTHKEY = "b" * 64 + "  /etc/corosync/authkey\n"
 
@@ -36,13 +35,13 @@ def interrupt_join(world: World) -> None:
     world.standalone_nodes.clear()
 
 
-def replicate_to_pve03(world: DrainWorld) -> None:
+def replicate_to_pve03(world: World) -> None:
     world.job("120-0", "pve03")
-    add_replicas(world, 120, "pve01", "pve03")
+    world.add_replicas(120, "pve01", "pve03")
     world.node_mentions.append(("replication.cfg", "local: 120-0", "target pve03"))
 
 
-def add_replicated_guest(world: DrainWorld) -> None:
+def add_replicated_guest(world: World) -> None:
     world.guest(200, {"pve01": 60}, node="pve03")
 
 

@@ -45,7 +45,9 @@ CASES = (
     command_case("SBY-E-0002", f"{RESTORE} --backups usb", site_lost),
     command_case("SBY-E-0003", f"{RESTORE} --map-bridge vmbr1=vmbr7", site_lost),
     command_case("SBY-E-0004", RESTORE, site_lost, with_own_guest),
-    command_case("SBY-E-0004", RESTORE, site_lost, lambda standby: standby.add_guest(100, standby.other.config(100))),
+    command_case(
+        "SBY-E-0004", RESTORE, site_lost, lambda standby: standby.add_guest(100, standby.other.config_text(100))
+    ),
     command_case("SBY-E-0004", f"{RESTORE} --as 901", site_lost, hold_under_other_vmid),
     command_case("SBY-E-0005", RESTORE, two_clusters),
     command_case("SBY-E-0005", RESTORE, two_clusters, hide_source_guests),

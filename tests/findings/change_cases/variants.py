@@ -12,9 +12,8 @@ from tests.findings.change_cases.failover import lost_guest
 from tests.findings.change_cases.guests import ha_error, hold_guest, locked, qemu_state, with_backup, with_snapshots
 from tests.findings.change_cases.hosts import damaged_database
 from tests.support.certificates import CA_CERTIFICATE, CUSTOM_CERTIFICATE, NODE_CERTIFICATE, openssl_output
-from tests.support.drain_stage import SHARED_DISK_CONF, DrainWorld, make_drain_world
+from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world
 from tests.support.in_memory.world import World
-from tests.support.restore_stage import RestoreWorld
 
 
 def vm_103(config: str) -> Fault:
@@ -22,20 +21,20 @@ def vm_103(config: str) -> Fault:
     return lambda world: world.vm(103, "pve02", config, status="running")
 
 
-def prefers_pve02(world: DrainWorld) -> None:
+def prefers_pve02(world: World) -> None:
     world.node_affinity("home", "vm:103", "pve02")
 
 
-def damaged_newest_backup(world: RestoreWorld) -> None:
+def damaged_newest_backup(world: World) -> None:
     world.archives[world.backup(100)] = ""
 
 
-def delete_guest(world: RestoreWorld) -> None:
+def delete_guest(world: World) -> None:
     del world.shared.confs["pve02", "qemu", 100], world["pve02"].vms[100]
     world.pools.volumes.clear()
 
 
-def owner_was_removed(world: RestoreWorld) -> None:
+def owner_was_removed(world: World) -> None:
     config = world.shared.confs["pve02", "qemu", 100]
     delete_guest(world)
     world.shared.confs["pve09", "qemu", 100] = config
@@ -54,11 +53,11 @@ def missing_ca_key(world: World) -> None:
         answers(name, "key-pairs", f"ca missing {CA_CERTIFICATE} /etc/pve/priv/pve-root-ca.key\n")(world)
 
 
-def ha_is_stopping_vm(world: DrainWorld) -> None:
+def ha_is_stopping_vm(world: World) -> None:
     world.add("vm:100", "pve02", wanted="stopped", state="request_stop")
 
 
-def locked_onboot_vm(world: DrainWorld) -> None:
+def locked_onboot_vm(world: World) -> None:
     world.vm(101, "pve02", f"{SHARED_DISK_CONF.format(101)}onboot: 1\nlock: backup\n")
 
 

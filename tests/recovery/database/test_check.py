@@ -31,6 +31,7 @@ from tests.support.database_stage import (
     load_database,
     make_database_stage,
     plain_files,
+    show_host,
 )
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
@@ -192,11 +193,11 @@ def test_check_db_reports_unknown_if_the_database_cannot_be_read() -> None:
 
 def test_check_db_reports_which_backups_are_usable(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
-    stage.host.back_up("20261101-000000-aaaa", FILES, at=1_790_000_000)
-    stage.host.back_up("20261102-000000-bbbb", FILES, authkey="b" * 64, at=1_790_000_001)
-    (stage.host.back_up("20261103-000000-cccc", FILES) / "config.db").write_bytes(b"truncated")
-    stage.host.dump(STANDALONE_FILES)
-    stage.update_world()
+    stage.node_program.back_up("20261101-000000-aaaa", FILES, at=1_790_000_000)
+    stage.node_program.back_up("20261102-000000-bbbb", FILES, authkey="b" * 64, at=1_790_000_001)
+    (stage.node_program.back_up("20261103-000000-cccc", FILES) / "config.db").write_bytes(b"truncated")
+    stage.node_program.dump(STANDALONE_FILES)
+    show_host(stage)
 
     (row,) = database_report(stage.world.facts(DATABASE_CHECK), [NODE]).nodes
 

@@ -23,23 +23,24 @@ from tests.support.database_stage import (
     NODE,
     REPAIR_ID,
     STANDALONE_FILES,
-    DatabaseStage,
     files_in,
     load_database,
     make_database_stage,
     plain_files,
+    show_host,
     write_database,
 )
 from tests.support.failover_stage import make_proof
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.process import Killed, Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
-from tests.support.stage import Killed, Process
 
 REPAIR = RepairDatabase(NODE, REPAIR_ID)
 BACKUP = "20261101-000000-aaaa"
 
 
-def alone(directory: Path, fault: str = "duplicate-file") -> DatabaseStage:
+def alone(directory: Path, fault: str = "duplicate-file") -> Stage:
     """Return a cluster in which both other nodes are confirmed down."""
     stage = make_database_stage(directory, fault)
     stage.proofs = (make_proof("pve01"), make_proof("pve03"))
@@ -48,8 +49,8 @@ def alone(directory: Path, fault: str = "duplicate-file") -> DatabaseStage:
     return stage
 
 
-def plan(stage: DatabaseStage, source: SourceRequest | None = None, *accepted: str) -> planning.Planned:
-    stage.update_world()
+def plan(stage: Stage, source: SourceRequest | None = None, *accepted: str) -> planning.Planned:
+    show_host(stage)
     procedure = replace(REPAIR, source=source or SourceRequest())
     facts = stage.process("planner").run_context().observe(procedure.reads)
     planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
@@ -61,7 +62,7 @@ def codes(planned: planning.Planned) -> list[str]:
     return [finding.code for finding in planned.report.findings]
 
 
-def run(stage: DatabaseStage, planned: planning.Planned) -> RunReport:
+def run(stage: Stage, planned: planning.Planned) -> RunReport:
     assert planned.report.refusals == ()
     return runs.start(planned, stage.process("one").run_context(), "20261121-032104-0001")
 
@@ -85,7 +86,7 @@ def test_repair_db_on_a_cluster_member_gets_the_database_from_healthy_peers(tmp_
 
     assert (planned.premise.method, planned.report.confirmation) == ("peers", "")
     assert run(stage, planned).state is RunState.DONE
-    assert files_in(stage.host.database) == plain_files(FILES)
+    assert files_in(stage.node_program.database) == plain_files(FILES)
 
 
 @pytest.mark.parametrize("source", [SourceRequest(salvage=True), SourceRequest(backup="newest")])
@@ -93,7 +94,7 @@ def test_repair_db_refuses_to_salvage_or_use_a_backup_while_healthy_peers_are_ru
     source: SourceRequest, tmp_path: Path
 ) -> None:
     stage = make_database_stage(tmp_path)
-    stage.host.back_up(BACKUP, FILES)
+    stage.node_program.back_up(BACKUP, FILES)
 
     assert codes(plan(stage, source)) == ["CDB-E-0006"]
 
@@ -135,7 +136,7 @@ def test_repair_db_is_blocked_by_peers_with_a_stopped_pmxcfs_but_only_warns_if_t
     assert plan(stage).report.refusals == ("CDB-E-0006:pve01", "CDB-E-0006:pve03")
 
     for name in ("pve01", "pve03"):
-        stage.world[name].overrides["database-check"] = stage.world[NODE].overrides["database-check"]
+        stage.world[name].overrides["database-check"] = stage.world[NODE].outputs["database-check"]
     assert plan(stage).report.refusals == ("CDB-W-0012:pve02",)
 
 
@@ -154,10 +155,10 @@ def test_repair_db_is_refused_if_a_dead_peer_returns_after_the_plan_was_made(tmp
 @pytest.mark.slow
 def test_repair_db_with_an_armed_watchdog_is_refused_unless_pmxcfs_is_running(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "low-version")
-    stage.host.watchdog.mkdir()
+    stage.node_program.watchdog.mkdir()
     assert codes(plan(stage)) == ["CDB-E-0004"]
 
-    stage.host.start_pmxcfs()
+    stage.node_program.start_pmxcfs()
     assert run(stage, plan(stage)).state is RunState.DONE
 
 
@@ -174,8 +175,8 @@ def test_repair_db_is_refused_on_a_cluster_member_without_running_corosync(tmp_p
 def test_repair_db_uses_the_newest_backup_if_rows_are_lost_and_its_plan_lists_the_differences(tmp_path: Path) -> None:
     stage = alone(tmp_path, "bad-page")
     moved = {path.replace("pve03/qemu-server/101", "pve01/qemu-server/101"): data for path, data in FILES.items()}
-    stage.host.back_up("20261102-000000-bbbb", FILES, at=1_780_000_000)
-    stage.host.back_up(BACKUP, moved, at=1_790_000_000)
+    stage.node_program.back_up("20261102-000000-bbbb", FILES, at=1_780_000_000)
+    stage.node_program.back_up(BACKUP, moved, at=1_790_000_000)
 
     refused = plan(stage)
     planned = plan(stage, None, "CDB-W-0009", "CDB-W-0010")
@@ -188,7 +189,7 @@ def test_repair_db_uses_the_newest_backup_if_rows_are_lost_and_its_plan_lists_th
     } <= set(planned.report.diff)
     assert plan(stage, SourceRequest(salvage=True)).premise.method == "copy"
     assert run(stage, planned).state is RunState.DONE
-    assert files_in(stage.host.database) == plain_files(moved)
+    assert files_in(stage.node_program.database) == plain_files(moved)
 
 
 def test_repair_db_warns_about_a_running_guest_that_would_lose_its_configuration(tmp_path: Path) -> None:
@@ -202,7 +203,7 @@ def test_repair_db_warns_about_a_running_guest_that_would_lose_its_configuration
 
 def test_repair_db_refuses_a_backup_of_another_cluster(tmp_path: Path) -> None:
     stage = alone(tmp_path)
-    other = stage.host.back_up(BACKUP, {**FILES, "pve-root-ca.pem": b"other CA"}, authkey="b" * 64)
+    other = stage.node_program.back_up(BACKUP, {**FILES, "pve-root-ca.pem": b"other CA"}, authkey="b" * 64)
     without_authkey = DatabaseBackup("/backups/pve02.tar.gz", check_database((other / "config.db").read_bytes()))
 
     assert codes(plan(stage, SourceRequest(backup=BACKUP))) == ["CDB-E-0008"]
@@ -216,10 +217,10 @@ def test_repair_db_on_a_standalone_node_can_use_the_database_dump_from_a_cluster
     stage = make_database_stage(tmp_path, "empty", clustered=False)
     assert codes(plan(stage)) == ["CDB-E-0007"]
 
-    stage.host.dump(STANDALONE_FILES)
+    stage.node_program.dump(STANDALONE_FILES)
     assert codes(plan(stage))[0] == "CDB-W-0011"
     assert run(stage, plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")).state is RunState.DONE
-    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+    assert files_in(stage.node_program.database) == plain_files(STANDALONE_FILES)
 
 
 BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
@@ -229,75 +230,75 @@ BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
 @pytest.mark.slow
 def test_repair_db_restores_the_backup_of_a_standalone_node_that_booted_with_an_empty_database(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
-    write_database(stage.host.database, BLANK)
+    write_database(stage.node_program.database, BLANK)
     stage.world[NODE].authority = "e" * 64
-    stage.host.start_pmxcfs()
+    stage.node_program.start_pmxcfs()
     assert plan(stage).report.idle == "the database of pve02 is intact"
 
-    stage.host.back_up(BACKUP, STANDALONE_FILES, authkey="", at=1_790_000_000)
-    stage.host.back_up("20261120-000000-bbbb", BLANK, authkey="")
+    stage.node_program.back_up(BACKUP, STANDALONE_FILES, authkey="", at=1_790_000_000)
+    stage.node_program.back_up("20261120-000000-bbbb", BLANK, authkey="")
     planned = plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
 
     assert (planned.premise.defects, planned.premise.backup[-20:]) == (("recreated",), BACKUP)
     assert run(stage, planned).state is RunState.DONE
-    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+    assert files_in(stage.node_program.database) == plain_files(STANDALONE_FILES)
 
 
 @pytest.mark.slow
 def test_repair_db_installs_the_named_backup_on_a_standalone_node_even_without_database_defects(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path, "empty", clustered=False)
-    write_database(stage.host.database, BLANK)
+    write_database(stage.node_program.database, BLANK)
     stage.world[NODE].authority = "e" * 64
-    dump = stage.host.dump(STANDALONE_FILES)
+    dump = stage.node_program.dump(STANDALONE_FILES)
 
     planned = plan(stage, SourceRequest(backup=dump.name), "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
 
     assert run(stage, planned).state is RunState.DONE
-    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+    assert files_in(stage.node_program.database) == plain_files(STANDALONE_FILES)
 
 
 @pytest.mark.slow
 def test_repair_db_warns_about_a_database_written_in_pmxcfs_local_mode_and_lowers_its_version(tmp_path: Path) -> None:
     stage = alone(tmp_path, "empty")
-    write_database(stage.host.database, BLANK)
+    write_database(stage.node_program.database, BLANK)
     assert codes(plan(stage)) == ["CDB-E-0007"]
 
     for _ in range(20):
-        write_database(stage.host.database, {"nodes/pve02/qemu-server/100.conf": b"name: new"})
+        write_database(stage.node_program.database, {"nodes/pve02/qemu-server/100.conf": b"name: new"})
     (finding,) = plan(stage).report.findings
     assert finding.code == "CDB-W-0009"
     assert finding.evidence[-1].startswith("a returning node with a lower version loses the same data")
     assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
-    assert load_database(stage.host.database).version == 6
+    assert load_database(stage.node_program.database).version == 6
 
 
 @pytest.mark.slow
 def test_repair_db_restores_the_old_database_and_ends_as_refused_if_the_peers_supply_none(tmp_path: Path) -> None:
     stage = make_database_stage(tmp_path)
-    stage.host.peers_supply = False
-    before = read_files(stage.host.database)
+    stage.node_program.peers_supply = False
+    before = read_files(stage.node_program.database)
 
     report = run(stage, plan(stage))
 
     assert report.state is RunState.REFUSED
     assert "the old database is back in place" in report.steps[0].why
-    assert read_files(stage.host.database) == before
+    assert read_files(stage.node_program.database) == before
 
 
 @pytest.mark.slow
 def test_undo_of_an_interrupted_repair_db_run_restores_the_old_database(tmp_path: Path) -> None:
     stage = alone(tmp_path, "root-name")
-    before = read_files(stage.host.database)
+    before = read_files(stage.node_program.database)
     process = stage.process("one", on_kill_point=lambda _: process.die() if stage.commands_run else None)
     with pytest.raises(Killed):
         start(process)
     stage.advance_time(10)
-    assert read_files(stage.host.database) != before
+    assert read_files(stage.node_program.database) != before
 
     report = resume_open_run(stage.process("two"), RepairDatabase, runs.undo, sweep="undone")
 
     assert report is not None
-    assert (report.state, read_files(stage.host.database)) == (RunState.UNDONE, before)
+    assert (report.state, read_files(stage.node_program.database)) == (RunState.UNDONE, before)
 
 
 def test_repair_db_has_no_undo_if_the_database_comes_from_the_peers(tmp_path: Path) -> None:
@@ -307,19 +308,19 @@ def test_repair_db_has_no_undo_if_the_database_comes_from_the_peers(tmp_path: Pa
 @pytest.mark.sweep
 @pytest.mark.parametrize("stage_for", [make_database_stage, alone])
 def test_repair_db_killed_at_any_point_completes_on_resume_and_repairs_only_once(stage_for, tmp_path: Path) -> None:
-    def fresh(directory: Path) -> DatabaseStage:
-        stage: DatabaseStage = stage_for(directory, "")
-        damage("root-name", stage.host.database)
-        stage.update_world()
+    def fresh(directory: Path) -> Stage:
+        stage: Stage = stage_for(directory, "")
+        damage("root-name", stage.node_program.database)
+        show_host(stage)
         return stage
 
-    def check(stage: DatabaseStage, _moment: int) -> None:
+    def check(stage: Stage, _moment: int) -> None:
         report = resume_open_run(stage.process("two"), RepairDatabase)
-        if report is None and "pve-cluster" not in stage.host.active:
+        if report is None and "pve-cluster" not in stage.node_program.active:
             release_stray_leases(stage.process("two"))
             report = start(stage.process("three"))
         assert report is None or report.state is RunState.DONE
-        assert files_in(stage.host.database) == plain_files(FILES)
+        assert files_in(stage.node_program.database) == plain_files(FILES)
         assert [line for _, line in stage.commands_run].count("systemd-run repair") == 1
 
     kill_sweep.sweep(tmp_path, fresh, start, check)

@@ -35,7 +35,7 @@ from tests.support.database_stage import (
     write_database,
 )
 from tests.support.durability import record_syncs
-from tests.support.stage import Killed
+from tests.support.in_memory.process import Killed
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 LOSSY = ("bad-page", "truncated", "directory-loop", "duplicate-vmid", "empty")

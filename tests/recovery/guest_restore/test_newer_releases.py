@@ -13,9 +13,10 @@ from pvefleet.engine import planning
 from pvefleet.facts.vmid_rules import VMID_RULES, parse_vmid_rules
 from pvefleet.recovery.guest_restore.trial_config import is_placeholder
 from pvefleet.recovery.guest_restore.volume_listing import LIST_VOLUMES
+from tests.support.drain_stage import make_empty_world
+from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
 from tests.support.restore_plans import plan
-from tests.support.restore_stage import RestoreWorld
 from tests.support.trial_stage import backed_up_world, make_restore_test
 
 CONFIG = "memory: 512\nscsi0: local-zfs:vm-101-disk-0,size=4G\n"
@@ -23,14 +24,14 @@ UID, OTHER_UID = (f"meta: rtime=1,uid={letter * 20}\n" for letter in "ab")
 MAC, OTHER_MAC = (f"net0: virtio=BC:24:11:00:00:0{number},bridge=vmbr0\n" for number in (1, 2))
 
 
-def with_vm(current: str = "", saved: str = "") -> RestoreWorld:
-    world = RestoreWorld()
+def with_vm(current: str = "", saved: str = "") -> World:
+    world = make_empty_world()
     world.vm(101, "pve02", CONFIG + current)
     world.backup(101, f"name: vm101\n{CONFIG}{saved}")
     return world
 
 
-def with_rules(world: RestoreWorld, option: str, used: str = "") -> RestoreWorld:
+def with_rules(world: World, option: str, used: str = "") -> World:
     for node in world.nodes.values():
         node.overrides["vmid-rules"] = (0, f"next-id: {option}\n{used}", "")
     return world

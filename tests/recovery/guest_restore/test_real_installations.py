@@ -10,17 +10,20 @@ import pytest
 from pvefleet.core.advice import command_of
 from pvefleet.engine.acceptance import Accept
 from pvefleet.recovery.guest_restore.options import Start
+from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.state.storages import ALL_STORAGES
+from tests.support.in_memory.world import World
 from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
-from tests.support.restore_stage import KEY, RestoreWorld, damaged_world
+from tests.support.restore_stage import KEY, damaged_world
 
 TWO_DISKS = "memory: 512\nscsi0: {0}:vm-101-disk-0,size=4G\nscsi1: {0}:vm-101-disk-1,size=4G\n"
 
 
-def with_vm(config: str) -> RestoreWorld:
-    world = RestoreWorld()
+def with_vm(config: str) -> World:
+    world = make_empty_world()
     world.vm(101, "pve02", config)
     world.backup(101, f"name: vm101\n{config}")
     return world
@@ -90,11 +93,11 @@ def test_guest_restore_is_blocked_by_an_unresponsive_storage_only_if_it_is_the_t
     assert not plan(world, "101", storage="local-zfs").report.refusals
 
 
-class ServerWorld(RestoreWorld):
+class ServerWorld(World):
     """VM 101 has one snapshot, which a sync job has copied from ``pbs`` to ``pbs-offsite``."""
 
     def __init__(self, config: str = vm_config(101), size: int = GIB) -> None:
-        super().__init__()
+        super().__init__(storages=ALL_STORAGES)
         self.vm(101, "pve02", config)
         self.copies: dict[str, dict[str, Any]] = {"pbs": {}, "pbs-offsite": {}}
         self.keys: dict[str, str] = {}
@@ -205,7 +208,7 @@ def test_restore_plan_keeps_a_vm_stopped_if_the_backup_lacks_a_disk_and_shows_ho
 
 
 def test_restore_plan_shows_how_to_reattach_a_container_mount_point_that_is_not_in_the_backup() -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     config = (
         "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: local-zfs:subvol-105-disk-1,mp=/data,size=1G\n"
     )
@@ -223,7 +226,7 @@ def test_restore_plan_shows_how_to_reattach_a_container_mount_point_that_is_not_
 
 
 def test_restore_plan_starts_a_container_although_its_bind_mount_is_not_in_the_backup() -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     world.backup(105, "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: /srv,mp=/srv\n")
 
     assert rows(plan(world, "105"))[105].starts

@@ -17,57 +17,59 @@ from pvefleet.findings.catalogue import kinds_in
 from pvefleet.recovery.guest_restore.native import native_commands
 from pvefleet.recovery.guest_restore.options import Start, format_time
 from pvefleet.recovery.guest_restore.procedure import RestoreGuests
+from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.world import World
 from tests.support.restore_plans import GIB, commands, free_space, held_by_node_restore, plan, rows
-from tests.support.restore_stage import KEY, RestoreWorld, damaged_world
+from tests.support.restore_stage import KEY, damaged_world, make_restore
 
 
-def unreadable(world: RestoreWorld) -> None:
+def unreadable(world: World) -> None:
     world.archives[world.backup(101, age=60)] = None
 
 
-def other_guest(world: RestoreWorld) -> None:
+def other_guest(world: World) -> None:
     world.vm(101, "pve02", vm_config(101, "smbios1: uuid=1111\n"))
     world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=2222\n"), age=60)
 
 
-def deleted_with_foreign_backup(world: RestoreWorld) -> None:
+def deleted_with_foreign_backup(world: World) -> None:
     del world.shared.confs["pve02", "qemu", 101], world["pve02"].vms[101]
     world.backup(101, "name: foreign\n" + vm_config(101), age=60)
 
 
-def thin_storage_in_use(world: RestoreWorld) -> None:
+def thin_storage_in_use(world: World) -> None:
     free_space(world, 2 * GIB)
     world.vm(110, "pve02", "scsi0: local-lvm:vm-110-disk-0,size=4G\n", status="running")
 
 
-def held_with_disks(world: RestoreWorld) -> None:
+def held_with_disks(world: World) -> None:
     world.pools.volume("pve02", "vm-101-disk-0")
     held_by_node_restore(world, 101)
 
 
-def unlisted_storage(world: RestoreWorld) -> None:
+def unlisted_storage(world: World) -> None:
     world["pve01"].overrides["restore-points"] = (0, "storage usb dir 0\nerror not mounted\n", "")
 
 
-def unreachable_member(world: RestoreWorld) -> None:
+def unreachable_member(world: World) -> None:
     world.kill("pve03")
     world["pve03"].corosync = "running"
 
 
-def enforced_range(world: RestoreWorld) -> None:
+def enforced_range(world: World) -> None:
     for node in world.nodes.values():
         node.overrides["vmid-rules"] = (0, "next-id: enforce=1,lower=200\n", "")
 
 
-def replica_of_other_tool(world: RestoreWorld, snapshot: str = "rep_default_2026-11-21_03:15:01") -> None:
+def replica_of_other_tool(world: World, snapshot: str = "rep_default_2026-11-21_03:15:01") -> None:
     del world.shared.confs["pve02", "qemu", 101], world["pve02"].vms[101]
     world.pools.snapshot("vm-101-disk-0", snapshot, 60, "pve02")
 
 
-BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any]]] = {
+BAD_INPUTS: dict[str, tuple[str, Callable[[World], object], dict[str, Any]]] = {
     "running": ("GRS-E-0001", lambda world: world["pve02"].vms.update({101: "running"}), {}),
     "running elsewhere": ("GRS-E-0001", lambda world: world["pve03"].vms.update({101: "running"}), {}),
     "task": ("GRS-E-0001", lambda world: world.task("pve02", "qmstart", 101), {}),
@@ -293,14 +295,14 @@ def test_guest_restored_as_a_copy_gets_new_mac_addresses_and_starts_only_on_requ
 
 
 def test_container_restore_puts_each_volume_on_its_original_storage_unless_a_storage_is_given() -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     root, bind = "rootfs: local-zfs:subvol-200-disk-0,size=512M\n", "mp1: /srv,mp=/srv\n"
     first_archive = world.backup(200, root + bind)
     second_archive = world.backup(
         201, root + "mp0: local-lvm:vm-201-disk-0,mp=/data,backup=1,size=20G\nprotection: 1\n" + bind
     )
     layout = ("--rootfs", "local-zfs:0.5", "--mp0", "local-lvm:20,mp=/data,backup=1")
-    first, second = world.restore("200,201").choice.backups
+    first, second = make_restore(world, "200,201").choice.backups
 
     assert native_commands(first, 200, "") == (("pct", "restore", "200", first_archive, "--storage", "local-zfs"), ())
     assert native_commands(second, 201, "nas") == (("pct", "restore", "201", second_archive, "--storage", "nas"), ())
@@ -311,9 +313,9 @@ def test_container_restore_puts_each_volume_on_its_original_storage_unless_a_sto
 
 
 def test_guest_restore_journal_omits_the_args_and_sshkeys_of_the_guest_configuration() -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     world.backup(100, vm_config(100, "args: -vnc :1,password=swordfish\nsshkeys: swordfish\n"))
-    procedure = world.restore("100")
+    procedure = make_restore(world, "100")
 
     stored = json.dumps(encode(procedure))
 

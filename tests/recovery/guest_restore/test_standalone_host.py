@@ -9,13 +9,14 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
+from tests.support.drain_stage import make_empty_world
 from tests.support.in_memory.state.backups import vm_config
-from tests.support.restore_stage import RestoreWorld, make_restore_stage
+from tests.support.restore_stage import make_restore, make_restore_stage
 
 
 @pytest.mark.slow
 def test_guest_restore_on_a_standalone_host_completes_without_a_note_about_quorum(tmp_path: Path) -> None:
-    world = RestoreWorld()
+    world = make_empty_world()
     world.vm(100, "pve01", vm_config(100))
     world.backup(100)
     world.nodes, world.listed = {"pve01": world["pve01"]}, ["pve01"]
@@ -23,7 +24,7 @@ def test_guest_restore_on_a_standalone_host_completes_without_a_note_about_quoru
     world["pve01"].corosync = "absent"
     site, procedure = (
         make_restore_stage(tmp_path, world).process("one").run_context(),
-        replace(world.restore("100"), down=()),
+        replace(make_restore(world, "100"), down=()),
     )
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")

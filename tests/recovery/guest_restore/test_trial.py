@@ -31,13 +31,13 @@ from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.state.backups import vm_config
+from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.report_output import present
 from tests.support.restore_point_world import with_restore_point
-from tests.support.restore_stage import RestoreWorld
-from tests.support.stage import Killed, Process
 from tests.support.trial_stage import (
     TEST_SECONDS,
     TOKEN,
@@ -51,7 +51,7 @@ from tests.support.trial_stage import (
 GIB = 2**30
 
 
-def plan(world: RestoreWorld, guests: str = "100", *accepts: Accept, **options: Any) -> planning.Planned:
+def plan(world: World, guests: str = "100", *accepts: Accept, **options: Any) -> planning.Planned:
     procedure = make_restore_test(world, guests, **options)
     planned = planning.plan(procedure, world.facts(*procedure.reads), accepts)
     assert not any(map(fix_problem, planned.report.findings))
@@ -86,7 +86,7 @@ def test_restore_test_is_planned_on_the_guests_own_node_with_a_spare_vmid_and_a_
     ids=["guest", "HA resource", "replication job"],
 )
 def test_restore_test_skips_a_used_vmid_and_refuses_it_if_explicitly_requested(
-    occupy: Callable[[RestoreWorld], None],
+    occupy: Callable[[World], None],
 ) -> None:
     world = backed_up_world()
     occupy(world)
@@ -178,11 +178,11 @@ def test_restore_test_does_not_overwrite_a_record_of_a_newer_format() -> None:
 @pytest.mark.slow
 def test_failed_restore_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
     stage = make_trial_stage(tmp_path)
-    stage.failing.add(100)
+    stage.node_program.failing.add(100)
 
     report = run(stage.process("one"), "100,101")
 
-    assert (report.state, report.exit_code, stage.tested) == (RunState.PARTLY, 21, [100, 101])
+    assert (report.state, report.exit_code, stage.node_program.tested) == (RunState.PARTLY, 21, [100, 101])
     assert [step.why for step in report.steps if step.phase == "stuck"] == ["the guest agent did not answer"]
     assert "VM 101: test passed; restored and started in 42 s" in report.notes[-1]
 
@@ -204,7 +204,7 @@ def test_restore_test_fails_for_a_guest_without_a_backup_but_still_tests_the_oth
 
     report = run(stage.process("one"), "100,555")
 
-    assert (report.exit_code, stage.tested) == (20, [100])
+    assert (report.exit_code, stage.node_program.tested) == (20, [100])
 
 
 @pytest.mark.sweep
@@ -221,9 +221,9 @@ def test_restore_test_killed_at_any_point_can_be_resumed_or_aborted_without_left
         report = resume_open_run(stage.process("two"), RunRestoreTests, runs.clean if abort else runs.resume)
         if report is not None:
             assert report.state is (RunState.CLEANED if abort else RunState.DONE), (moment, report.steps)
-            assert abort or stage.tested == [100, 101], moment
-        assert not stage.running, moment
-        assert not any(stage.state_file(node).exists() for node in stage.world.nodes), moment
+            assert abort or stage.node_program.tested == [100, 101], moment
+        assert not stage.node_program.running, moment
+        assert not any(stage.node_program.state_file(node).exists() for node in stage.world.nodes), moment
 
 
 def drill(*tests: dict[str, Any], version: int = 1) -> DrillReport:

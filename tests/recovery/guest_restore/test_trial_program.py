@@ -19,7 +19,7 @@ from pvefleet.recovery.guest_restore.trial_config import TrialPlan, has_guest_ag
 from pvefleet.recovery.guest_restore.trial_host_program import Host, StepFailed, TrialState
 from pvefleet.recovery.guest_restore.trial_program import LOCK, main
 from tests.support.durability import record_syncs
-from tests.support.stage import Killed
+from tests.support.in_memory.process import Killed
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
 MARKER = marker(1000101, "abc123")

@@ -269,7 +269,7 @@ def test_node_restore_plan_reports_a_backup_without_the_host_files_of_the_node(w
         (lambda world: None, {}, []),
         (lambda world: world.kill("pve03"), {}, ["NRS-E-0003:pve03"]),
         (lambda world: world.kill("pve03"), {"off": {"pve03": "burnt"}}, []),
-        (lambda world: world["pve03"].overrides.pop("vmlist"), {"off": {"pve03": "burnt"}}, ["NRS-E-0003:pve03"]),
+        (lambda world: world.own.pop("pve03"), {"off": {"pve03": "burnt"}}, ["NRS-E-0003:pve03"]),
         (
             lambda world: setattr(world["pve03"], "unreachable", UnreachableReason.HOST_KEY_CHANGED),
             {"off": {"pve03": "burnt"}},
@@ -284,8 +284,6 @@ def test_node_restore_rebuilds_the_database_only_if_all_other_members_are_reinst
 ) -> None:
     world.reinstall(*OTHERS)
     spoil(world)
-    if world["pve03"].corosync == "stopped" and not world["pve03"].unreachable:
-        del world["pve03"].overrides["authkey"]
 
     assert refusals(world, make_node_restore(make_backup(world), **options)) == expected
 

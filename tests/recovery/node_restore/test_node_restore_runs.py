@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -9,21 +10,22 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.facts.held_guests import read_record
+from pvefleet.guests import hold_program
 from pvefleet.recovery.node_restore.node_program import DIRECTORY
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from tests.support import kill_sweep
 from tests.support.database_stage import files_in
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import release_stray_leases, resume_open_run
 from tests.support.node_restore_stage import (
     NETWORK,
     NODE,
-    RebuildStage,
     RebuildWorld,
     make_backup,
     make_node_restore,
     stage_with_reinstalled_node,
 )
-from tests.support.stage import Process
 
 pytestmark = pytest.mark.slow
 
@@ -47,23 +49,23 @@ def restore(process: Process, run: str = "20261121-032104-0001") -> RunReport:
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, run)
 
 
-def assert_rejoined(stage: RebuildStage) -> None:
-    assert set(read_record(stage.world.record)) == {101}
-    assert (stage.host / "etc/corosync/authkey").read_text() == "live"
-    assert not (stage.host / "var/lib/pve-cluster/config.db").exists()
-    assert (stage.host / DIRECTORY / "replaced/first/var/lib/pve-cluster/config.db").read_text() == "fresh"
-    assert (stage.host / "etc/network/interfaces").read_text() == NETWORK.replace("eno", "eth")
-    assert (stage.host / "etc/fstab").read_text() == "UUID=1 /srv ext4 defaults,nofail 0 2\n"
+def assert_rejoined(stage: Stage) -> None:
+    assert set(json.loads(stage.world.shared.files[hold_program.RECORD])["guests"]) == {"101"}
+    assert (stage.node_program.host / "etc/corosync/authkey").read_text() == "live"
+    assert not (stage.node_program.host / "var/lib/pve-cluster/config.db").exists()
+    assert (stage.node_program.host / DIRECTORY / "replaced/first/var/lib/pve-cluster/config.db").read_text() == "fresh"
+    assert (stage.node_program.host / "etc/network/interfaces").read_text() == NETWORK.replace("eno", "eth")
+    assert (stage.node_program.host / "etc/fstab").read_text() == "UUID=1 /srv ext4 defaults,nofail 0 2\n"
     leftovers = ("etc/network/*.new", f"{DIRECTORY}/payload.json", f"{DIRECTORY}/inhibit", "etc/systemd/**/*.conf")
-    assert [file for pattern in leftovers for file in stage.host.glob(pattern)] == []
+    assert [file for pattern in leftovers for file in stage.node_program.host.glob(pattern)] == []
 
 
 @pytest.mark.sweep
 def test_killed_node_restore_resumes_if_the_backup_was_uploaded_and_otherwise_succeeds_when_rerun(
     tmp_path: Path,
 ) -> None:
-    def check(stage: RebuildStage, _moment: int) -> None:
-        process, was_staged = stage.process("two"), "stage" in stage.ended
+    def check(stage: Stage, _moment: int) -> None:
+        process, was_staged = stage.process("two"), bool(stage.commands("^python3 .* stage$"))
         report = resume_open_run(process, RestoreNode)
         if was_staged:
             assert report is None or report.state is RunState.DONE
@@ -77,7 +79,7 @@ def test_killed_node_restore_resumes_if_the_backup_was_uploaded_and_otherwise_su
             release_stray_leases(process)
             assert restore(stage.process("three"), "20261121-032104-0002").state is RunState.DONE
         assert_rejoined(stage)
-        assert stage.ended.count("join") == 1
+        assert len(stage.commands("^python3 .* join$")) == 1
 
     kill_sweep.sweep(tmp_path, stage_with_reinstalled_node, restore, check)
 
@@ -87,14 +89,14 @@ def test_cluster_rebuild_by_node_restore_holds_all_guests_and_writes_no_secret_t
 
     assert restore(stage.process("one")).state is RunState.DONE
 
-    files = files_in(stage.host / "var/lib/pve-cluster/config.db")
+    files = files_in(stage.node_program.host / "var/lib/pve-cluster/config.db")
     assert set(read_record(files["pvefleet-held-guests.json"].decode())) == {100, 101}
     assert files["ha/resources.cfg"] == b"vm: 100\n\tstate ignored\n"
     assert b"onboot: 0" in files["nodes/pve02/qemu-server/101.conf"]
     assert "ha/manager_status" not in files
     assert files["priv/authorized_keys"] == b"ssh-rsa BBBB root@pve01\nssh-ed25519 AAAA me\n"
-    assert (stage.host / "etc/corosync/authkey").read_text() == "old key"
-    assert (stage.host / DIRECTORY / "inhibit").exists()
+    assert (stage.node_program.host / "etc/corosync/authkey").read_text() == "old key"
+    assert (stage.node_program.host / DIRECTORY / "inhibit").exists()
     journals = "".join(file.read_text() for name in ("header", "journal", "out") for file in tmp_path.rglob(name))
     assert "node.restore" in journals
     assert not any(secret in journals for secret in ("swordfish", "c3dvcmRmaXNo", "old key"))
@@ -102,7 +104,7 @@ def test_cluster_rebuild_by_node_restore_holds_all_guests_and_writes_no_secret_t
 
 def test_node_restore_with_a_failed_join_can_be_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
     stage = stage_with_reinstalled_node(tmp_path)
-    stage.failing = "join"
+    stage.node_program.failing = "join"
     stage.world.rejoin, start_corosync = lambda _name: None, stage.world.rejoin
     assert restore(stage.process("one")).state is RunState.STUCK
 
@@ -119,13 +121,13 @@ def test_node_restore_stops_before_replacing_the_database_if_an_old_node_returns
     stage = stage_with_reinstalled_node(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))
 
     def come_back(_moment: int) -> None:
-        if "storage" in stage.ended and returning == "old peer":
+        if stage.commands("^python3 .* storage$") and returning == "old peer":
             stage.world.rejoin("pve03")
-        elif "storage" in stage.ended:
+        elif stage.commands("^python3 .* storage$"):
             stage.world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
 
     assert restore(stage.process("one", on_kill_point=come_back)).state is RunState.STOPPED
 
-    assert (stage.host / "var/lib/pve-cluster/config.db").read_text() == "fresh"
+    assert (stage.node_program.host / "var/lib/pve-cluster/config.db").read_text() == "fresh"
     assert resume_open_run(stage.process("two"), RestoreNode, runs.clean).state is RunState.CLEANED
-    assert not (stage.host / DIRECTORY / "payload.json").exists()
+    assert not (stage.node_program.host / DIRECTORY / "payload.json").exists()

@@ -15,14 +15,13 @@ from pvefleet.maintenance.guest_verdicts import StoppedGuest
 from pvefleet.maintenance.undrain_node import Undrain
 from pvefleet.recovery.node_restore.disks import disk_problem
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import HOUR
 from tests.support.pasting import refusals_for_command
-from tests.support.replication_stage import add_replicas
 from tests.support.standby import (
     OTHER_UUID,
     PROD_IS_OFF,
     command_report,
-    make_standby_stage,
     problem_codes,
     restored_without_start,
     run_standby_command,
@@ -190,12 +189,12 @@ def test_guest_start_keeps_the_hold_if_a_released_job_would_overwrite_data(
     standby = restored_without_start()
     standby.other.hold(100, site="dr")
     standby.job("100-0", "pve02", on="pve01", exists=False)
-    add_replicas(standby, 100, "pve01", "pve02")
+    standby.add_replicas(100, "pve01", "pve02")
     standby.pools.volume("pve02", "vm-100-disk-0", written=written)
     standby.cfg = standby.cfg.replace("\ttarget", "\tdisable 1\n\ttarget")
     holds = {100: standby.holds[100] | {"replication_jobs": ["100-0"]}}
-    standby.answer_all("held-guests", json.dumps({"format": 1, "guests": holds, "disabled_jobs": []}))
+    standby.shared.files["pvefleet-held-guests.json"] = json.dumps({"format": 1, "guests": holds, "disabled_jobs": []})
 
-    report = run_standby_command(make_standby_stage(tmp_path, standby).process("one"), "guest.start 100")
+    report = run_standby_command(Stage(tmp_path, standby).process("one"), "guest.start 100")
 
     assert {step.id: step.phase for step in report.steps} == {"start/100": "done", "release/100": release}

@@ -15,15 +15,14 @@ from pvefleet.runbooks.execution import StepOutcome
 from pvefleet.runbooks.filled import FilledStep
 from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.backups import HOUR
-from tests.support.restore_stage import RestoreStage
 from tests.support.scenarios.runbook_environment import FakeRunbookEnvironment
 from tests.support.standby import (
     CONFIGS,
     OTHER_UUID,
     SiteWorld,
     command_report,
-    make_standby_stage,
     problem_codes,
     procedure_of,
     run_standby_command,
@@ -43,7 +42,7 @@ STARTED, STAYS_HELD = 100, 101
 class Operator(FakeRunbookEnvironment):
     """Runs commands on the standby, and collects the restores that they advise."""
 
-    stage: RestoreStage
+    stage: Stage
     advised: list[str] = field(default_factory=list)
 
     def run(self, arguments: str) -> bool:
@@ -68,31 +67,28 @@ def restore_steps(standby: SiteWorld, *settings: str) -> list[FilledStep]:
     return [step for step in steps if step.pvefleet and step.pvefleet[0][0] == "guest.restore"]
 
 
-def add_backup(stage: RestoreStage, vmid: int, *, age: int = HOUR // 2) -> str:
-    volid = stage.restore_world.backup(vmid, CONFIGS[vmid], age=age)
-    stage.write_archives()
-    return volid
+def add_backup(stage: Stage, vmid: int, *, age: int = HOUR // 2) -> str:
+    return stage.world.backup(vmid, CONFIGS[vmid], age=age)
 
 
-def add_truncated_backup(stage: RestoreStage, vmid: int) -> None:
-    stage.truncate(add_backup(stage, vmid))
+def add_truncated_backup(stage: Stage, vmid: int) -> None:
+    stage.world.truncated_archives.add(add_backup(stage, vmid))
 
 
-def add_backup_that_failed_verification(stage: RestoreStage, vmid: int) -> None:
-    stage.restore_world.backup(vmid, CONFIGS[vmid], age=HOUR // 2, verification={"state": "failed", "upid": ""})
-    stage.write_archives()
+def add_backup_that_failed_verification(stage: Stage, vmid: int) -> None:
+    stage.world.backup(vmid, CONFIGS[vmid], age=HOUR // 2, verification={"state": "failed", "upid": ""})
 
 
 def oldest_backup(standby: SiteWorld, vmid: int) -> str:
     return next(volid for volid in standby.archives if f"-{vmid}-" in volid)
 
 
-def origin_of_disk(stage: RestoreStage, vmid: int) -> str:
-    (origin,) = filter(None, (stage.data(node).get(f"vm-{vmid}-disk-0") for node in stage.world.nodes))
+def origin_of_disk(stage: Stage, vmid: int) -> str:
+    (origin,) = filter(None, (stage.world.pools.origins(node).get(f"vm-{vmid}-disk-0") for node in stage.world.nodes))
     return f"nas:backup/{origin}"
 
 
-def follow_advice_and_resume(stage: RestoreStage, steps: list[FilledStep], *, option: str) -> None:
+def follow_advice_and_resume(stage: Stage, steps: list[FilledStep], *, option: str) -> None:
     """Run the steps, run the advised restore that has *option*, and assert that one resume finishes the steps."""
     operator = Operator(stage=stage)
     assert operator.follow(steps) is RunState.STUCK
@@ -108,9 +104,9 @@ def follow_advice_and_resume(stage: RestoreStage, steps: list[FilledStep], *, op
 @pytest.mark.parametrize("vmid", [STARTED, STAYS_HELD])
 @pytest.mark.parametrize("offset", [0, 800], ids=["same VMID", "new VMID"])
 def test_site_lost_continues_after_the_advised_restore_of_an_older_backup(
-    tmp_path: Path, damage: Callable[[RestoreStage, int], None], vmid: int, offset: int
+    tmp_path: Path, damage: Callable[[Stage, int], None], vmid: int, offset: int
 ) -> None:
-    stage = make_standby_stage(tmp_path, standby := site_lost())
+    stage = Stage(tmp_path, standby := site_lost())
     damage(stage, vmid)
     settings = [f"new_vmids={vmid}={vmid + offset}"] if offset else []
 
@@ -124,7 +120,7 @@ def test_site_lost_continues_after_the_advised_restore_of_an_older_backup(
 def test_site_lost_continues_after_the_advised_restore_under_another_vmid(tmp_path: Path, vmid: int) -> None:
     standby = site_lost()
     standby.add_guest(vmid, vm_config_with_identity(vmid, bridge="vmbr0", uuid=OTHER_UUID))
-    stage = make_standby_stage(tmp_path, standby)
+    stage = Stage(tmp_path, standby)
 
     follow_advice_and_resume(stage, restore_steps(standby), option="--as")
 
@@ -132,7 +128,7 @@ def test_site_lost_continues_after_the_advised_restore_under_another_vmid(tmp_pa
 
 
 def test_site_lost_continues_after_the_advised_restore_without_verification(tmp_path: Path) -> None:
-    stage = make_standby_stage(tmp_path, standby := site_lost())
+    stage = Stage(tmp_path, standby := site_lost())
     add_backup_that_failed_verification(stage, STAYS_HELD)
 
     follow_advice_and_resume(stage, restore_steps(standby), option="--no-verify")
@@ -141,7 +137,7 @@ def test_site_lost_continues_after_the_advised_restore_without_verification(tmp_
 
 
 def test_site_lost_continues_if_the_advised_backup_was_restored_in_advance(tmp_path: Path) -> None:
-    stage = make_standby_stage(tmp_path, standby := site_lost())
+    stage = Stage(tmp_path, standby := site_lost())
     assert Operator(stage=stage).run(f"guest.restore {STAYS_HELD} --from prod --start none")
     add_truncated_backup(stage, STAYS_HELD)
 
@@ -150,9 +146,9 @@ def test_site_lost_continues_if_the_advised_backup_was_restored_in_advance(tmp_p
     assert origin_of_disk(stage, STAYS_HELD) == oldest_backup(standby, STAYS_HELD)
 
 
-def with_chosen_backup(directory: Path) -> tuple[RestoreStage, SiteWorld, str]:
+def with_chosen_backup(directory: Path) -> tuple[Stage, SiteWorld, str]:
     """Restore VM 100 from the older of two intact backups, without a start. Also return the newer backup."""
-    stage = make_standby_stage(directory, standby := site_lost())
+    stage = Stage(directory, standby := site_lost())
     newer = add_backup(stage, 100)
     command = f"guest.restore 100 --from prod --archive {oldest_backup(standby, 100)} --start none"
     assert Operator(stage=stage).run(command)
@@ -217,7 +213,7 @@ def test_restore_test_uses_the_newest_backup_although_an_older_one_was_chosen(tm
 
 
 def test_guest_that_was_restored_in_advance_gets_a_backup_that_has_arrived_since(tmp_path: Path) -> None:
-    stage = make_standby_stage(tmp_path, standby := site_lost())
+    stage = Stage(tmp_path, standby := site_lost())
     assert Operator(stage=stage).run("guest.restore 100 --from prod --start none")
 
     newer = add_backup(stage, 100)
@@ -227,7 +223,7 @@ def test_guest_that_was_restored_in_advance_gets_a_backup_that_has_arrived_since
 
 def test_unusable_backup_does_not_block_a_guest_that_was_already_taken_over(tmp_path: Path) -> None:
     (standby := site_lost()).take_over(100)
-    add_backup_that_failed_verification(make_standby_stage(tmp_path, standby), 100)
+    add_backup_that_failed_verification(Stage(tmp_path, standby), 100)
 
     assert problem_codes(command_report(standby, TAKEOVER)) == set()
     assert command_report(standby, "guest.restore 100 --from prod").refusals

@@ -456,7 +456,7 @@ def after_takeover(*, vmid: int = 100) -> SiteWorld:
     standby.take_over(100, vmid)
     standby.hold(vmid, site="prod", age=600)
     standby.other.hold(100, site="dr")
-    standby.other.backup(vmid, standby.config(vmid), age=300)
+    standby.other.backup(vmid, standby.config_text(vmid), age=300)
     prod: SiteWorld = standby.other
     return prod
 

@@ -21,6 +21,35 @@ SERVICES = (PMXCFS, COROSYNC, QDEVICE, SSH, WATCHDOG, CRM, LRM, SCHEDULER, *WEB_
 
 
 @dataclass
+class Packages:
+    """The package manager of a node. *pending* and *mirror* have the lines of ``apt-get -s`` for each change.
+
+    Attributes:
+        pending: the changes according to the node's package lists.
+        mirror: the changes after the next ``apt-get update``.
+        locked_attempts: how many more updates find the package lists locked.
+        upgrades: the guests that were running during each upgrade.
+    """
+
+    pending: str = ""
+    mirror: str = ""
+    held: str = ""
+    version: str = "9.2.11"
+    locked_attempts: int = 0
+    is_repository_refused: bool = False
+    is_package_broken: bool = False
+    is_upgrade_killed: bool = False
+    upgrades: list[list[int]] = field(default_factory=list)
+
+    @property
+    def simulation(self) -> str:
+        """The output of ``apt-get -s dist-upgrade``."""
+        held = f"The following packages have been kept back:\n  {self.held}\n" if self.held else ""
+        installed, removed = self.pending.count("Inst "), self.pending.count("Remv ")
+        return f"{held}{installed} upgraded, 0 newly installed, {removed} to remove and 0 not upgraded.\n{self.pending}"
+
+
+@dataclass
 class WorldNode:
     """The state of one node, including its faults."""
 
@@ -61,6 +90,14 @@ class WorldNode:
     version above it."""
     previous_conf: str = ""
     """What corosync ran before the last reload. The timers of the links lag behind by one reload."""
+    reloads: int = 0
+    missed_reloads: set[int] = field(default_factory=set)
+    """The numbers of the reloads that corosync misses, counted from 1."""
+    join_break: str = ""
+    """How the next ``pvecm add`` fails. With ``refused``, the task reports an error. With ``request``, the cluster
+    lists the node, but the node has no configuration. With ``quorum``, the task is killed while it waits for quorum.
+    With ``outdated``, the cluster's configuration changes during the join. With ``dies``, the node loses power as soon
+    as it is listed."""
     key: str | None = None
     """The digest of the node's authkey if it is not the cluster's; empty if the file is missing."""
     loaded_key: str | None = None
@@ -71,11 +108,26 @@ class WorldNode:
     wrong_neighbours: set[str] = field(default_factory=set)
     """The addresses for which a static neighbour entry has a wrong MAC address."""
     is_udp_blocked: bool = False
+    dropped_link: int | None = None
+    """The link whose packets an nftables table drops."""
     authority: str = "c" * 64
     """The digest of the node's /etc/pve/pve-root-ca.pem."""
     database_entries: list[tuple[str, int, int]] = field(default_factory=list)
     """The files in the node's pmxcfs database: path, version and modification time in seconds since the epoch."""
 
+    has_qdevice_package: bool = True
+    has_qdevice_keys: bool = False
+    reaches_qnetd_port: bool = True
+    may_log_in_to_qnetd: bool = True
+
+    has_certificate: bool = True
+    served_certificate: str = ""
+    ignores_reload: bool = False
+    """Whether pveproxy keeps serving its old certificate."""
+    settings: dict[str, str] = field(default_factory=dict)
+    """What ``pvenode config set`` has stored."""
+
+    packages: Packages = field(default_factory=Packages)
     units: dict[str, str] = field(default_factory=dict)
     """The state of each unit that differs from a healthy node. sshd, corosync and pmxcfs have their own fields."""
     disabled_units: set[str] = field(default_factory=set)

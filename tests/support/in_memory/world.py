@@ -22,6 +22,7 @@ from pvefleet.facts.section import Reads, Section, all_sections
 from tests.support.in_memory.node import NOW, Answer, WorldNode
 from tests.support.in_memory.state.backups import Backups
 from tests.support.in_memory.state.ceph import CephDaemons
+from tests.support.in_memory.state.certificates import Certificates
 from tests.support.in_memory.state.default_answers import DefaultAnswers
 from tests.support.in_memory.state.default_usage import DefaultUsage
 from tests.support.in_memory.state.guests import Copy, Guests
@@ -36,7 +37,18 @@ T = TypeVar("T")
 
 
 class World(
-    Membership, Network, Services, Guests, Storages, Replication, Ha, Backups, CephDaemons, DefaultAnswers, DefaultUsage
+    Membership,
+    Network,
+    Services,
+    Guests,
+    Storages,
+    Replication,
+    Ha,
+    Backups,
+    CephDaemons,
+    Certificates,
+    DefaultAnswers,
+    DefaultUsage,
 ):
     """A healthy cluster of *count* nodes named pve01, pve02 and so on. *storages* is the text of storage.cfg."""
 

@@ -8,7 +8,8 @@ from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
-from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World, make_storage_world
 
 NEW_SNAPSHOT = "auto-daily-20261121-032104"
 OLD_SNAPSHOTS = [f"auto-daily-202611{day}-030000" for day in (17, 18, 19)]
@@ -18,22 +19,22 @@ APPLY = ApplySnapshots(
 )
 
 
-def world_with_daily_snapshots() -> SnapshotWorld:
+def world_with_daily_snapshots() -> World:
     """Return a cluster in which VMs 100 and 101 have three daily snapshots each, and VM 102 has none."""
-    model = SnapshotWorld()
+    model = make_storage_world()
     for vmid in (100, 101, 102):
         model.vm(vmid, f"pve{vmid - 99:02d}")
-        conf = model.conf(vmid)
+        conf = model.config(vmid)
         if vmid != 102:
             conf.snapshots |= {
                 name: {"snaptime": str(int(NOW) - 86400 * (4 - index))} for index, name in enumerate(OLD_SNAPSHOTS)
             }
-        model.write(vmid, conf)
+        model.save(vmid, conf)
     return model
 
 
-def snapshots_by_guest(stage: SnapshotStage) -> dict[int, list[str]]:
-    return {vmid: sorted(stage.guests.snapshots(vmid)) for vmid in (100, 101, 102)}
+def snapshots_by_guest(stage: Stage) -> dict[int, list[str]]:
+    return {vmid: sorted(stage.world.snapshots(vmid)) for vmid in (100, 101, 102)}
 
 
 EXPECTED_SNAPSHOTS = {

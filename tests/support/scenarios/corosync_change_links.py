@@ -8,7 +8,8 @@ from typing import Any
 
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
 from pvefleet.corosync.link_findings import AddressProbe
-from tests.support.conf_stage import ConfStage
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
 NAMES = ("pve01", "pve02", "pve03")
@@ -76,5 +77,5 @@ CHANGES = {
 }
 
 
-def make_link_change_stage(directory: Path, change: LinkChangeCase) -> ConfStage:
-    return ConfStage(directory, World(3, links=change.links), ignore_command)
+def make_link_change_stage(directory: Path, change: LinkChangeCase) -> Stage:
+    return make_conf_stage(directory, World(3, links=change.links))

@@ -2,26 +2,16 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from parsers import corosync_conf
 from pvefleet.cluster.run import RunReport
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
-from tests.support.conf_stage import ConfStage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Process
 
 RUN = "20261121-032104-0001"
 SET_TOKEN = SetTotem(("token=5000",))
-
-
-def ignore_command(_stage: object, _name: str, _argv: list[str]) -> None:
-    """Ignore a native command. The shims have already applied its effect to the files."""
-
-
-def make_totem_stage(directory: Path, **options: object) -> ConfStage:
-    return ConfStage(directory, World(3), ignore_command, **options)  # type: ignore[arg-type]
 
 
 def plan_set_totem(process: Process, procedure: SetTotem = SET_TOKEN) -> planning.Planned:
@@ -32,13 +22,13 @@ def run_set_totem(process: Process, run: str = RUN, procedure: SetTotem = SET_TO
     return runs.start(plan_set_totem(process, procedure), process.run_context(), run)
 
 
-def configured_token(stage: ConfStage) -> str | None:
-    return corosync_conf.read(stage.record.read_text()).section("totem").get("token")
+def configured_token(stage: Stage) -> str | None:
+    return corosync_conf.read(stage.world.shared_conf("pve01")).section("totem").get("token")
 
 
-def config_versions(stage: ConfStage) -> set[int]:
-    files = [stage.record, *(stage.own(name) for name in stage.world.nodes)]
-    file_versions = {corosync_conf.read(path.read_text()).config_version for path in files}
+def config_versions(stage: Stage) -> set[int]:
+    files = [read(name) for name in stage.world.nodes for read in (stage.world.local_conf, stage.world.shared_conf)]
+    file_versions = {corosync_conf.read(text).config_version for text in files}
     return file_versions | {node.config_version for node in stage.world.nodes.values()}
 
 

@@ -6,24 +6,24 @@ from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
 from tests.support.in_memory.node import NOW
-from tests.support.snapshot_stage import SnapshotWorld
+from tests.support.in_memory.world import World, make_storage_world
 
 DAY = 86400
 
 
-def world_with_snapshot_history(guests: int = 3, days: int = 4) -> SnapshotWorld:
+def world_with_snapshot_history(guests: int = 3, days: int = 4) -> World:
     """Return a cluster whose VMs have a manual snapshot, and then an automatic one per day for the last *days* days."""
-    model = SnapshotWorld()
+    model = make_storage_world()
     for number in range(guests):
         vmid = 100 + number
         model.vm(vmid, f"pve{number % 3 + 1:02d}")
-        conf = model.conf(vmid)
+        conf = model.config(vmid)
         names = ["by-hand", *(f"auto-202611{21 - days_ago:02d}-030000" for days_ago in range(days - 1, -1, -1))]
         for index, name in enumerate(names):
             parent = {"parent": names[index - 1]} if index else {}
             conf.snapshots[name] = parent | {"snaptime": str(int(NOW) - (len(names) - 1 - index) * DAY)}
         conf.options["parent"] = names[-1]
-        model.write(vmid, conf)
+        model.save(vmid, conf)
     return model
 
 

@@ -7,21 +7,21 @@ from typing import Any
 from pvefleet.cluster.run import PlanReport, RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.support.drain_stage import DrainStage
+from tests.support.in_memory.stage import Stage
 
 
-def plan(stage: DrainStage, procedure: Any, *accepts: Accept) -> PlanReport:
+def plan(stage: Stage, procedure: Any, *accepts: Accept) -> PlanReport:
     return planning.plan(procedure, stage.process("plan").run_context().observe(procedure.reads), accepts).report
 
 
-def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
+def run(stage: Stage, procedure: Any, number: int = 1) -> RunReport:
     process = stage.process(f"run{number}")
     planned = planning.plan(procedure, process.run_context().observe(procedure.reads), ())
     assert planned.report.refusals == (), planned.report
     return runs.start(planned, process.run_context(), f"20261121-032104-000{number}")
 
 
-def running_guests(stage: DrainStage) -> dict[int, str]:
+def running_guests(stage: Stage) -> dict[int, str]:
     """Return the node of each running guest, by VMID."""
     nodes_by_vmid = {}
     for node in stage.world.nodes.values():

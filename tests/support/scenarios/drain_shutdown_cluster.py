@@ -6,13 +6,13 @@ from pvefleet.cluster_power.cluster_command import last_shutdown, start_from_shu
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.engine import journal_copies
-from tests.support.site_stage import SiteStage
+from tests.support.in_memory.stage import Stage
 
 NODES = ("pve01", "pve02", "pve03")
 SHUTDOWN = ShutdownCluster(nodes=NODES)
 SITE_PLACEMENT = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 
-def make_cluster_start(stage: SiteStage, key: str = "a") -> StartCluster:
+def make_cluster_start(stage: Stage, key: str = "a") -> StartCluster:
     """Return the start procedure that another workstation builds from the run journal of the last shutdown."""
     return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").run_context()).runs), key)

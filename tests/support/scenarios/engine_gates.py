@@ -9,9 +9,9 @@ from typing import Any
 
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Step
-from tests.support.conf_stage import ConfStage
 from tests.support.gates import check_name
-from tests.support.stage import Process, Stage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 
 RUN = "20261121-032104-0001"
 GateFault = Callable[[Any], object]
@@ -68,8 +68,6 @@ def step_starts_without_gate(stage: Stage, position: StepPosition, gate: str, fa
         if not injected_at and (reached if position.before else journalled):
             injected_at.append(kill_point)
             fault(stage)
-            if isinstance(stage, ConfStage):
-                stage.update_world()
 
     process.on_kill_point = inject_fault
     runs.start(plan, process.run_context(), RUN)

@@ -10,8 +10,9 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
-from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
 
@@ -22,18 +23,9 @@ def make_proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proo
     return Proof(node, alive, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
 
 
-def apply_votequorum_command(stage: Stage, name: str, argv: list[str]) -> None:
-    """Apply ``corosync-quorumtool -e N``, or a reload, which resets the expected votes to the sum of the nodelist."""
-    if argv[:2] == ["corosync-quorumtool", "-e"]:
-        stage.world.expected = int(argv[2])
-    if argv == ["corosync-cfgtool", "-R"]:
-        stage.world.expected = None
-    stage.world.ring += 4
-
-
 def stage_with_one_survivor(directory: Path) -> Stage:
     """Return a cluster in which two of three nodes are proven to be down."""
-    stage = Stage(directory, World(3), apply_votequorum_command)
+    stage = Stage(directory, World(3))
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     stage.proofs = (make_proof("pve02"), make_proof("pve03"))

@@ -7,8 +7,8 @@ from typing import Any
 
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_groups import SetGroup
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.ha_manage_rules import ha_world_of, make_ha_rules_stage
-from tests.support.stage import Stage
 
 
 def make_group_change(group: str, **options: Any) -> SetGroup:

@@ -8,9 +8,9 @@ from typing import Any
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from tests.support import ha_stage
-from tests.support.ha_stage import HaCluster
-from tests.support.stage import Process, Stage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 
 RUN = "20261121-032104-0001"
 CONF = "name: web\nmemory: 512\n"
@@ -18,12 +18,12 @@ CONF = "name: web\nmemory: 512\n"
 
 def make_ha_guests_stage(directory: Path) -> Stage:
     """Return a cluster with the running VM 100, the stopped VM 101 and the HA guest 102. The master CRM is on pve01."""
-    world = HaCluster(3)
+    world = World(3)
     world.vm(100, "pve01", CONF, status="running")
     world.vm(101, "pve02", CONF, status="stopped")
     world.vm(102, "pve03", CONF, status="running")
     world.add("vm:102", "pve03", failback="0")
-    return ha_stage.make_ha_stage(directory, world)
+    return Stage(directory, world)
 
 
 def plan_ha_change(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:

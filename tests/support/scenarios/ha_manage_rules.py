@@ -9,8 +9,9 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_rules import AddRule
-from tests.support.ha_stage import HaCluster, make_ha_stage
-from tests.support.stage import Process, Stage
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 
 RUN = "20261121-032104-0001"
 CONF = "memory: 512\n"
@@ -22,18 +23,17 @@ def make_add_rule(rule: str, **options: Any) -> AddRule:
 
 def make_ha_rules_stage(directory: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
     """Return a cluster with the HA guests 100 and 101 on pve01, and the HA guest 102 and non-HA guest 103 on pve02."""
-    world = HaCluster(nodes)
+    world = World(nodes)
     for node in world.nodes.values():
         node.version = version
     for vmid, node_name in ((100, "pve01"), (101, "pve01"), (102, "pve02"), (103, "pve02")):
         world.vm(vmid, node_name, CONF, status="running")
         if vmid != 103:
             world.add(f"vm:{vmid}", node_name)
-    return make_ha_stage(directory, world)
+    return Stage(directory, world)
 
 
-def ha_world_of(stage: Stage) -> HaCluster:
-    assert isinstance(stage.world, HaCluster)
+def ha_world_of(stage: Stage) -> World:
     return stage.world
 
 

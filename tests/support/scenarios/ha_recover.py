@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support import ha_stage
-from tests.support.ha_stage import HaCluster
-from tests.support.stage import Stage
+from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 
 SHARED_DISK_CONFIG = "name: web\nmemory: 512\nscsi0: ceph:vm-100-disk-0,size=4G\n"
 
@@ -16,10 +15,10 @@ def stage_with_ha_error(directory: Path, *, status: str = "running", lock: str =
 
     The configuration of VM 100 is on the node *on*.
     """
-    world = HaCluster(3)
+    world = World(3)
     world.vm(100, on, SHARED_DISK_CONFIG + (f"lock: {lock}\n" if lock else ""), status=status)
     world.vm(101, "pve02", SHARED_DISK_CONFIG, status="running")
     failed = {"failed_nodes": ["pve02"]}
     world.add("vm:100", "pve02", state="error", running=False, exists=False, service=failed, failback="0")
     world.add("vm:101", "pve02")
-    return ha_stage.make_ha_stage(directory, world)
+    return Stage(directory, world)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from pvefleet.cluster.run import RunReport
@@ -10,10 +11,12 @@ from pvefleet.core.evidence_level import Level
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.membership.remove import RemoveNode
+from tests.support.conf_stage import make_conf_stage
+from tests.support.in_memory.call import Call
+from tests.support.in_memory.process import Process
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
-from tests.support.member_stage import MemberStage
-from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
 
@@ -23,26 +26,22 @@ def make_bmc_proof(node: str, *, suffices: bool = True) -> Proof:
     return Proof(node, not suffices, Level.E4 if suffices else Level.E0, Level.E4, suffices, (), findings)
 
 
-def apply_poweroff(stage: Stage, _node: str, argv: list[str]) -> None:
-    """Apply ``ssh … systemctl poweroff``: after 4 s the node is off, and its BMC confirms that."""
-    if argv[0] != "ssh":
-        return
-    name = next(argument.removeprefix("HostKeyAlias=") for argument in argv if argument.startswith("HostKeyAlias="))
-
-    def power_off() -> None:
-        stage.world.kill(name)
-        stage.proofs = (*stage.proofs, make_bmc_proof(name))
-
-    stage.call_later(4.0, power_off)
+def confirm_power_offs(stage: Stage) -> Stage:
+    """Let the BMC of a node confirm that the node is off, five seconds after ``systemctl poweroff``."""
+    stage.after(r"systemctl poweroff$", _confirm_later)
+    return stage
 
 
-def make_removal_stage(
-    directory: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False
-) -> MemberStage:
+def _confirm_later(call: Call) -> None:
+    name = "".join(re.findall(r"HostKeyAlias=(\S+)", call.line)) or call.name
+    call.stage.call_later(5.0, lambda: setattr(call.stage, "proofs", (*call.stage.proofs, make_bmc_proof(name))))
+
+
+def make_removal_stage(directory: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False) -> Stage:
     world = World(count)
     world.vm(100, "pve01", status="running")
     world.device = QDeviceModel() if device else None
-    stage = MemberStage(directory, world, apply_poweroff)
+    stage = confirm_power_offs(make_conf_stage(directory, world))
     for name in dead:
         world.kill(name)
         stage.proofs = (*stage.proofs, make_bmc_proof(name))

@@ -9,9 +9,8 @@ import pytest
 from pvefleet.app import consent
 from pvefleet.app import runs as run_commands
 from pvefleet.app.consent import require_confirmation_text
+from tests.support.in_memory.stage import Stage
 from tests.support.scenarios.snapshots_rollback_guest import make_rollback, world_with_three_snapshots
-from tests.support.snapshot_stage import SnapshotStage, make_snapshot_stage
-from tests.support.stage import Stage
 from tests.support.stage_operator import StageOperator
 
 DAY = 86400
@@ -19,15 +18,8 @@ DAY = 86400
 
 def kill_after(operator: StageOperator, *words: str) -> None:
     """Kill the operator's process once, after the first native command that contains all *words*."""
-    stage, effects = operator.stage, operator.stage.effects
-
-    def hook(stage: Stage, node: str, argv: list[str]) -> None:
-        effects(stage, node, argv)
-        if all(word in argv for word in words):
-            stage.effects = effects
-            operator.process.kill_at = operator.process.kill_points_passed
-
-    stage.effects = hook
+    pattern = "".join(rf"(?=.*\b{word}\b)" for word in words)
+    operator.stage.before(pattern, lambda _: operator.process.kill(), times=1)
 
 
 def story(operator: StageOperator) -> str:
@@ -40,24 +32,25 @@ def check_confirmations(operator: StageOperator) -> None:
         operator.monkeypatch.setattr(module, "require_confirmation_text", require_confirmation_text)
 
 
-def failed_rollback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[SnapshotStage, StageOperator]:
-    stage = make_snapshot_stage(tmp_path, world_with_three_snapshots(), fails={100: "I/O error"})
+def failed_rollback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Stage, StageOperator]:
+    stage = Stage(tmp_path, world_with_three_snapshots())
+    stage.world.obstacles["rollback", 100] = "I/O error"
     operator = StageOperator(stage, monkeypatch)
     operator.change(make_rollback(start=True))
-    stage.fails.clear()
-    stage.run.clear()
+    stage.world.obstacles.clear()
+    stage.commands_run.clear()
     return stage, operator
 
 
-def unlock_and_start(stage: SnapshotStage) -> None:
-    conf = stage.guests.conf(100)
+def unlock_and_start(stage: Stage) -> None:
+    conf = stage.world.config(100)
     del conf.options["lock"]
-    stage.guests.write(100, conf)
-    stage.guests["pve01"].vms[100] = "running"
+    stage.world.save(100, conf)
+    stage.world["pve01"].vms[100] = "running"
 
 
-def rollback_killed_before_it_began(tmp_path: Path, monkeypatch) -> tuple[SnapshotStage, StageOperator]:
-    stage = make_snapshot_stage(tmp_path, world_with_three_snapshots(ha=True))
+def rollback_killed_before_it_began(tmp_path: Path, monkeypatch) -> tuple[Stage, StageOperator]:
+    stage = Stage(tmp_path, world_with_three_snapshots(ha=True))
     operator = StageOperator(stage, monkeypatch)
     kill_after(operator, "ignored")
     operator.change(make_rollback())
@@ -65,14 +58,15 @@ def rollback_killed_before_it_began(tmp_path: Path, monkeypatch) -> tuple[Snapsh
     return stage, operator
 
 
-def add_disk(stage: SnapshotStage) -> None:
-    conf = stage.guests.conf(100)
+def add_disk(stage: Stage) -> None:
+    conf = stage.world.config(100)
     conf.options["scsi1"] = "local-zfs:vm-100-disk-1,size=4G"
-    stage.guests.write(100, conf)
+    stage.world.save(100, conf)
+    stage.world.add_disks()
 
 
-def take_snapshot(stage: SnapshotStage, vmid: int, name: str) -> None:
-    conf = stage.guests.conf(vmid)
+def take_snapshot(stage: Stage, vmid: int, name: str) -> None:
+    conf = stage.world.config(vmid)
     conf.snapshots[name] = {"parent": conf.options["parent"], "snaptime": str(int(stage.now))}
     conf.options["parent"] = name
-    stage.guests.write(vmid, conf)
+    stage.world.save(vmid, conf)

@@ -96,7 +96,7 @@ class DefaultAnswers:
         return 0, "", ""
 
     def _upgrade(self, node: WorldNode) -> Answer:
-        return 0, "0 upgraded, 0 newly installed, 0 to remove and 0 not upgraded.\n", ""
+        return 0, node.packages.simulation, ""
 
     def _package_changes(self, node: WorldNode) -> Answer:
         return 0, "", ""
@@ -122,21 +122,8 @@ class DefaultAnswers:
     def _key_files(self, node: WorldNode) -> Answer:
         return 0, "/etc/ssh/pvefleet/authorized_keys.%u .ssh/authorized_keys\n", ""
 
-    def _certificates(self, node: WorldNode) -> Answer:
-        node_certificate = certificates.openssl_output(certificates.NODE_CERTIFICATE, name=f"{node.name}.lab.test")
-        return 0, node_certificate + certificates.openssl_output(certificates.CA_CERTIFICATE, mark="CA"), ""
-
-    def _certificate_served(self, node: WorldNode) -> Answer:
-        return 0, certificates.openssl_output("", name=f"{node.name}.lab.test"), ""
-
-    def _certificate_signed(self, node: WorldNode) -> Answer:
-        return 0, "yes\n", ""
-
     def _key_pairs(self, node: WorldNode) -> Answer:
         return 0, f"ca matches {certificates.CA_CERTIFICATE} /etc/pve/priv/pve-root-ca.key\n", ""
-
-    def _acme(self, node: WorldNode) -> Answer:
-        return 0, "", ""
 
     def _acme_orders(self, node: WorldNode) -> Answer:
         return 0, "", ""
@@ -146,7 +133,9 @@ class DefaultAnswers:
 
     def _ssh_keys(self, node: WorldNode) -> Answer:
         user_key = f"ssh-rsa AAAAuser{node.nodeid} root@{node.name}"
-        return 0, f"user {user_key}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{node.name}\naccepts {user_key}\n", ""
+        keys = self.copy_of(node.name).files.get("priv/authorized_keys", user_key)
+        accepts = "".join(f"accepts {line}\n" for line in keys.splitlines())
+        return 0, f"user {user_key}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{node.name}\n{accepts}", ""
 
     def _zfs_references(self, node: WorldNode) -> Answer:
         """Report no holds, clones or bookmarks for the node's pools."""
@@ -208,6 +197,8 @@ class DefaultAnswers:
         return 0, f"{max((version for _, version, _ in node.database_entries), default=1)}\n", ""
 
     def _api_fingerprint(self, node: WorldNode) -> Answer:
+        if not node.has_certificate:
+            return 1, "", "Can't open /etc/pve/local/pve-ssl.pem: No such file"
         body = b64encode(f"the certificate of {node.name}".encode()).decode()
         return 0, f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n", ""
 

@@ -135,6 +135,11 @@ class Guests:
         return [name for name, node in self.nodes.items() if vmid in node.running_guests]
 
     @property
+    def guest_options(self) -> dict[int, dict[str, str]]:
+        """The options of each guest, by VMID. Unlike the texts, they do not depend on the order of the lines."""
+        return {vmid: self.config(vmid).options for vmid in self.owners}
+
+    @property
     def running_on(self) -> dict[int, str]:
         """The node on which each running guest runs, by VMID."""
         return {vmid: node.name for node in self.nodes.values() for vmid in node.running_guests}
@@ -261,7 +266,7 @@ class Guests:
 
     def _guest_instances(self, node: WorldNode) -> Answer:
         lines = (
-            f"{path.format(vmid)}:{4000 + vmid + self.reboots.get(vmid, 0)}\n"
+            f"{path.format(vmid)}:{4000 + self.reboots.get(vmid, 0)}\n"
             for path, guests in (("/run/qemu-server/{}.pid", node.vms), ("/var/lib/lxc/{}/command", node.containers))
             for vmid, status in guests.items()
             if status == "running"

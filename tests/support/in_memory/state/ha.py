@@ -7,14 +7,14 @@ import json
 import tarfile
 from copy import deepcopy
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
+from lab.pve.ha import section
 from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.section import Section
-from tests.support.in_memory.node import NOW, Answer, WorldNode
+from tests.support.in_memory.node import CRM, NOW, Answer, WorldNode
 
 
 @dataclass
@@ -127,22 +127,27 @@ class Ha:
         self.ha.manager["node_status"][name] = state
         self.armed.discard(name)
 
-    def apply_ha_manager(self, argv: list[str]) -> None:
-        """Change resources.cfg as ``ha-manager set``, ``add`` or ``remove`` does."""
-        _, verb, sid, *options = argv
-        head = sid.replace(":", ": ")
-        sections = dict(block.split("\n", 1) for block in self.ha.resources.split("\n\n") if block)
-        if verb == "remove":
-            del sections[head]
-            self.ha.resources = "".join(f"{header}\n{text}\n\n" for header, text in sections.items())
-            return
-        arguments = iter(options)
-        given = dict(
-            argument[2:].split("=", 1) if "=" in argument else (argument[2:], next(arguments)) for argument in arguments
-        )
-        current = dict(line.strip().split(" ", 1) for line in sections.get(head, "").splitlines())
-        sections[head] = "\n".join(f"\t{key} {value}" for key, value in (current | given).items())
-        self.ha.resources = "".join(f"{header}\n{text}\n\n" for header, text in sections.items())
+    def stop_crms(self, *, seconds: float = 300) -> None:
+        """Let the CRMs of all nodes have stopped *seconds* ago."""
+        self.ha.manager_age = seconds
+        for node in self.nodes.values():
+            node.units[CRM] = "inactive"
+
+    def ha_options(self, sid: str) -> dict[str, str]:
+        """Return the options of an HA resource; empty if it is not configured."""
+        resources = section.parse(self.ha.resources).values()
+        return next(({"state": "started", **own.options} for own in resources if f"{own.type}:{own.id}" == sid), {})
+
+    def set_ha_options(self, sid: str, **options: str) -> None:
+        """Change the options of an HA resource in resources.cfg."""
+        resources = section.parse(self.ha.resources)
+        resources.setdefault(sid[3:], section.Section(sid[:2], sid[3:], {})).options.update(options)
+        self.ha.resources = section.text(resources)
+
+    def is_ha_managed(self, vmid: int) -> bool:
+        """Check that qm, pct and the node's autostart leave the guest to HA."""
+        ignores_all = self.ha.manager.get("disarm", {}).get("mode") == "ignore"
+        return not ignores_all and self.ha_options(self.sid(vmid)).get("state", "ignored") != "ignored"
 
     def copy(self, name: str) -> HaState:
         """Give a node its own copy of the HA files, which can then differ from the cluster's."""
@@ -162,7 +167,8 @@ class Ha:
         if ha.rules is not None:
             files["ha/rules.cfg"] = (ha.rules, 3600)
         if ha.manager:
-            files["ha/manager_status"] = (json.dumps(ha.manager | self._stamp("pve01", ha.manager_age)), 0)
+            master = ha.manager.get("master_node", "pve01")
+            files["ha/manager_status"] = (json.dumps(ha.manager | self._stamp(master, ha.manager_age)), 0)
         if ha.commands:
             files["ha/crm_commands"] = (ha.commands, ha.commands_age)
         if (saved_states := f"ha/{SAVED_STATES_FILE}") in self.shared.files:
@@ -184,43 +190,6 @@ class Ha:
     def _ha_journal(self, node: WorldNode) -> Answer:
         text = self.journal.get(node.name, "")
         return (0 if text else 1), text, ""
-
-
-HA_MANAGER = """\
-#!/bin/sh
-clears=$STAGE_NODE/../../in-error/$2
-case "$1 $4" in
-"set disabled") [ ! -e "$clears" ] || touch "$clears.disabled" ;;
-"set "*)
-  if [ -e "$clears" ]; then
-    read -r rounds <"$clears"
-    if [ ! -e "$clears.disabled" ] || [ "$rounds" = never ] || [ "$rounds" -gt 0 ]; then
-      [ ! -e "$clears.disabled" ] || [ "$rounds" = never ] || echo $((rounds - 1)) >"$clears"
-      echo "service '$2' in error state, must be disabled and fixed first" >&2
-      exit 255
-    fi
-    rm "$clears" "$clears.disabled"
-  fi ;;
-esac
-line=ha-manager
-for word; do
-  case $word in *" "*) line="$line '$word'" ;; *) line="$line $word" ;; esac
-done
-echo "$line" >>"$STAGE_ASKED"
-"""
-"""An ``ha-manager`` shim that rejects changes to a resource in ``error`` until the CRM has seen it disabled."""
-
-
-def put_in_error_state(root: Path, sid: str, *, rounds: int | None = 2) -> None:
-    """Make the ``ha-manager`` shim of an in-memory cluster treat a resource as being in the ``error`` state.
-
-    Args:
-        root: the directory of the in-memory cluster.
-        sid: the service ID.
-        rounds: how many more commands are rejected after the resource is disabled; None if no CRM is running.
-    """
-    (root / "in-error").mkdir(exist_ok=True)
-    (root / "in-error" / sid).write_text(f"{'never' if rounds is None else rounds}\n")
 
 
 def files_answer(

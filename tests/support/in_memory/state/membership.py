@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 
+from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from tests.support.corosync_texts import cmap_text, read_conf
-from tests.support.in_memory.node import NOW, Answer, WorldNode
+from tests.support.in_memory.node import NOW, QDEVICE, Answer, WorldNode
 from tests.support.in_memory.state.qdevice import QNETD_HOST, QDeviceModel
 
 _NO_AUTHKEY = (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")
@@ -26,6 +27,11 @@ class Membership:
         self.changed_at = int(NOW) - 600
         """The time of the last membership change."""
         self.device: QDeviceModel | None = None
+        self.qnetd = QnetdServer("witness", installed=True, runs=True)
+        """The external host, which may run a QNetd server."""
+        self.qdevice_break = ""
+        """How the next ``pvecm qdevice setup`` fails. With ``keys``, it fails after it has distributed the keys. With
+        ``votes``, it exits with 0, but the QDevice does not vote."""
         self.pmxcfs_disconnected: set[str] = set()
         """The nodes whose pmxcfs is not connected to that of the other nodes."""
         self.standalone_nodes: set[str] = set()
@@ -64,12 +70,28 @@ class Membership:
     def _votes(self, name: str) -> int:
         return len(self.members(name)) + (self.device.votes if self.device and self.device.votes_for(name) else 0)
 
+    def qnetd_facts(self) -> QnetdFacts:
+        """Return what each node reports about its own QDevice and about the QNetd server."""
+        sides = (
+            QnetdSide(
+                node=name,
+                installed=node.has_qdevice_package,
+                leftovers=node.has_qdevice_keys,
+                runs=self.is_active(name, QDEVICE),
+                can_connect=self.qnetd.runs and node.reaches_qnetd_port,
+                login_error="" if node.may_log_in_to_qnetd else "Permission denied (publickey,password).",
+                server=self.qnetd if node.may_log_in_to_qnetd else None,
+            )
+            for name, node in self.nodes.items()
+        )
+        return QnetdFacts(QNETD_HOST, tuple(sides))
+
     def _is_standalone(self, node: WorldNode) -> bool:
         """A removed node is standalone only after its corosync.conf was deleted."""
         return node.name in self.standalone_nodes and not node.local_conf
 
     def _known_nodes(self, node: WorldNode) -> list[WorldNode]:
-        return [node] if self._is_standalone(node) else self.nodelist
+        return [node] if node.corosync == "absent" or self._is_standalone(node) else self.nodelist
 
     def generate_conf(self, version: int) -> str:
         """Return a corosync.conf for the present nodelist, links and QDevice."""
@@ -218,7 +240,9 @@ class Membership:
 
     def _mentions(self, node: WorldNode) -> Answer:
         names = [member.name for member in self.nodelist]
-        keys = [("priv/authorized_keys", "", f"root@{name}") for name in names]
+        lines = self.shared.files.get("priv/authorized_keys", " ".join(f"root@{name}" for name in names))
+        comments = re.findall(rf"root@(?:{'|'.join((*names, *self.nodes))})\b", lines)
+        keys = [("priv/authorized_keys", "", comment) for comment in comments]
         directories = "".join(f"folder {name}\n" for name in (*names, *self.removed_nodes))
         return 0, directories + "".join("line " + "\t".join(line) + "\n" for line in (*self.node_mentions, *keys)), ""
 

@@ -24,6 +24,16 @@ class Volume:
     locked: bool = False
     files: str = ""
     """The result of scanning a file system: ``changed`` or ``unchanged``; empty if the scan does not complete."""
+    writes: frozenset[int] = field(default=frozenset(), repr=False)
+    """The numbers of the guest's writes that the volume holds."""
+    is_damaged: bool = False
+    origin: str = ""
+    """Where the data came from, after a restore or a rename."""
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the snapshots."""
+        return [snapshot[0] for snapshot in self.snapshots]
 
 
 class Pools:
@@ -38,6 +48,10 @@ class Pools:
         """Nodes whose ZFS is encrypted."""
         self.unavailable: dict[tuple[str, str], str] = {}
         """The state of each pool that ``zfs list`` omits, by node and pool; empty if it is not imported."""
+        self.full: set[str] = set()
+        """Nodes on which every write to the pool fails."""
+        self._contents: dict[int, tuple[frozenset[int], bool]] = {}
+        """The writes and the damage that each snapshot holds, by GUID."""
 
     def __repr__(self) -> str:
         """Equal pools look alike, so that copies of a cluster model share their cached facts."""
@@ -60,6 +74,22 @@ class Pools:
         guid = zlib.crc32(f"{name}@{snapshot} {age}".encode())
         for node in nodes:
             self.volume(node, name).snapshots.append((snapshot, guid, age))
+
+    def take_snapshot(self, volume: Volume, name: str, now: float) -> None:
+        """Take a snapshot of a volume's present content."""
+        guid = len(self._contents) + 1
+        self._contents[guid] = (volume.writes, volume.is_damaged)
+        volume.snapshots, volume.written = [*volume.snapshots, (name, guid, NOW - int(now))], 0
+
+    def roll_back(self, volume: Volume, name: str) -> None:
+        """Roll a volume back to a snapshot, and destroy the later snapshots."""
+        volume.snapshots, volume.written = volume.snapshots[: volume.names.index(name) + 1], 0
+        volume.writes, volume.is_damaged = self._contents.get(volume.snapshots[-1][1], (frozenset(), False))
+
+    def origins(self, node: str) -> dict[str, str]:
+        """Return where the data of each volume on *node* came from, by the volume's name."""
+        volumes = {dataset.rpartition("/")[2]: volume for dataset, volume in self.volumes.get(node, {}).items()}
+        return {name: volume.origin or f"{name} of {node}" for name, volume in sorted(volumes.items())}
 
     def datasets(self, node: str) -> tuple[int, str, str]:
         """Return the result of ``zfs list`` for the datasets."""

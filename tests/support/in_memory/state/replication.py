@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import zoneinfo
+from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -122,6 +123,42 @@ class Replication:
     def add_replicas(self, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
         """Give *nodes* a volume of the guest with a common replication snapshot."""
         self.pools.snapshot(f"vm-{vmid}-disk-{disk}", f"__replicate_{vmid}-0_{int(NOW - age)}__", age, *nodes)
+
+    def guest(
+        self,
+        vmid: int,
+        copies: Mapping[str, int | Mapping[int, int]],
+        text: str = "",
+        *,
+        disks: int = 1,
+        node: str = "pve02",
+    ) -> None:
+        """Add a VM with disks on ZFS, and a replication job to each node that has a replica.
+
+        Args:
+            vmid: the VMID.
+            copies: the age of each node's replica in seconds at the last membership change. If the disks differ, the
+                value maps each disk number to its age.
+            text: additional configuration lines; by default ``onboot: 1``.
+            disks: the number of disks.
+            node: the node that owns the VM.
+        """
+        lines = "".join(f"scsi{disk}: local-zfs:vm-{vmid}-disk-{disk},size=4G\n" for disk in range(disks))
+        self.vm(vmid, node, lines + (text or "onboot: 1\n"), status="running")
+        for number, target in enumerate(copies):
+            self.job(f"{vmid}-{number}", target, on=node, exists=False)
+        for disk in range(disks):
+            runs = [(ages if isinstance(ages, int) else ages[disk], target) for target, ages in copies.items()]
+            # A replication run also transfers the snapshots that other jobs have left on the source.
+            for age, target in sorted(runs, reverse=True):
+                later = [other for seconds, other in runs if seconds < age]
+                self.replicated(vmid, disk, age, node, target, *later, job=list(copies).index(target))
+
+    def replicated(self, vmid: int, disk: int, age: int, *nodes: str, job: int = 0) -> None:
+        """Add the snapshot of a replication run, started *age* seconds before the last membership change."""
+        started_at = self.changed_at - age
+        name = f"__replicate_{vmid}-{job}_{started_at}__"
+        self.pools.snapshot(f"vm-{vmid}-disk-{disk}", name, NOW - started_at, *nodes)
 
     def replication(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Return the cluster facts, including replication and the guests' configurations."""

@@ -35,10 +35,10 @@ class Storages:
         """
 
     def datasets(self, vmid: int) -> list[str]:
-        """Return the datasets of the guest's disks on ``local-zfs``."""
+        """Return the datasets of the guest's disks on ``local-zfs``. A cloud-init volume holds no data."""
         options = self.config(vmid).options
         disks = (value for key, value in options.items() if not key.startswith(("unused", "description")))
-        return [f"{DATA}/{match[1]}" for value in disks if (match := re.match(r"local-zfs:([\w-]+)", value))]
+        return [f"{DATA}/{match[1]}" for value in disks if (match := re.match(r"local-zfs:([\w-]+-disk-\d+)", value))]
 
     def disks(self, vmid: int, node: str = "") -> dict[str, Volume]:
         """Return those of :meth:`datasets` that exist on *node*; by default, on the guest's owner."""
