@@ -19,6 +19,8 @@ for _ in $(seq "$ATTEMPTS"); do
     case $log_lines in
     # The CRM writes its new state to disk a moment after logging it.
     *" to 'migrate'"* | *" to 'relocate'"*) sleep 2; exit 0 ;;
+    # An affinity rule can move the guest before the command arrives.
+    *"already on target node"*) exit 0 ;;
     *"command error"* | *"$rejected"* | *ignor*)
       printf '%s\n' "$log_lines" | grep -F -e "command error" -e "$rejected" -e ignor | tail -n 1
       exit "$REFUSED"
