@@ -19,7 +19,7 @@ from pvefleet.maintenance.drain_node import Drain
 from pvefleet.runbooks import drill
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
-from tests.support.failover_world import FailoverWorld
+from tests.support.failover_world import failover_facts, make_failover_world
 
 Work = Callable[[], int]
 """A function that runs a workload once on prepared facts, and returns the number of guests in its result."""
@@ -48,12 +48,12 @@ def replica_drill(nodes: int, guests: int) -> Work:
 
 def failover_decision(nodes: int, guests: int) -> Work:
     """Prepare the decision of ``guest.failover`` for a dead node whose guests have two replicas each."""
-    world = FailoverWorld(nodes)
+    world = make_failover_world(nodes)
     others = [name for name in world.nodes if name != "pve02"]
     for number in range(guests):
         replicas = {others[number % len(others)]: 120, others[(number + 1) % len(others)]: 60}
         world.guest(100 + number, replicas, "onboot: 1\nmemory: 16\n", disks=2)
-    facts = world.failover_facts()
+    facts = failover_facts(world)
 
     def work() -> int:
         decision = decide_failover(replace(facts), FailoverOptions("pve02"))

@@ -18,7 +18,7 @@ from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import SNAPSHOT_SIZES
-from tests.support.drain_stage import DrainWorld, with_storages
+from tests.support.drain_stage import make_empty_world, with_storages
 from tests.support.in_memory.world import World, make_storage_world
 
 _FIRST_VMID = 1001
@@ -91,9 +91,9 @@ def ha_services(directory: Path, *, nodes: int, services: int) -> None:
     recording.save(world.poll(HA, HA_HISTORY), directory)
 
 
-def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
+def shared_ha_guests(nodes: int, guests: int) -> World:
     """Return a cluster with the given number of small running HA guests on shared storage."""
-    world = with_storages(DrainWorld(nodes))
+    world = with_storages(make_empty_world(nodes))
     names = list(world.nodes)
     for number in range(guests):
         vmid, owner = _FIRST_VMID + number, names[number % nodes]
@@ -103,9 +103,9 @@ def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
     return world
 
 
-def replicated_guests(nodes: int, guests: int) -> DrainWorld:
+def replicated_guests(nodes: int, guests: int) -> World:
     """Return a cluster with the given number of small running guests, each with a replica on the next node."""
-    world = with_storages(DrainWorld(nodes))
+    world = with_storages(make_empty_world(nodes))
     names = list(world.nodes)
     for number in range(guests):
         replicas = {names[(number + 1) % nodes]: 60}

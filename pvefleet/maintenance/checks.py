@@ -9,6 +9,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.program import PROGRAM
+from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests import gates
@@ -22,11 +23,15 @@ _RETRY_SECONDS = 60
 """HA repeats a failed migration within a few rounds, so an older failure is not from its present attempts."""
 
 
-def crm_cannot_wake(facts: ClusterFacts) -> bool:
-    """Return whether a maintenance request would stay queued: HA is not in use, and every CRM is too old to wake."""
+def crm_stays_idle(facts: ClusterFacts) -> bool:
+    """Return whether HA is not in use, and a maintenance request cannot or must not wake the CRM.
+
+    An old CRM leaves the request queued. A CRM that wakes arms its watchdog, which blocks the outage of a node
+    that the other node needs for quorum.
+    """
     releases = [pve_release(node) for node in facts.responding_nodes]
     all_old = bool(releases) and all(release and release < COMMANDS_WAKE_CRM_SINCE for release in releases)
-    return all_old and _is_ha_unused(build_ha_model(facts, membership(facts)))
+    return _is_ha_unused(build_ha_model(facts, membership(facts))) and (all_old or is_two_node_without_qdevice(facts))
 
 
 def _is_ha_unused(view: HaModel) -> bool:

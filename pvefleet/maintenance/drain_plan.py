@@ -28,7 +28,7 @@ from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.node_selection import placement_constraints
 from pvefleet.ha.suspended_rules import SuspendedRule
-from pvefleet.maintenance.checks import crm_cannot_wake
+from pvefleet.maintenance.checks import crm_stays_idle
 from pvefleet.maintenance.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.migration import destination
@@ -61,7 +61,7 @@ class DrainPlan:
         promises: the state of the guests once the node is empty. The stop steps verify the HA guests of *stops*,
             because HA may move those away first.
         suspended: the HA rules that are suspended while the node is drained.
-        without_maintenance: the cluster has no CRM that could put the node into maintenance mode.
+        without_maintenance: the CRM stays idle, so the node is not put into maintenance mode.
     """
 
     node: str
@@ -109,7 +109,7 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
             *(GuestPromise(guest.vmid, guest.type, False) for guest, _ in verdicts.stops if guest.ha is None),
         ),
         suspended=verdicts.suspended,
-        without_maintenance=crm_cannot_wake(facts),
+        without_maintenance=crm_stays_idle(facts),
     )
 
 
