@@ -342,6 +342,7 @@ def check_undo(stage: Stage, kill_point: int) -> None:
 
 def check_resume_after_node_returns(stage: Stage, kill_point: int) -> None:
     """Resume after the dead node has returned. It keeps the guests that were not moved, and no guest runs twice."""
+    stage.world.add_disks(102)
     stage.power_on("pve02")
     stage.advance_time(10)
     resume_failover(stage.process("two"), sweep="resumed with the dead node back")

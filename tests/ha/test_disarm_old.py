@@ -284,6 +284,7 @@ def test_disarm_in_ignore_mode_before_9_2_can_be_resumed_or_undone_from_every_ki
         if report is not None:
             states = ["ignored", "ignored"] if outcome == "resumed" else ["started", "stopped"]
             assert requested_states(stage) == states, kill_point
+            stage.advance_time(30)
             assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
     kill_sweep.sweep(
@@ -303,6 +304,7 @@ def test_disarm_before_9_2_can_be_resumed_undone_or_cleaned_from_every_kill_poin
             report,
         )
         if report is not None:
+            stage.advance_time(30)
             assert is_disarmed(stage) if outcome == "resumed" else is_armed(stage), kill_point
 
     kill_sweep.sweep(tmp_path, make_stopped_ha_stage, lambda process: run(process.stage, DisarmHa(), process), check)

@@ -135,6 +135,8 @@ class Sweep:
         shutil.rmtree(self._directory / "cluster", ignore_errors=True)
         stage = self.scenario.make_stage(self._directory / "cluster")
         log_tasks(stage)
+        # The oracle judges the loss of data, because it knows what the person has caused or confirmed.
+        stage.may_lose_data |= {*self.start.owners, *self.goal.world.owners}
         process, plan = stage.process("operator"), self.scenario.plan(stage)
 
         def kill(event: RunEvent) -> None:

@@ -142,7 +142,7 @@ def test_any_lock_left_by_a_killed_snapshot_run_can_be_removed_after_cleaning_th
         cluster = make_storage_world()
         cluster.vm(100, "pve01", "parent: old\n\n[old]\nsnaptime: 1000\n")
         stage = Stage(directory, cluster)
-        kill_snapshot_task(stage, "delsnapshot", 100)
+        kill_snapshot_task(stage, "(snapshot|delsnapshot|rollback)", 100)
         return stage
 
     def begin(process: Process) -> None:

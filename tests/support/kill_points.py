@@ -16,13 +16,14 @@ import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
+from tests.support.in_memory.programs import corosync
 from tests.support.in_memory.stage import Stage
 from tests.support.sweep_sampling import SAMPLE, SAMPLING, SWEPT, sample_kill_points
 
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})
 """Deliberately not imported from the product, whose judgement is under test."""
 _AFTER_FIRST_SCRIPT = 2
-"""Each script rebuilds the cluster model from the files, so models are comparable only from this kill point on."""
+"""The first script adds answers from the node's files, so states are comparable only from this kill point on."""
 
 
 def ends_closed(phases: Iterable[tuple[str, str]]) -> bool:
@@ -43,8 +44,8 @@ def _runs_on_nodes(stage: Stage) -> dict[str, bool]:
 
 
 def _snapshot(stage: Stage) -> tuple[object, ...]:
-    """Return the native commands that ran so far and the state of the cluster."""
-    return tuple(stage.commands_run), stage.world.fingerprint
+    """Return the native commands that ran so far and the state of the cluster. A timer runs the power-off later."""
+    return tuple(call for call in stage.commands_run if call[1] != "systemctl poweroff"), stage.world.fingerprint
 
 
 class KillPoints:
@@ -54,6 +55,7 @@ class KillPoints:
         self.process = stage.process("one", on_kill_point=self._record)
         self._stage = stage
         self._earlier_runs = _runs_on_nodes(stage).keys()
+        corosync.settle(stage)
         self._before = _snapshot(stage)
         self._open: set[int] = set()
         self._finished: dict[int, tuple[object, ...]] = {}

@@ -14,7 +14,7 @@ from pvefleet.facts import cluster
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import FactsScript, NodeReading
 from pvefleet.facts.sources import Answer
-from tests.support.in_memory import stage
+from tests.support.in_memory import process
 from tests.support.sweep_sampling import SAMPLING
 
 _SAMPLE = 3
@@ -69,7 +69,7 @@ class Timeouts:
 
         monkeypatch.setattr(cluster, "read_node", read)
         # Bypass the facts cache of the in-memory cluster, which would hide the timeout.
-        monkeypatch.setattr(stage, "facts_of", lambda world, sections: world.facts(*(sections or {BASE})))
+        monkeypatch.setattr(process, "facts_of", lambda world, sections: world.facts(*(sections or {BASE})))
         return self
 
     def each(self) -> Iterator[Timeout]:

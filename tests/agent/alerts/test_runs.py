@@ -20,6 +20,7 @@ from pvefleet.maintenance.reboot_nodes import Reboot
 from tests.support.alerting import Watcher
 from tests.support.drain_stage import make_drain_stage
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.programs import units
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
@@ -201,9 +202,8 @@ def test_a_run_writes_no_expected_findings_file_if_no_node_has_alerts_configured
 
 @pytest.mark.slow
 def test_waiting_run_rewrites_its_expected_findings_file_without_extending_the_alert_silence(tmp_path: Path) -> None:
-    stage = Stage(
-        tmp_path / "stage", World(3), lambda stage, name, _: setattr(stage.world[name], "corosync", "stopped")
-    )
+    stage = Stage(tmp_path / "stage")
+    stage.on("^systemctl .*start .*corosync", lambda call: units.stop(stage, call.name, "corosync") or "")
     configure_alerts(stage)
     file, deadlines = stage.root / f"nodes/pve01/pvefleet/runs/{RUN}/expected", dict[int, float]()
 

@@ -321,6 +321,6 @@ def test_repair_db_killed_at_any_point_completes_on_resume_and_repairs_only_once
             report = start(stage.process("three"))
         assert report is None or report.state is RunState.DONE
         assert files_in(stage.node_program.database) == plain_files(FILES)
-        assert [line for _, line in stage.commands_run].count("systemd-run repair") == 1
+        assert len(stage.commands("/repair.py ")) == 1
 
     kill_sweep.sweep(tmp_path, fresh, start, check)

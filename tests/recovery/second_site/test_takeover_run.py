@@ -90,7 +90,7 @@ def test_guest_taken_over_with_start_none_can_be_started_later_without_a_second_
     complete(stage, f"{command} {PROD_IS_OFF}")
 
     assert (standby.running, "onboot: 1" in standby.config_text(100), standby.holds) == ({100}, True, {})
-    assert asked(stage, "qmrestore") == [100]
+    assert asked(stage, "create") == [100]
 
 
 def test_takeover_does_not_start_the_guest_if_the_source_site_returns_during_the_restore(tmp_path: Path) -> None:
@@ -176,7 +176,7 @@ def test_a_killed_takeover_resumes_and_never_leaves_a_guest_that_starts_unchecke
         if resume_open_run(stage.process("two"), RestoreGuests) is None and not standby.running:
             release_stray_leases(stage.process("three"))
             complete(stage, RESTORE_GUEST)
-        assert (asked(stage, "qmrestore"), asked(stage, "start"), standby.holds) == ([100], [100], {})
+        assert (asked(stage, "create"), asked(stage, "start"), standby.holds) == ([100], [100], {})
         assert "onboot: 1" in standby.config_text(100)
         assert "SBY-I-0020" in {finding.code for finding in command_report(standby, "cluster.status").findings}
 

@@ -52,6 +52,8 @@ def systemctl(call: Call) -> Work:
         if verb in ("stop", *_RESTARTS) or (verb == "disable" and is_now):
             yield from _stop(call, unit)
         if verb in ("start", *_RESTARTS) or (verb == "enable" and is_now):
+            if _state(call, unit) == "deactivating":
+                yield from _stop(call, unit)
             for started in (unit, *dependents):
                 units.start(stage, call.name, started) if started in SERVICES else node.units.update({unit: "active"})
     return ""
