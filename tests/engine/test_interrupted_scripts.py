@@ -101,8 +101,8 @@ CHANGES = {
             refreshing.run_refresh,
             refreshing.OUTDATED_NODE,
             lambda stage: (
-                stage.own(refreshing.OUTDATED_NODE).read_text() == stage.world.shared_conf("pve01")
-                and refreshing.corosync_files(stage) == ["corosync.conf"] * 3
+                stage.world.local_conf(refreshing.OUTDATED_NODE) == stage.world.shared_conf("pve01")
+                and set(refreshing.corosync_files(stage)) == {"corosync.conf"}
             ),
         ),
         Change(

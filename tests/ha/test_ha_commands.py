@@ -207,7 +207,6 @@ def test_a_run_can_be_resumed_after_the_script_that_releases_an_ha_resource_is_i
             assert report is not None
             assert report.state is RunState.DONE, (offset, report.steps)
         # The resumed run may disable the resource a second time.
-        assert (
-            list(dict.fromkeys(ha_commands_run(stage)))[: len(RELEASE_COMMANDS[managed])] == RELEASE_COMMANDS[managed]
-        ), offset
+        expected = list(dict.fromkeys(RELEASE_COMMANDS[managed]))
+        assert list(dict.fromkeys(ha_commands_run(stage)))[: len(expected)] == expected, offset
     assert SWEPT.total() > resumed, "no interruption left a run to resume"

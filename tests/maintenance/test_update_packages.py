@@ -210,8 +210,8 @@ def with_running_task(task: str) -> Callable[[Stage], object]:
 
 
 def add_ha_guest_that_stays(stage: Stage) -> None:
-    stage.world.add("vm:199", "pve02")
-    stage.world.node_affinity("home", "vm:199", "pve02", strict=True)
+    stage.ha.is_frozen = True
+    stage.world.ha.manager["service_status"]["vm:199"] = {"node": "pve02", "state": "started", "uid": "uid199"}
 
 
 GATE_VIOLATIONS: dict[str, dict[str, Callable[[Stage], Any]]] = {

@@ -26,6 +26,7 @@ from tests.manual_changes.model import (
 )
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.pools import Volume
+from tests.support.native_faults import native_call
 from tests.support.task_logs import add_task
 
 HOUR, DAY = 3600, 86400
@@ -217,7 +218,7 @@ def finish_the_job(person: Person) -> None:
             guest = (person.migrate if guest.is_reachable else person.move_config)(guest, wanted.node)
         new_snapshots = [name for name in wanted.conf.snapshots if name not in guest.conf.snapshots]
         for argv in remaining:
-            if argv[1:3] == ["rollback", str(vmid)] or (argv[0], *argv[2:3]) == ("qmrestore", str(vmid)):
+            if argv[1:3] == ["rollback", str(vmid)] or native_call(argv) == f"qmrestore {vmid}":
                 person.set_power(guest, running=False)
                 person.log(guest, "rollback" if argv[1] == "rollback" else "restore")
         world.shared.confs[guest.place] = goal.shared.confs[wanted.place]

@@ -18,7 +18,7 @@ TASK_SECONDS = 300.0
 
 def native_call(argv: Sequence[str]) -> str:
     """Return a short name for a command line, such as ``qm migrate 100``, ``qmrestore 101`` or ``pvecm add``."""
-    if argv[:1] == ["qmrestore"]:
+    if argv[:1] == ["qmrestore"] or argv[:2] == ["qm", "create"]:
         return f"qmrestore {argv[2]}"
     return " ".join(argv[:2] if argv[:1] == ["pvecm"] else argv[:3])
 
@@ -49,7 +49,7 @@ class NativeFault:
     commands_during_task: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.stage.on(f"^{self.call.split()[0]} ", self._run)
+        self.stage.on("^(qm|qmrestore|pct|pvesr|pvecm) ", self._run)
 
     def _run(self, call: Call) -> Work:
         if self.was_triggered or native_call(call.argv) != self.call:
@@ -83,10 +83,10 @@ class NativeFault:
 
     def _keep_running(self, call: Call) -> None:
         program, verb, vmid = call.argv[:3]
-        kind = "qmrestore" if program == "qmrestore" else f"{'qm' if program == 'qm' else 'vz'}{verb}"
+        kind = "qmrestore" if self.call.startswith("qmrestore") else f"{'qm' if program == 'qm' else 'vz'}{verb}"
         call.world.task(call.name, kind.replace("qmm", "qm"), vmid)
         pattern = rf"^(qm|pct|qmrestore) (?!status|config)\S+ {vmid}\b"
         watch = self.stage.before(pattern, lambda other: self.commands_during_task.append(other.line))
         self.stage.call_later(TASK_SECONDS, watch.remove)
-        self.stage.call_later(TASK_SECONDS, call.world.tasks[call.name].clear)
+        self.stage.call_later(TASK_SECONDS, partial(call.world.tasks.pop, call.name, None))
         self.kill_pvefleet()

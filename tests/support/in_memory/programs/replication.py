@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain, count
 from typing import TYPE_CHECKING, Any
 
 from lab.pve import arguments
@@ -193,9 +194,12 @@ def move_disks(stage: Stage, vmid: int, target: str) -> None:
     if job and world.disks(vmid):
         stage.wait_for(source, run_job(stage, job))
     for dataset in () if job else world.disks(vmid):
-        if dataset in world.pools.volumes.setdefault(target, {}):
-            raise CommandError(f"volume '{dataset}' already exists")
-        world.pools.volumes[target][dataset] = world.pools.volumes[source].pop(dataset)
+        # ``storage_migrate`` is called with ``allow_rename``, so a volume takes the next free name.
+        names = chain([dataset], (f"{dataset.rpartition('-')[0]}-{number}" for number in count()))
+        free = next(name for name in names if name not in world.pools.volumes.setdefault(target, {}))
+        world.pools.volumes[target][free] = world.pools.volumes[source].pop(dataset)
+        old, new = (name.rpartition("/")[2] for name in (dataset, free))
+        world.shared.confs[world.place(vmid)] = world.shared.confs[world.place(vmid)].replace(old, new)
     if states := world.states.get(source, {}).pop(str(vmid), None):
         entries = {key.replace(target, source): entry for key, entry in states.items()}
         world.states.setdefault(target, {})[str(vmid)] = entries
