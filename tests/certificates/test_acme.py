@@ -122,10 +122,11 @@ def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_p
 
     def files_with_secret() -> list[str]:
         files = (path for path in stage.root.rglob("*") if path.is_file() and b"hunter2" in path.read_bytes())
-        return [str(path.relative_to(stage.root)) for path in files]
+        in_pmxcfs = [f"pve/{path}" for path, text in stage.world.shared.files.items() if "hunter2" in text]
+        return sorted({*in_pmxcfs, *(str(path.relative_to(stage.root)) for path in files)})
 
     assert runs.start(planning.plan(plugin, site.observe(plugin.reads), ()), site, RUN).state is RunState.DONE
-    assert files_with_secret() == ["pve/priv/plugin-new"]
+    assert files_with_secret() == ["pve/priv/acme-plugins/new"]
 
     (known_run,) = journal_copies.read_runs(site).runs
     report = runs.undo(known_run, plugin, site, 2, [site.nodes[name] for name in known_run.header.nodes])

@@ -12,7 +12,7 @@ from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from tests.gates.scenarios import SCENARIOS
 from tests.support.failed_runs import FailedRun, find_leftover
-from tests.support.native_leftovers import Call, Ending
+from tests.support.native_leftovers import Ending
 
 RUN = "20261121-040000-0001"
 RESUME = f"fab run.resume {RUN} --yes"
@@ -29,10 +29,6 @@ def _fail(
 @pytest.fixture
 def fail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Fail:
     return partial(_fail, tmp_path, monkeypatch)
-
-
-def lock(run: FailedRun, node: str, vmid: int, name: str) -> None:
-    Call(run.stage.world, node, ("qm", "set", str(vmid)), run.stage.now).lock(name)
 
 
 @pytest.mark.slow
@@ -129,7 +125,7 @@ def test_run_show_advises_a_resume_instead_of_pointing_back_to_cluster_status(fa
 @pytest.mark.slow
 def test_status_gives_one_fix_for_a_failed_run_and_its_lock_but_keeps_other_locks(fail: Fail) -> None:
     run = fail(*ROLLBACK, Ending.ERROR, "half rolled back")
-    lock(run, "pve02", 101, "backup")
+    run.stage.world.set_lock(101, "backup")
 
     advice = run.operator.type("fab cluster.status")
 
@@ -162,7 +158,7 @@ def test_resume_does_not_remove_a_guest_lock_that_the_run_does_not_own(
     if holder == "another task":
         run.stage.world.task("pve01", "qmrollback", 100)
     else:
-        lock(run, "pve01", 100, "backup")
+        run.stage.world.set_lock(100, "backup")
     run.stage.commands_run.clear()
 
     run.operator.type(run.advice)
