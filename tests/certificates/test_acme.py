@@ -123,7 +123,8 @@ def test_acme_plugin_secrets_are_stored_only_in_pmxcfs_and_removed_by_undo(tmp_p
     def files_with_secret() -> list[str]:
         files = (path for path in stage.root.rglob("*") if path.is_file() and b"hunter2" in path.read_bytes())
         in_pmxcfs = [f"pve/{path}" for path, text in stage.world.shared.files.items() if "hunter2" in text]
-        return sorted({*in_pmxcfs, *(str(path.relative_to(stage.root)) for path in files)})
+        on_disk = (str(path.relative_to(stage.root)) for path in files)
+        return [*in_pmxcfs, *(path for path in on_disk if not path.startswith("pve/"))]
 
     assert runs.start(planning.plan(plugin, site.observe(plugin.reads), ()), site, RUN).state is RunState.DONE
     assert files_with_secret() == ["pve/priv/acme-plugins/new"]

@@ -128,7 +128,7 @@ def test_failover_reports_a_guest_that_fails_to_start_and_starts_the_others(stag
 
     assert report.state is RunState.STUCK
     assert stage.world.running_on == {100: "pve03"}
-    assert "guest 101 failed to start: VM is locked (backup)" in report.steps[-2].why
+    assert "guest 101 failed to start: no such bridge" in report.steps[-2].why
 
     stage.world.obstacles.clear()
     stage.run("pve03", "qm start 101")

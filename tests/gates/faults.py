@@ -157,7 +157,12 @@ def no_vote_to_spare(state: State) -> None:
 
 
 def link_is_down(state: State, node: str, link: int) -> None:
-    state.world.cut.add((node, link))
+    """knet reports a dead link before corosync changes the membership."""
+    world = state.world
+    world.cut.add((node, link))
+    for name in world.nodes:
+        world[name].overrides |= {source: world.answer(name, source) for source in ("links", "reach")}
+    world.cut.remove((node, link))
 
 
 def pmxcfs_is_read_only(state: State, node: str) -> None:
@@ -228,9 +233,11 @@ def qnetd_serves_another_cluster(state: State) -> None:
 
 @contextmanager
 def _ha(state: State) -> Iterator[World]:
-    """Yield the HA state for editing. A cluster without HA gets one resource."""
+    """Yield the HA state for editing. A cluster without HA gets one resource, which has not armed a watchdog yet."""
     if not (state.world.ha.manager or state.world.ha.resources):
+        armed = set(state.world.armed)
         state.world.add("vm:100", "pve01", exists=False)
+        state.world.armed = armed
     yield state.world
 
 

@@ -20,6 +20,7 @@ from tests.support.task_logs import add_task
 def test_failed_ha_set_does_not_block_ha_recover(tmp_path: Path) -> None:
     stage = guest_fails_to_start(tmp_path)
     assert run(stage, SetGuests("100", state="started")).exit_code is ExitCode.NEEDS_HANDS
+    stage.world.obstacles.clear()
 
     process = stage.process("second")
     recovered = runs.start(
