@@ -28,10 +28,10 @@ def label(world: World, vmid: int) -> str:
     return "CT" if is_container(world, vmid) else "VM"
 
 
-def own_config(world: World, name: str, vmid: int) -> GuestConfig:
+def own_config(world: World, name: str, vmid: int, *, code: int = 2) -> GuestConfig:
     """Return the configuration of a guest, or fail if it is not on the node."""
     if world.owner(vmid) != name or world[name].pmxcfs in ("stopped", "hung"):
-        raise CommandError(f"Configuration file 'nodes/{name}/qemu-server/{vmid}.conf' does not exist", 2)
+        raise CommandError(f"Configuration file 'nodes/{name}/qemu-server/{vmid}.conf' does not exist", code)
     return world.config(vmid)
 
 

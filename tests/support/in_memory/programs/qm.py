@@ -15,7 +15,8 @@ def qm_or_pct(call: Call) -> Work | str | None:
     vmid = int(number)
     if (verb, call.argv[0]) in (("create", "qm"), ("restore", "pct")):
         return restore.restore(call, vmid, options.pop("archive", "") or operands[0], options)
-    config = guests.own_config(world, name, vmid)
+    # A command that fails inside its task exits with 255.
+    config = guests.own_config(world, name, vmid, code=255 if verb == "start" else 2)
     if verb in ("start", "stop", "shutdown") and world.is_ha_managed(vmid):
         timeout = "0" if verb == "stop" else options.get("timeout", "60")
         sid = world.sid(vmid)
@@ -85,7 +86,7 @@ def _migrate(call: Call, vmid: int, target: str, options: dict[str, str]) -> Wor
     is_running = name in world.nodes_running(vmid)
     if is_running and not options.keys() & {"online", "restart"}:
         kind = "VM without --online" if call.argv[0] == "qm" else "container without --online or --restart"
-        raise CommandError(f"can't migrate running {kind}")
+        raise CommandError(f"can't migrate running {kind}", 25)
     if not is_running or call.argv[0] == "qm":
         return (yield from guests.migrate(stage, name, vmid, target))
     yield from guests.shut_down(stage, name, vmid, float(options.get("timeout", 180)), force=False)

@@ -35,7 +35,7 @@ def pvesr(call: Call) -> str | None:
             raise CommandError(f"replication job '{job_id}' already exists")
         jobs[job_id] = Job(job_id, {"target": operands[0], "source": world.owner(int(job_id.partition("-")[0]))})
     if job_id not in jobs:
-        raise CommandError(f"no such job '{job_id}'")
+        raise CommandError(f"no such job '{job_id}'", 2)
     job = jobs[job_id]
     match verb:
         case "schedule-now":
