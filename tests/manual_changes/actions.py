@@ -316,7 +316,7 @@ def recreate_guests(person: Person) -> None:
     world, present, planned = person.world, guests_of(person.world), guests_of(person.goal.world)
     for vmid, old in (planned | present).items():
         node = old.node if vmid in present and old.is_reachable else planned.get(vmid, old).node
-        if not is_up(world[node]):
+        if not is_up(world[node]) or node in world.standalone_nodes:
             continue
         conf, running = old.conf, vmid in present and old.is_running
         if vmid in present:

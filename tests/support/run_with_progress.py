@@ -63,7 +63,7 @@ def run_rollback_with_progress(
     with hangup_as_interrupt():
         code = run_and_print(body, FleetContext(Config(), empty_fleet(current_environment())), None, json_lines=True)
     (known,) = journal_copies.read_runs(stage.process("two").run_context()).runs
-    run_outcome = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.world.ha.resources}
+    run_outcome = {"run": stage.guest_commands, "state": str(run_state(known.entries)), "ha": stage.world.ha.resources}
     return int(code), run_outcome, len(process.events)
 
 
