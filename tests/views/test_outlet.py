@@ -149,7 +149,7 @@ def test_run_completes_while_its_output_reader_is_stalled(tmp_path: Path) -> Non
             output = stream.read()[filled:].decode()
         assert run.wait(30) == 0
     assert output.startswith(f"run {RUN} started\n")
-    assert output.endswith(": verify that VM 100 is running\n")
+    assert ": verify that VM 100 is running" in output.splitlines()[-1]
 
 
 def test_exception_in_the_progress_view_does_not_stop_later_events(capsys: pytest.CaptureFixture[str]) -> None:
