@@ -320,7 +320,7 @@ def test_set_totem_stops_at_once_and_can_be_resumed_if_the_write_script_finds_a_
     def edit_file_after_gate(_moment: int) -> None:
         journals = [path.read_text() for path in stage.root.glob("nodes/pve01/pvefleet/runs/*/journal")]
         if any('"write/4","phase":"intent"' in text for text in journals):
-            publish_conf(stage, "pve01", before + "# somebody was here\n")
+            publish_conf(stage, "pve01", before + "# edited by hand\n")
 
     process.on_kill_point = edit_file_after_gate
     report = run_set_totem(process)
