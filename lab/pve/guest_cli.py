@@ -260,8 +260,12 @@ def stop(kind: Kind, action: str) -> Command:
             if options.get("overrule-shutdown") == "1":
                 _abort_shutdowns(kind, number)
             with lock_file(kind, number):
+                config = load(kind, number)
+                is_exempt = "skiplock" in options or (action == "stop" and config.get("lock") == "mounted")
+                if guests.pid(kind, number) and not is_exempt:
+                    refuse_locked(kind, config)
                 if action == "shutdown":
-                    timeout = _shutdown_timeout(kind, load(kind, number), options)
+                    timeout = _shutdown_timeout(kind, config, options)
                     guests.shut_down(kind, number, timeout, force=options.get("forceStop") == "1")
                 else:
                     task.work()

@@ -167,10 +167,14 @@ def _showcmd(args: list[str], _options: dict[str, str]) -> int:
 
 def _set(args: list[str], options: dict[str, str]) -> int:
     vmid = guest_cli.vmid(args, "qm set <vmid> [OPTIONS]")
-    guest_cli.load(QEMU, vmid)
+    config, skips_lock = guest_cli.load(QEMU, vmid), options.pop("skiplock", "0") != "0"
     removed = re.split(r"[,; ]+", options.pop("delete", "")) if "delete" in options else []
     changes = "".join(f" -{key} {value}" for key, value in options.items())
     print(f"update VM {vmid}:{changes}{''.join(f' -delete {key}' for key in removed)}", flush=True)
+    if "vmstate" in removed and config.get("lock") == "suspended":
+        removed += ["lock", "runningmachine", "runningcpu"]
+    elif not skips_lock:
+        guest_cli.refuse_locked(QEMU, config)
     _edit(vmid, options, removed)
     return 0
 

@@ -63,7 +63,7 @@ def _power_down(call: Call, vmid: int, options: dict[str, str]) -> Work:
     stage, world, name, verb = call.stage, call.world, call.name, call.argv[1]
     if name not in world.nodes_running(vmid) and (verb == "reboot" or call.argv[0] == "pct"):
         raise CommandError(f"{guests.label(world, vmid)} {vmid} not running")
-    if "skiplock" not in options:
+    if name in world.nodes_running(vmid) and "skiplock" not in options:
         guests.unlocked_config(world, name, vmid)
     if verb == "stop":
         guests.stop(stage, name, vmid)
