@@ -51,7 +51,7 @@ _HELP = {
     "ceph": "Run real Ceph on the nodes. The first start downloads about 100 MB.",
     "osds": "The number of OSDs on each node with --ceph: 1 (the default) or 2.",
     "zfs": "Run real OpenZFS in a small VM on each node. The first start compiles it, which takes 5 to 15 minutes.",
-    "token": "The corosync token timeout in ms; default: 1000, or more with Ceph, real ZFS, or 9 or more nodes.",
+    "token": "The corosync token timeout in ms; default: 3000, or more with over 24 nodes.",
     "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
     "state": "The lab's directory.",
     "node": "The node name.",

@@ -16,6 +16,7 @@ from typing import Any
 from lab.client import Lab
 from lab.errors import LabError
 from lab.program import OPERATOR_PROGRAM
+from lab.spec import SHORT_TOKEN_MS
 
 _BLOCK = 97
 """The demo avoids the default address block, so that it does not conflict with a lab that is already running."""
@@ -50,7 +51,7 @@ def demo(command: Sequence[str], state_dir: Path) -> None:
     """
     started = time.monotonic()
     _announce("Starting a three-node lab cluster: real corosync and sshd, emulated Proxmox VE commands.")
-    lab = Lab.up(state_dir, nodes=3, block=_BLOCK, ha=False, haste=_HASTE, tied=True, report=_announce)
+    lab = Lab.up(state_dir, token=SHORT_TOKEN_MS, block=_BLOCK, ha=False, haste=_HASTE, tied=True, report=_announce)
     try:
         _run_scenario(lab, _Tool(command, lab))
     finally:

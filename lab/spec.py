@@ -13,9 +13,13 @@ SWITCH_ID = 254
 QNETD, QNETD_ID = "qnetd", 250
 """The name of the QNetd host, and the last octet of its addresses."""
 MIN_NODES, MAX_NODES = 2, 32
-# Up to this number of nodes, corosync has the settings of a real cluster, except for its token timeout. Larger labs are
-# tuned to use less CPU time.
+# Up to this number of nodes, corosync has the settings of a real cluster, except for its token coefficient. Larger labs
+# are tuned to use less CPU time.
 MAX_SMALL_LAB_NODES = 8
+DEFAULT_TOKEN_MS = 3000
+"""corosync's own default. The membership survives a short stall of the workstation."""
+SHORT_TOKEN_MS = 1000
+"""With this token timeout, a new membership forms after 2.2 s instead of 6.6 s, but a short stall can cost quorum."""
 MIN_BLOCK, MAX_BLOCK = 2, 254
 SSH_PORT = 22
 OUTSIDE_PORT = 2222
@@ -69,8 +73,8 @@ class LabSpec:
         pve: the Proxmox VE release whose commands are emulated, a key of ``RELEASES``.
         blank: start standalone nodes, without a cluster or guests.
         guests: the number of sample guests.
-        token: the corosync token timeout in milliseconds; the token coefficient is 0. None selects 1000, or more with
-            Ceph, real ZFS, or 9 or more nodes, so that the membership stays stable on a small workstation.
+        token: the corosync token timeout in milliseconds; the token coefficient is 0. None selects 3000, or more with
+            over 24 nodes, so that the membership stays stable on a small workstation.
         block: the second octet of the loopback addresses for link 0. Link 1 uses the next block.
         prefix: the prefix of the node names.
         scale: the factor applied to the delays that the emulated commands copy from real clusters.
@@ -138,8 +142,8 @@ class LabSpec:
 
     @property
     def token_ms(self) -> int:
-        """The token timeout for corosync.conf. Ceph and storage VMs can starve corosync for a second."""
-        return max(3000 if self.ceph or self.zfs else 1000, 125 * self.nodes) if self.token is None else self.token
+        """The token timeout for corosync.conf."""
+        return max(DEFAULT_TOKEN_MS, 125 * self.nodes) if self.token is None else self.token
 
     @property
     def has_ha_guests(self) -> bool:

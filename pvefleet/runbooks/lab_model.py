@@ -28,8 +28,6 @@ from pvefleet.guests.snapshot_disks import cached_replication_view
 LabRequest = tuple[str, ...]
 """A request to the lab, such as ``("shell", NODE, TEXT)`` or ``("kill", NODE)``."""
 
-TOKEN_TIMEOUT_MS = 3000
-"""The token timeout of a real cluster, in milliseconds. With the lab's default, a busy host breaks the membership."""
 _MAX_LINKS = 2
 _MAX_OSDS = 2
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|rootfs")
@@ -109,7 +107,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
             f"Ceph has {count(osds, 'OSD')} on each node, numbered from 0, monitors on up to three nodes, and one pool;"
             " guest disks are not stored in Ceph"
         )
-    return LabModel(spec | {"pve": pve, "guests": 0, "token": TOKEN_TIMEOUT_MS}, tuple(orders), tuple(differences))
+    return LabModel(spec | {"pve": pve, "guests": 0}, tuple(orders), tuple(differences))
 
 
 def _osds_per_node(facts: ClusterFacts) -> int:

@@ -14,6 +14,7 @@ from lab.launch import free_block
 from lab.pve import guest_writer
 from lab.pve.replication import pvesr
 from lab.scenes import shell
+from lab.spec import SHORT_TOKEN_MS
 from tests.campaign.history import HOME, Guest
 from tests.campaign.ledger import VOLUME, Record
 from tests.support.labs import stop_shared_labs
@@ -45,7 +46,9 @@ def log(text: str) -> None:
 def new_cluster(directory: Path, *, zfs: bool, ha: bool) -> Iterator[Cluster]:
     """Start a lab without guests. Without HA, Proxmox VE's timeouts can be shorter."""
     stop_shared_labs()
-    lab = Lab.up(directory, guests=0, block=free_block(201), scale=0.125 if ha else 0.08, zfs=zfs, tied=True)
+    # A new membership must form before the shortened watchdog expires. Storage VMs starve corosync for too long.
+    token, scale = SHORT_TOKEN_MS if ha and not zfs else None, 0.125 if ha else 0.08
+    lab = Lab.up(directory, guests=0, block=free_block(201), token=token, scale=scale, zfs=zfs, tied=True)
     try:
         lab.hosts_toml.write_text(lab.hosts_toml.read_text().replace("connect_seconds = 4", "connect_seconds = 2"))
         if zfs:

@@ -63,6 +63,16 @@ def sends_ssh_banner(lab: Lab, node: str, *, link: int = 0) -> bool:
             return False
 
 
+def test_lab_keeps_its_membership_while_corosync_stalls_for_over_a_second(lab: Lab) -> None:
+    ring = ring_id(lab, "pve01")
+
+    status, _, _ = lab.exec("pve03", ["sh", "-c", "pkill -STOP -x corosync && sleep 1.3 && pkill -CONT -x corosync"])
+    lab.settle()
+
+    assert status == 0
+    assert [ring_id(lab, node) for node in lab.names] == [ring] * 3
+
+
 def test_killed_lab_node_leaves_the_membership_and_restarts_with_its_disk_intact(lab: Lab) -> None:
     boots = lab.status()["nodes"][2]["boots"]
     lab.exec("pve03", ["sh", "-c", "echo kept > /var/lib/mark; echo lost > /run/mark"])

@@ -103,7 +103,7 @@ def test_lab_corosync_conf_raises_the_join_timeout_for_large_clusters(nodes: int
     assert "".join(re.findall(r"^ *join:.*\n", conf, re.MULTILINE)) == line
 
 
-@pytest.mark.parametrize(("nodes", "token"), [(3, 1000), (8, 1000), (16, 2000), (32, 4000)])
+@pytest.mark.parametrize(("nodes", "token"), [(3, 3000), (24, 3000), (32, 4000)])
 def test_lab_corosync_token_grows_with_the_node_count_unless_set_explicitly(nodes: int, token: int) -> None:
     assert f"  token: {token}\n" in corosync_conf(LabSpec(nodes=nodes))
     assert "  token: 1500\n" in corosync_conf(LabSpec(nodes=nodes, token=1500))

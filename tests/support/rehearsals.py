@@ -17,7 +17,6 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import SourceUnread
 from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks.lab_command import RehearsalLab, open_lab
-from pvefleet.runbooks.lab_model import TOKEN_TIMEOUT_MS
 from pvefleet.runbooks.list_show_print_command import list_runbooks, load_runbook_context, printable_runbook
 from pvefleet.runbooks.print_view import paper_markdown as printed
 from pvefleet.runbooks.rehearse_command import (
@@ -154,9 +153,7 @@ def rehearsal(name: str, directory: Path, variant: Variant = DEFAULT_VARIANT, **
     }
     defaults["ceph"] = 2 if "ceph" in name else 0
     lab = Lab.of(
-        LabSpec(
-            **{**defaults, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS
-        ),
+        LabSpec(**{**defaults, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5),
         directory,
         tied=True,
     )

@@ -134,7 +134,7 @@ def two_sites(directory: Path, *, single_host: bool = False) -> Iterator[TwoSite
 
         def start(name: str, **shape: object) -> Lab:
             block = free_block(FIRST_BLOCK + 20 * (name == "dr"))
-            spec = LabSpec(nodes=2, ha=False, token=3000, block=block, cluster=name, **shape)
+            spec = LabSpec(nodes=2, ha=False, block=block, cluster=name, **shape)
             stack.callback((lab := Lab.of(spec, directory / name, tied=True)).down)
             return lab
 

@@ -21,7 +21,6 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks.conditions import Conditions
 from pvefleet.runbooks.lab_command import open_lab
-from pvefleet.runbooks.lab_model import TOKEN_TIMEOUT_MS
 from pvefleet.runbooks.print_view import _checks
 from pvefleet.runbooks.values import NodeValue
 from tests.support import labs
@@ -138,7 +137,7 @@ def shared_lab(tmp_path_factory: pytest.TempPathFactory, *, nodes: int = 3, osds
     """Return a healthy lab. It is replaced after a failed test."""
 
     def start() -> Lab:
-        spec = LabSpec(nodes, guests=0, ha=False, token=TOKEN_TIMEOUT_MS, block=free_block(FIRST_BLOCK), ceph=osds)
+        spec = LabSpec(nodes, guests=0, ha=False, block=free_block(FIRST_BLOCK), ceph=osds)
         return Lab.of(spec, tmp_path_factory.mktemp("ceph"), tied=True)
 
     return labs.shared_lab(f"ceph-runbooks-{nodes}-{osds}", start)

@@ -8,6 +8,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
+from lab.spec import SHORT_TOKEN_MS
 from tests.support.corosync_lab import original_conf
 from tests.support.fab_process import (
     FabProcess,
@@ -32,7 +33,9 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
     def start() -> Lab:
         directory = tmp_path_factory.mktemp("five")
-        lab = Lab.up(directory, nodes=5, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
+        lab = Lab.up(
+            directory, nodes=5, block=free_block(FIRST_BLOCK), ha=False, guests=0, token=SHORT_TOKEN_MS, tied=True
+        )
         original_conf(lab)
         return lab
 

@@ -9,7 +9,6 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
-from pvefleet.runbooks.lab_model import TOKEN_TIMEOUT_MS
 from tests.support.labs import stop_shared_labs
 from tests.system.conftest import FIRST_BLOCK, Operator
 
@@ -21,7 +20,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
     """A cluster of two nodes. Its only guest is VM 100 on pve01."""
     stop_shared_labs()
     block = free_block(FIRST_BLOCK)
-    lab = Lab.up(tmp_path / "lab", nodes=2, guests=1, ha=False, token=TOKEN_TIMEOUT_MS, block=block, tied=True)
+    lab = Lab.up(tmp_path / "lab", nodes=2, guests=1, ha=False, block=block, tied=True)
     yield lab
     lab.down()
 

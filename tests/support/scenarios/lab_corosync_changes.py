@@ -6,6 +6,7 @@ import pytest
 
 from lab.client import Lab
 from lab.launch import free_block
+from lab.spec import SHORT_TOKEN_MS
 from tests.support.corosync_lab import (
     original_conf,
 )
@@ -17,11 +18,11 @@ FIRST_BLOCK = 165
 
 @pytest.fixture
 def corosync_change_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Return a lab of three nodes without guests, which only the tests of corosync changes use."""
+    """Return a lab of three nodes without guests, for the tests that change and observe the timers of corosync."""
 
     def start() -> Lab:
         directory = tmp_path_factory.mktemp("changes")
-        lab = Lab.up(directory, nodes=3, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
+        lab = Lab.up(directory, block=free_block(FIRST_BLOCK), ha=False, guests=0, token=SHORT_TOKEN_MS, tied=True)
         original_conf(lab)
         return lab
 
