@@ -165,8 +165,8 @@ def test_every_live_totem_setting_takes_effect_after_one_corosync_reload(corosyn
     other = {
         key: now.get(f"runtime.config.totem.interface.0.{key}") for key in ("knet_ping_timeout", "knet_ping_interval")
     }
-    assert other == {"knet_ping_timeout": "500", "knet_ping_interval": "250"}, (
-        "what is not written follows one reload late"
+    assert other == {"knet_ping_timeout": "1500", "knet_ping_interval": "750"}, (
+        "the link timers that are derived from the token timeout change one reload later"
     )
 
 
