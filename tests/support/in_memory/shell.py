@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from lab.pve.cfs import CommandError
 from pvefleet.core.node import CommandResult
+from pvefleet.engine import guard
 from pvefleet.facts.guest_configs import LIVE_TASKS
 from pvefleet.facts.pending_imports import PROC_ASSIGNMENT
 from tests.support.in_memory.call import Call, RealProgram
@@ -57,12 +58,16 @@ timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 
 The tests of that script use the real programs. The shells of the steps get their ``timeout`` from real_time.py.
 """
+_PRINT_FINGERPRINT = """\
+read -r key _ </run/authkey.sum; read -r authority _ </run/authority.sum
+printf '@%s cluster\\n%s:%s\\n\\n' "$nonce" "$key" "$authority"
+"""
+"""The product starts a dozen processes for this output, to survive a hung /etc/pve. test_guard.py tests that code."""
 _REPLACEMENTS = {
     "\nunwritable() {": f"\n{_WITHOUT_PROCESSES}unwritable() {{",
     LIVE_TASKS: "cat /run/live-tasks\n",
     "stat -c %A /etc/pve/local": "cat /run/pve-mode",
-    "sha256sum /etc/corosync/authkey": "cat /run/authkey.sum",
-    "sha256sum /etc/pve/pve-root-ca.pem": "cat /run/authority.sum",
+    guard._CLUSTER: _PRINT_FINGERPRINT,
     "last-shutdown now=$(date +%s)": f"last-shutdown now={NOW - 86400:.0f}",
     "/usr/bin/python3": "python3",
     # A loop in the background must not advance the simulated clock.
