@@ -37,11 +37,22 @@ def reset_lab_afterwards(corosync_change_lab: Lab) -> Iterator[None]:
     reset_lab(corosync_change_lab)
 
 
-def with_ids(kill_points: list[LabKillPoint]) -> list[object]:
-    return [pytest.param(point, id=str(point).replace(" ", "-")) for point in kill_points]
+def is_covered_elsewhere(point: LabKillPoint) -> bool:
+    """Check whether the point is in the staging or arming of a link change's first edit.
+
+    corosync has not yet loaded anything at that point, and set-totem runs the same scripts on the lab.
+    tests/corosync/test_change_links.py kills each link change at every point in memory.
+    """
+    return point.name in ("add-link", "remove-link", "change-link") and point.at < 2
 
 
-@pytest.mark.parametrize("point", with_ids(lab_kill_points(CHANGES, "intent", "waiting")))
+def cases(kill_points: list[LabKillPoint]) -> list[object]:
+    return [
+        pytest.param(point, id=str(point).replace(" ", "-")) for point in kill_points if not is_covered_elsewhere(point)
+    ]
+
+
+@pytest.mark.parametrize("point", cases(lab_kill_points(CHANGES, "intent", "waiting")))
 def test_corosync_change_killed_at_any_step_resumes_to_the_uninterrupted_result(
     corosync_change_lab: Lab, operator: Operator, tmp_path: Path, point: LabKillPoint
 ) -> None:
@@ -51,7 +62,7 @@ def test_corosync_change_killed_at_any_step_resumes_to_the_uninterrupted_result(
     assert kill_and_take_over(corosync_change_lab, tmp_path, point, "run.resume") == expected
 
 
-@pytest.mark.parametrize("point", with_ids(lab_kill_points(UNDOABLE_CHANGES, "intent")))
+@pytest.mark.parametrize("point", cases(lab_kill_points(UNDOABLE_CHANGES, "intent")))
 def test_corosync_conf_edit_killed_at_any_step_can_be_undone_to_the_original_state(
     corosync_change_lab: Lab, operator: Operator, tmp_path: Path, point: LabKillPoint
 ) -> None:
