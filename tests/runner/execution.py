@@ -86,9 +86,8 @@ def _in_background(shards: Sequence[Shard]) -> Iterator[None]:
         return
     names = [shard.name for shard in shards]
     argv = [*_AT_IDLE_PRIORITY, sys.executable, "-m", "tests.runner", "run", *names]
-    environment = os.environ | {"PYTEST_TIMEOUT": "3600"}
     with TemporaryFile("w+", errors="replace") as log:
-        with subprocess.Popen(argv, env=environment, stdout=log, stderr=log, start_new_session=True) as process:
+        with subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True) as process:
             try:
                 yield
                 print(f"\nwaiting for the tests in the background: {', '.join(names)}", flush=True)

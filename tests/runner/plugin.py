@@ -20,12 +20,16 @@ from tests.support import sweep_sampling
 _NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
 _SLOW_PREFIXES = tuple(f"{directory}/" for directory in SLOW_DIRECTORIES)
 _MAX_REPEAT_COMMANDS = 20
+_BACKGROUND_TIMEOUT = 3600
+_COMPLETE_SWEEP_TIMEOUT = 4 * 3600
+_PROCESSOR_SECONDS = pytest.StashKey[float]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--every-moment", action="store_true", help="run complete sweeps instead of samples")
     parser.addoption("--sample-seed", help="the seed for the samples of sweeps (default: the current commit)")
     parser.addoption("--chunk", metavar="NUMBER/COUNT", help="run one chunk of consecutive tests; see --durations-path")
+    parser.addoption("--background", action="store_true", help="extend timeouts, and measure only processor time")
     parser.addoption("--outcomes", metavar="FILE", help="write each test's outcome and duration to this JSON file")
 
 
@@ -51,6 +55,10 @@ def pytest_report_header(config: pytest.Config) -> str:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if _NOT_QUICK.isdisjoint(marker.name for marker in item.iter_markers()):
         item.add_marker("slow" if item.nodeid.startswith(_SLOW_PREFIXES) else "quick")
+    if item.config.option.every_moment:
+        item.add_marker(pytest.mark.timeout(_COMPLETE_SWEEP_TIMEOUT), append=False)
+    elif item.config.option.background:
+        item.add_marker(pytest.mark.timeout(_BACKGROUND_TIMEOUT), append=False)
 
 
 @pytest.hookimpl(trylast=True)
@@ -72,11 +80,25 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     sweep_sampling.SAMPLING.seed = f"{item.config.option.sample_seed} {item.nodeid}" if is_sweep else None
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item) -> None:
+    item.stash[_PROCESSOR_SECONDS] = _processor_seconds()
+
+
+def _processor_seconds() -> float:
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Note that a chained test can only be repeated with the tests before it in its file."""
     report = yield
+    if item.config.option.background:
+        # The elapsed time would include the time that the test has left to the labs.
+        report.duration = _processor_seconds() - item.stash[_PROCESSOR_SECONDS]
+        item.stash[_PROCESSOR_SECONDS] += report.duration
     if item.get_closest_marker("chained"):
+        # The test can only be repeated with the tests before it in its file.
         report.repeat = item.nodeid.partition("::")[0]
     return report
 
@@ -112,7 +134,7 @@ class Outcomes:
             f"--sample-seed={self._option.sample_seed}",
         ]
         if self._option.every_moment:
-            command += ["--every-moment", "--timeout=3600"]
+            command += ["--every-moment"]
         if os.environ.get("CI"):
             # This variable selects the examples of hypothesis.
             command.insert(0, "CI=true")

@@ -72,6 +72,8 @@ class Shard:
         suite = self.suite
         arguments = ["-m", suite.markers, "-n", suite.workers, *suite.options, *suite.paths]
         arguments += ["--dist", "loadfile" if suite.by_file else "worksteal"]
+        if suite.background:
+            arguments += ["--background"]
         if suite.shard_count > 1:
             arguments += [f"--durations-path={suite.durations}"]
             if suite.lab:
@@ -102,7 +104,7 @@ ROTATING = (
     _lab_suite("lab", "lab and not (smoke or story or chained or zfs or two_labs)", LABS, shard_count=51),
     _lab_suite("chained", "lab and chained", LABS, by_file=True),
     _lab_suite("two-labs", "two_labs", workers="0", shard_count=2),
-    Suite("sweeps", "sweep and not lab", shard_count=24, options=("--every-moment", "--timeout=3600")),
+    Suite("sweeps", "sweep and not lab", shard_count=24, options=("--every-moment",), background=True),
     Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
 )
 """The suites of which CI runs one shard."""

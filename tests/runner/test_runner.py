@@ -226,6 +226,16 @@ def test_runner_splits_tests_into_shards_by_their_recorded_durations(monkeypatch
     assert [name.rpartition("_")[2] for name in json.loads(suite.durations.read_text())] == list("abcd")
 
 
+def test_background_suite_counts_waiting_neither_for_the_timeout_nor_for_the_duration(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    use_suites(monkeypatch, Suite("idle", "quick", workers="0", background=True))
+    write_tests(a=("timeout(0.1)", "not __import__('time').sleep(1)"))
+
+    assert runner.main(["all"]) == 0
+    assert stored_result("idle").durations["tests/test_example.py::test_a"] < 1
+
+
 def test_runner_exits_1_if_a_test_fails_in_a_suite_that_runs_in_the_background(monkeypatch: pytest.MonkeyPatch) -> None:
     use_suites(monkeypatch, next(suite for suite in SUITES if suite.background), ON_LAB)
     # At idle priority, the inner run would wait for the outer one.
