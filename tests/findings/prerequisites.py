@@ -15,8 +15,6 @@ from tests.findings.change_cases.case import answers, kill, set_on
 from tests.findings.change_cases.hosts import acme_accounts
 from tests.findings.change_cases.membership import add_bmc
 from tests.support.in_memory.world import World
-from tests.support.node_restore_stage import RebuildWorld
-from tests.support.restore_point_world import RestorePointWorld
 
 
 @dataclass(frozen=True)
@@ -44,12 +42,8 @@ def _add_link_addresses(world: World) -> None:
     }
 
 
-def _add_backup(world: RebuildWorld) -> None:
-    backups = RestorePointWorld()
-    backups.add_backup("pbs", 100, config=world.shared.confs["pve02", "qemu", 100])
-    for name in world.nodes:
-        for source in ("restore-points", "archive-configs"):
-            answers(name, source, str(backups.answer(name, source)[1]))(world)
+def _add_backup(world: World) -> None:
+    world.backup(100, world.shared.confs["pve02", "qemu", 100])
 
 
 def _stop_crashed_vm(world: World) -> None:

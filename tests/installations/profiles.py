@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import json
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.advice.clusters import prepare_world
 from tests.advice.memory_backend import MemoryBackend
 from tests.support.ceph_model import Ceph
-from tests.support.in_memory.node import NOW, Answer, WorldNode
+from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import BackupStorage
 from tests.support.in_memory.state.pools import DATA, Volume
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World
 
 UEFI_VM, LINKED_CLONE, CONTAINER, TEMPLATE = 100, 101, 102, 900
-_BACKUP_TAKEN = int(NOW) - 3600
+_SNAPSHOT_TAKEN = int(NOW) - 3600
 _COMMON_STORAGES = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl\n\npbs: pbs\n\tcontent backup\n\n"
 
 
@@ -54,12 +53,17 @@ class Installation(World):
         self.device = QDeviceModel() if profile.has_qdevice else None
         prepare_world(self)
         self._add_guests()
+        self._back_up_guests()
+        if profile.storage_type != "zfspool":
+            # Proxmox VE always installs ZFS, which lists nothing without a pool.
+            self.override("zfs-datasets", (0, "", ""))
+            self.override("zfs-references", (0, "\n@holds\n", ""))
 
     def add_snapshot(self, vmid: int, name: str) -> None:
         """Add a snapshot to a VM that has one disk."""
         (place,) = (place for place in self.shared.confs if place[2] == vmid)
         text = self.shared.confs[place]
-        self.shared.confs[place] = f"parent: {name}\n{text}\n[{name}]\nsnaptime: {_BACKUP_TAKEN}\n{text}"
+        self.shared.confs[place] = f"parent: {name}\n{text}\n[{name}]\nsnaptime: {_SNAPSHOT_TAKEN}\n{text}"
         kind, disk = self.profile.storage_type, f"vm-{vmid}-disk-0"
         if kind == "zfspool":
             self.pools.snapshot(disk, name, 30, "pve01", "pve02")
@@ -116,43 +120,12 @@ class Installation(World):
             holdings["guests", kind] = (*(holdings.get(("guests", kind)) or ()), name)
         return f"guests:{name}"
 
-    def _zfs_datasets(self, node: WorldNode) -> Answer:
-        """Proxmox VE always installs ZFS, which lists nothing without a pool."""
-        return super()._zfs_datasets(node) if self.profile.storage_type == "zfspool" else (0, "", "")
-
-    def _snapshots(self) -> dict[str, tuple[str, int]]:
-        taken = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(_BACKUP_TAKEN))
-        return {
-            f"pbs:backup/{'vm' if kind == 'qemu' else 'ct'}/{vmid}/{taken}": (kind, vmid)
-            for _, kind, vmid in self.shared.confs
-        }
-
-    def _restore_points(self, _node: WorldNode) -> Answer:
-        items = [
-            {"volid": volid, "vmid": vmid, "subtype": kind, "format": "pbs-", "ctime": _BACKUP_TAKEN, "size": 2**32}
-            for volid, (kind, vmid) in self._snapshots().items()
-        ]
-        return 0, f"storage pbs pbs 1\ncontent {json.dumps(items)}\n", ""
-
-    def _backups(self, _node: WorldNode) -> Answer:
-        rows = (f"{volid} pbs-vm backup {2**32} {vmid}\n" for volid, (_, vmid) in self._snapshots().items())
-        return 0, f"zone +0000\n{''.join(rows)}", ""
-
-    def _backup_list(self, node: WorldNode) -> Answer:
-        return 0, f"{self._backups(node)[1]}listed pbs {int(NOW)}\n", ""
-
-    def _backup_jobs(self, _node: WorldNode) -> Answer:
-        return 0, "job nightly\nall 1\nstorage pbs\n", ""
-
-    def _archive_configs(self, _node: WorldNode) -> Answer:
-        text = ""
-        for volid, (_, vmid) in self._snapshots().items():
-            config = self.config(vmid)
-            saved = (key for key in config.options if key in ("efidisk0", "scsi0", "tpmstate0"))
-            text += f"@config {volid}\n{config.to_text()}" + "".join(
-                f"#qmdump#map:{key}:x:guests:raw:\n" for key in saved
-            )
-        return 0, text, ""
+    def _back_up_guests(self) -> None:
+        self.backup_storages["pbs"], self.backup_jobs["nightly"] = BackupStorage(), "all 1;storage pbs"
+        for (_, _, vmid), text in self.shared.confs.items():
+            saved = (key for key in self.config(vmid).options if key in ("efidisk0", "scsi0", "tpmstate0"))
+            volid = self.backup(vmid, text, size=2**32)
+            self.archives[volid] = text + "".join(f"#qmdump#map:{key}:x:guests:raw:\n" for key in saved)
 
 
 def installed(directory: Path, profile: Profile) -> MemoryBackend:

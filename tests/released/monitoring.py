@@ -18,7 +18,9 @@ from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
 from pvefleet.status.metrics_command import alert_rules
-from tests.support.backup_world import make_backed_up_world
+from tests.support.backup_scenarios import (
+    make_backed_up_world,
+)
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World, make_storage_world

@@ -19,29 +19,14 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill,
 from pvefleet.runbooks.drill_view import drill_page
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.in_memory.node import WorldNode
 from tests.support.in_memory.state.backups import HOUR, vm_config
-from tests.support.in_memory.state.storages import ALL_STORAGES
-from tests.support.in_memory.world import World
+from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import lines_that_must_fit, present
 from tests.support.restore_plans import GIB, free_space
 from tests.support.trial_stage import restore_test_result, set_restore_test_records
 
 TABLE = Standby("prod", "nas", (("fast", "local-zfs"),), (("vmbr9", "vmbr0"),))
 TIMED_OUT = (124, "", "")
-
-
-class StandbyWorld(World):
-    def __init__(self) -> None:
-        super().__init__(storages=ALL_STORAGES)
-
-    def _archive_configs(self, _node: WorldNode) -> tuple[int, str, str]:
-        blocks = (f"@config {volid}\n{text}" for volid, text in self.archives.items() if text)
-        return 0, "".join(blocks), ""
-
-    def override(self, source: str, answer: tuple[int, str, str]) -> None:
-        for node in self.nodes.values():
-            node.overrides[source] = answer
 
 
 def uuid(number: int) -> str:
@@ -60,7 +45,7 @@ class Sites:
     """The cluster prod and its standby, which is named lab."""
 
     prod: World = field(default_factory=World)
-    standby: StandbyWorld = field(default_factory=StandbyWorld)
+    standby: World = field(default_factory=make_storage_world)
     table: Standby | None = TABLE
     policy: Policy = field(default_factory=Policy)
 

@@ -21,28 +21,39 @@ from pvefleet.guests.backups import BackupState, backup_times
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.check_report import Waiver
-from tests.support.backup_world import DAY, HOUR, POLLED_AT, BackupWorld, backup_checker, make_backed_up_world
+from tests.support.backup_scenarios import (
+    DAY,
+    HOUR,
+    POLLED_AT,
+    add_snapshots,
+    backup_checker,
+    backup_facts,
+    make_backed_up_world,
+    take_server_offline,
+)
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.world import World
 from tests.support.operation_count import count_operations
 
 DAILY = GuestObjectives(backup_rpo_seconds=DAY)
 UNCOVERED, OLD, FAILED, UNKNOWN = "BKP-W-0002", "BKP-W-0004", "BKP-W-0006", "BKP-W-0008"
 
 
-def reported(world: BackupWorld, **objectives: Any) -> dict[str, str]:
+def reported(world: World, **objectives: Any) -> dict[str, str]:
     findings = backup_checker(**{"backup_rpo_seconds": DAY, **objectives})(world)
     return {finding.code: " ".join(finding.affected) for finding in findings if finding.code[:3] in ("BKP", "SNP")}
 
 
 def test_backup_problems_do_not_change_the_exit_code_without_configured_objectives() -> None:
     world = make_backed_up_world()
-    assert check_report(world.backup_facts(), objectives=DAILY).findings == ()
-    world.jobs["nightly"] += ";exclude 100"
-    world.backups["pbs", 101] = 9 * DAY
-    world.attempt("pve03", 102, "no space")
-    world.snapshots(100, 11)
+    assert check_report(backup_facts(world), objectives=DAILY).findings == ()
+    world.backup_jobs["nightly"] += ";exclude 100"
+    world.prune_backups(101)
+    world.backup(101, age=9 * DAY)
+    world.backup_task("pve03", 102, "no space")
+    add_snapshots(world, 100, 11)
 
-    report = check_report(world.backup_facts())
+    report = check_report(backup_facts(world))
 
     assert [finding.code for finding in report.findings] == ["BKP-I-0001", "BKP-I-0005", "BKP-I-0003", "SNP-I-0007"]
     assert report.exit_code == 0
@@ -65,8 +76,8 @@ def test_a_backup_job_covers_the_guests_that_vzdump_selects(job: str, uncovered:
     world = make_backed_up_world()
     world.user_cfg = "pool:prod::102::\npool:prod/inner::101::\n"
     world.vm(9000, "pve01", "template: 1\n")
-    world.backups["pbs", 9000] = HOUR
-    world.jobs["nightly"] = job
+    world.backup(9000, age=HOUR)
+    world.backup_jobs["nightly"] = job
 
     assert reported(world) == ({UNCOVERED: uncovered} if uncovered else {})
 
@@ -74,11 +85,11 @@ def test_a_backup_job_covers_the_guests_that_vzdump_selects(job: str, uncovered:
 @pytest.mark.parametrize("source", ["backup-jobs", "guest-pools"])
 def test_unreadable_backup_jobs_or_pools_are_not_reported_as_missing_coverage(source: str) -> None:
     world = make_backed_up_world()
-    world.jobs["nightly"] = "pool prod"
+    world.backup_jobs["nightly"] = "pool prod"
     for node in world.nodes.values():
         node.overrides[source] = (3, "", "Input/output error")
 
-    assert {finding.code for finding in check_report(world.backup_facts(), only=["BKP"]).findings} == {"OUT-W-0002"}
+    assert {finding.code for finding in check_report(backup_facts(world), only=["BKP"]).findings} == {"OUT-W-0002"}
 
 
 @pytest.mark.parametrize("source", ["backup-jobs", "backup-tasks", "backup-list"])
@@ -86,16 +97,19 @@ def test_check_only_bkp_reports_the_timeout_of_a_backup_source(source: str) -> N
     world = make_backed_up_world()
     world["pve02"].overrides[source] = (124, "", "")
 
-    assert check_report(world.backup_facts(), only=["BKP"]).exit_code is ExitCode.WARNING
-    assert check_report(world.backup_facts(), only=["CLK"]).findings == ()
+    assert check_report(backup_facts(world), only=["BKP"]).exit_code is ExitCode.WARNING
+    assert check_report(backup_facts(world), only=["CLK"]).findings == ()
 
 
 def test_backup_age_uses_the_newest_backup_on_any_storage_of_any_node() -> None:
     world = make_backed_up_world()
-    world.backups = {("pbs", 100): 2 * DAY, ("pve03", 100): HOUR, ("pbs", 101): 2 * DAY}
+    world.listings.clear()
+    world.backup(100, age=2 * DAY)
+    world.backup(100, age=HOUR, node="pve03")
+    world.backup(101, age=2 * DAY)
 
     assert reported(world) == {OLD: "101 102"}
-    assert [(time.state, time.taken) for time in backup_times(world.backup_facts()).values()] == [
+    assert [(time.state, time.taken) for time in backup_times(backup_facts(world)).values()] == [
         (BackupState.KNOWN, POLLED_AT - HOUR),
         (BackupState.KNOWN, POLLED_AT - 2 * DAY),
         (BackupState.NONE, None),
@@ -105,16 +119,18 @@ def test_backup_age_uses_the_newest_backup_on_any_storage_of_any_node() -> None:
 @pytest.mark.parametrize("fault", ["storage", "dead node", "listing node", "disabled", "dumpdir", "provider"])
 def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(fault: str) -> None:
     world = make_backed_up_world()
-    world.backups = {("pve02", 100): HOUR, ("pve02", 101): 2 * DAY}
+    world.listings.clear()
+    world.backup(100, age=HOUR, node="pve02")
+    world.backup(101, age=2 * DAY, node="pve02")
     lines = {"disabled": "disabled pbs\n", "provider": "x:backup/a raw backup - 101\nx:b raw backup ~5 102\n"}
     if fault == "storage":
-        world.hung.add("pbs")
+        take_server_offline(world)
     elif fault == "dead node":
         world.kill("pve03")
     elif fault == "listing node":
         world["pve01"].unreachable = UnreachableReason.TIMEOUT
     elif fault == "dumpdir":
-        world.jobs["nightly"] = "all 1;dumpdir /mnt/usb"
+        world.backup_jobs["nightly"] = "all 1;dumpdir /mnt/usb"
     else:
         world["pve03"].overrides["backup-list"] = (0, f"zone +0000\n{lines[fault]}", "")
 
@@ -123,7 +139,9 @@ def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(f
 
 def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> None:
     world = make_backed_up_world()
-    world.backups["pbs", 100], world.listing_age = DAY + 600, 1200
+    world.prune_backups(100)
+    world.backup(100, age=DAY + 600)
+    world.listing_age = 1200
     world.vm(103, "pve01", f"meta: creation-qemu=10.1.2,ctime={POLLED_AT - HOUR}\n")
 
     assert reported(world) == {}
@@ -134,29 +152,29 @@ def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> N
 
 def test_only_a_later_backup_to_the_jobs_storage_clears_a_backup_failure() -> None:
     world = make_backed_up_world()
-    world.attempt("pve01", 100, "no space", age=2 * HOUR)
-    world.backups["pve01", 100] = HOUR
+    world.backup_task("pve01", 100, "no space", age=2 * HOUR)
+    world.backup(100, age=HOUR, node="pve01")
     assert reported(world) == {FAILED: "100"}
 
-    world.attempt("pve02", 100, "OK", age=HOUR)
+    world.backup_task("pve02", 100, "OK", age=HOUR)
     assert reported(world) == {}
 
 
 @pytest.mark.parametrize(("age", "expected"), [(HOUR, {FAILED: "100"}), (4 * HOUR, {})])
 def test_any_later_backup_clears_the_failure_of_a_manual_backup(age: int, expected: dict[str, str]) -> None:
     world = make_backed_up_world()
-    world.attempt("pve01", 100, "no space", age=age, storage="local")
-    world.attempt("pve01", 999, "unable to find VM '999'")
+    world.backup_task("pve01", 100, "no space", age=age, storage="local")
+    world.backup_task("pve01", 999, "unable to find VM '999'")
 
     assert reported(world) == expected
 
 
 def test_a_backup_task_that_fails_before_any_guest_counts_for_all_guests_of_its_node() -> None:
     world = make_backed_up_world(6)
-    world.attempt("pve02", "-", "could not activate storage 'pbs'", age=HOUR)
+    world.backup_task("pve02", "-", "could not activate storage 'pbs'", age=HOUR)
     assert reported(world) == {FAILED: "101 104"}
 
-    world.attempt("pve02", 101, "OK")
+    world.backup_task("pve02", 101, "OK")
     assert reported(world) == {}
 
 
@@ -174,7 +192,7 @@ def test_backup_exempt_exempts_selected_guests_and_a_selector_error_exempts_no_o
     exempt: str, expected: dict[str, str]
 ) -> None:
     world = make_backed_up_world()
-    world.jobs.clear()
+    world.backup_jobs.clear()
     world.vm(101, "pve02", "tags: scratch\n")
 
     assert reported(world, backup_exempt=exempt) == expected
@@ -182,7 +200,7 @@ def test_backup_exempt_exempts_selected_guests_and_a_selector_error_exempts_no_o
 
 def test_scheduled_snapshots_have_a_higher_default_limit() -> None:
     world = make_backed_up_world()
-    world.snapshots(100, 50, "auto-daily-20261101-0000{:02d}")
+    add_snapshots(world, 100, 50, "auto-daily-20261101-0000{:02d}")
 
     assert reported(world) == reported(world, max_snapshots=50) == {}
     assert reported(world, max_snapshots=49) == {"SNP-W-0008": "100"}
@@ -191,10 +209,10 @@ def test_scheduled_snapshots_have_a_higher_default_limit() -> None:
 
 def test_a_waiver_removes_one_guest_from_the_missing_backup_job_finding() -> None:
     world = make_backed_up_world()
-    world.jobs.clear()
+    world.backup_jobs.clear()
     waivers = [Waiver(UNCOVERED, "vm:101", "ops", "test VM", "2099-01-01")]
 
-    report = check_report(world.backup_facts(), waivers=waivers, objectives=DAILY)
+    report = check_report(backup_facts(world), waivers=waivers, objectives=DAILY)
 
     assert [finding.affected for finding in report.findings] == [("100", "102")]
     assert ([waived.finding.affected for waived in report.waived], report.idle_waivers) == ([("101",)], ())
@@ -205,7 +223,7 @@ def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
     tmp_path: Path, older: bool, codes: list[str]
 ) -> None:
     world = make_backed_up_world()
-    world.jobs.clear()
+    world.backup_jobs.clear()
     sections = checked_sections() - ({BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST} if older else set())
     recording.save(world.poll(*sections), tmp_path / "recording", objectives=DAILY)
 
@@ -216,7 +234,7 @@ def test_a_recording_replays_backup_findings_only_if_it_has_the_backup_sections(
 
 def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path: Path) -> None:
     world = make_backed_up_world()
-    world.jobs.clear()
+    world.backup_jobs.clear()
     policy = Policy(backup_rpo_seconds=1e9, backup_exempt="101")
     live = replace(fleet_of(world), policy=policy, record=tmp_path / "recording")
 
@@ -231,12 +249,13 @@ def test_the_backup_policy_applies_to_a_live_poll_and_to_its_recording(tmp_path:
 def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() -> None:
     def cost(guests: int) -> int:
         world = make_backed_up_world(guests)
-        world.backups = dict.fromkeys(world.backups, 2 * DAY)
-        world.jobs = {f"job{vmid}": f"vmid {vmid};storage pbs" for _, vmid in world.backups}
-        for _, vmid in world.backups:
-            world.attempt("pve01", vmid, "no space")
-        waivers = [Waiver(OLD, str(vmid), "ops", "known", "2099-01-01") for _, vmid in world.backups]
-        facts = world.backup_facts()
+        world.listings.clear()
+        world.backup_jobs = {f"job{vmid}": f"vmid {vmid};storage pbs" for vmid in world.owners}
+        for vmid in world.owners:
+            world.backup(vmid, age=2 * DAY)
+            world.backup_task("pve01", vmid, "no space")
+        waivers = [Waiver(OLD, str(vmid), "ops", "known", "2099-01-01") for vmid in world.owners]
+        facts = backup_facts(world)
         return count_operations(lambda: check_report(facts, waivers=waivers, objectives=DAILY))
 
     assert cost(400) < 4.2 * cost(100)
@@ -245,6 +264,6 @@ def test_the_cost_of_the_backup_checks_is_linear_in_guests_jobs_and_waivers() ->
 def test_the_backup_of_a_vm_does_not_count_for_a_container_with_its_id() -> None:
     world = make_backed_up_world()
     world.ct(200, "pve01")
-    world.backups["pbs", 200] = HOUR
+    world.backup(200, age=HOUR)
 
     assert reported(world) == {OLD: "200"}

@@ -9,7 +9,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.backup_keys import BACKUP_KEYS
-from tests.support.backup_world import backup_checker, make_backed_up_world
+from tests.support.backup_scenarios import (
+    backup_checker,
+    encrypt,
+    make_backed_up_world,
+)
 
 
 @pytest.mark.parametrize(
@@ -20,7 +24,7 @@ def test_only_an_export_of_the_current_backup_encryption_key_clears_the_warning(
     exported: str, problems: list[str]
 ) -> None:
     world = make_backed_up_world()
-    world.encrypt("pbs", "a", exported)
+    encrypt(world, "pbs", "a", exported)
 
     messages = [finding.message for finding in backup_checker()(world) if finding.code == "BKP-W-0010"]
 

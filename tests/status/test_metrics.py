@@ -23,7 +23,11 @@ from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
 from pvefleet.status.metrics import METRICS, metrics_text
 from pvefleet.status.metrics_command import alert_rules, write_metrics
-from tests.support.backup_world import POLLED_AT, make_backed_up_world
+from tests.support.backup_scenarios import (
+    POLLED_AT,
+    make_backed_up_world,
+    take_server_offline,
+)
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import World, make_storage_world
@@ -145,7 +149,7 @@ def test_unread_ha_files_are_exported_as_unknown() -> None:
 
 def test_metrics_include_a_backup_timestamp_only_for_a_known_backup() -> None:
     world = make_backed_up_world(2)
-    del world.backups["pbs", 101]
+    world.prune_backups(101)
 
     def backups() -> dict[str, int]:
         return {series: value for series, value in exported(world).items() if series.startswith("backup")}
@@ -155,7 +159,7 @@ def test_metrics_include_a_backup_timestamp_only_for_a_known_backup() -> None:
         "backup_state{vmid=101,state=none}": 1,
         "backup_timestamp_seconds{vmid=100}": int(POLLED_AT - 3 * HOUR),
     }
-    world.hung.add("pbs")
+    take_server_offline(world)
     assert backups() == {"backup_state{vmid=100,state=unknown}": 1, "backup_state{vmid=101,state=unknown}": 1}
 
 

@@ -9,6 +9,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
+from pvefleet.recovery.guest_restore.listing_command import list_backups
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.snapshots.orphans import find_orphans
 from tests.findings.cases.case import Case
@@ -16,11 +17,19 @@ from tests.findings.cases.common import (
     add_guest,
     with_guests,
 )
-from tests.support.backup_world import backup_checker, make_backed_up_world
+from tests.support.backup_scenarios import (
+    add_snapshots,
+    backup_checker,
+    encrypt,
+    make_backed_up_world,
+    take_server_offline,
+    with_restore_point,
+)
+from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.state.backups import BackupStorage
 from tests.support.in_memory.state.replication import DAY, HOUR
 from tests.support.in_memory.world import World, make_storage_world
-from tests.support.restore_point_world import FAILED, restore_point_findings, with_restore_point
 
 
 def snapshot_list_findings(world: World) -> Sequence[Finding]:
@@ -30,6 +39,10 @@ def snapshot_list_findings(world: World) -> Sequence[Finding]:
 def orphan_findings(world: World) -> Sequence[Finding]:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     return find_orphans(world.guest_facts(*sections), parse("@all")).findings
+
+
+def restore_point_findings(world: World) -> Sequence[Finding]:
+    return list_backups(fleet_of(world), "@all").findings
 
 
 def unresponsive_storage(world: World) -> None:
@@ -52,50 +65,67 @@ CASES = (
     Case("SNP-W-0004", snapshot_list_findings, with_guests, add_guest(snapshot_section("vzdump"))),
     Case("SNP-I-0005", snapshot_list_findings, with_guests, add_guest(snapshot_section("s1", at=NOW + 30 * DAY))),
     Case("SNP-W-0006", orphan_findings, make_storage_world, unresponsive_storage),
-    Case("SNP-I-0007", backup_checker(), make_backed_up_world, lambda world: world.snapshots(100, 11)),
-    Case("SNP-W-0008", backup_checker(max_snapshots=2), make_backed_up_world, lambda world: world.snapshots(100, 3)),
+    Case("SNP-I-0007", backup_checker(), make_backed_up_world, lambda world: add_snapshots(world, 100, 11)),
+    Case(
+        "SNP-W-0008", backup_checker(max_snapshots=2), make_backed_up_world, lambda world: add_snapshots(world, 100, 3)
+    ),
     Case(
         "SNP-I-0009",
         backup_checker(max_snapshots_exempt="vm100"),
         make_backed_up_world,
         lambda world: world.vm(100, "pve01", name="a"),
     ),
-    Case("BKP-I-0001", backup_checker(), make_backed_up_world, lambda world: world.jobs.clear()),
-    Case("BKP-W-0002", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.jobs.clear()),
-    Case("BKP-I-0003", backup_checker(), make_backed_up_world, lambda world: world.backups.clear()),
+    Case("BKP-I-0001", backup_checker(), make_backed_up_world, lambda world: world.backup_jobs.clear()),
     Case(
-        "BKP-W-0004", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.backups.clear()
+        "BKP-W-0002",
+        backup_checker(backup_rpo_seconds=DAY),
+        make_backed_up_world,
+        lambda world: world.backup_jobs.clear(),
     ),
-    Case("BKP-I-0005", backup_checker(), make_backed_up_world, lambda world: world.attempt("pve01", 100, "no space")),
+    Case("BKP-I-0003", backup_checker(), make_backed_up_world, lambda world: world.listings.clear()),
+    Case(
+        "BKP-W-0004", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.listings.clear()
+    ),
+    Case(
+        "BKP-I-0005", backup_checker(), make_backed_up_world, lambda world: world.backup_task("pve01", 100, "no space")
+    ),
     Case(
         "BKP-W-0006",
         backup_checker(backup_rpo_seconds=DAY),
         make_backed_up_world,
-        lambda world: world.attempt("pve01", 100, "no space"),
+        lambda world: world.backup_task("pve01", 100, "no space"),
     ),
-    Case("BKP-I-0007", backup_checker(), make_backed_up_world, lambda world: world.hung.add("pbs")),
-    Case(
-        "BKP-W-0008", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, lambda world: world.hung.add("pbs")
-    ),
+    Case("BKP-I-0007", backup_checker(), make_backed_up_world, take_server_offline),
+    Case("BKP-W-0008", backup_checker(backup_rpo_seconds=DAY), make_backed_up_world, take_server_offline),
     Case(
         "BKP-I-0009",
         backup_checker(backup_exempt="vm100"),
         make_backed_up_world,
         lambda world: world.vm(100, "pve01", name="a"),
     ),
-    Case("BKP-W-0010", backup_checker(), make_backed_up_world, lambda world: world.encrypt("pbs", "a")),
-    Case("BKP-W-0020", restore_point_findings, with_restore_point, lambda world: world.offline.add(("pve02", "local"))),
+    Case("BKP-W-0010", backup_checker(), make_backed_up_world, lambda world: encrypt(world, "pbs", "a")),
+    Case(
+        "BKP-W-0020",
+        restore_point_findings,
+        with_restore_point,
+        lambda world: world.backup_storages["local"].offline_on.add("pve02"),
+    ),
     Case(
         "BKP-W-0021",
         restore_point_findings,
         with_restore_point,
-        lambda world: world.add_backup("pbs", 100, encrypted=1),
+        lambda world: world.backup(100, None, encrypted=1),
     ),
     Case(
         "BKP-W-0022",
         restore_point_findings,
         with_restore_point,
-        lambda world: world.add_backup("pbs", 100, verification=FAILED),
+        lambda world: world.backup(100, None, verification={"state": "failed"}),
     ),
-    Case("BKP-I-0023", restore_point_findings, with_restore_point, lambda world: world.disabled_storages.append("usb")),
+    Case(
+        "BKP-I-0023",
+        restore_point_findings,
+        with_restore_point,
+        lambda world: world.backup_storages.update(usb=BackupStorage("dir", is_disabled=True)),
+    ),
 )

@@ -7,7 +7,7 @@ from tests.findings.cases.common import disarm_ha
 from tests.findings.change_cases.case import answers, command_case, kill, policy
 from tests.support.drain_stage import SHARED_DISK_CONF, make_drain_world, make_empty_world
 from tests.support.in_memory.node import NOW
-from tests.support.in_memory.state.backups import vm_config
+from tests.support.in_memory.state.backups import BackupStorage, vm_config
 from tests.support.in_memory.state.machine_states import machine_states_answer
 from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.state.replication import DAY
@@ -39,9 +39,7 @@ def hold_guest(world: World) -> None:
 
 
 def add_listed_backup(world: World) -> None:
-    listing = "".join(f"{volid} vma.zst backup {2**30} 100\n" for volid in world.archives)
-    for name in world.nodes:
-        answers(name, "backups", f"zone +0000\n{listing}")(world)
+    world.backup_storages["nas"] = BackupStorage("nfs")
 
 
 def failed_restore_test(world: World) -> None:

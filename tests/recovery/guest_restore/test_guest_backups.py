@@ -17,26 +17,32 @@ from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.recovery.guest_restore.listing_view import print_guest_backups
 from pvefleet.views.console import console
 from pvefleet.views.untrusted_text import sanitized
-from tests.support.backup_world import DAY
+from tests.support.backup_scenarios import (
+    DAY,
+    take_server_offline,
+    with_backup_server,
+    with_restore_point,
+)
 from tests.support.fleets import fleet_of
-from tests.support.restore_point_world import KEY, OTHER_KEY, RestorePointWorld, with_restore_point
+from tests.support.in_memory.world import World
 
+KEY, OTHER_KEY = (":".join([byte] * 32) for byte in ("a1", "b2"))
 NODES = ("pve01", "pve02", "pve03")
 
 
 @pytest.fixture
-def world() -> RestorePointWorld:
+def world() -> World:
     """VM 100 has two backups and VM 101 has none. Guests 200 to 202 are deleted."""
     world = with_restore_point()
     world.vm(101, "pve02", name="new")
-    world.add_backup("pve01", 100, age=DAY, protected=1, notes="before upgrade")
-    world.add_backup("pbs", 200, container=True, config="hostname: files\ntags: prod\n", notes="monthly")
-    world.add_backup("pve03", 201, notes="mail")
-    world.add_backup("pve03", 202, notes="do not delete")
+    world.backup(100, None, node="pve01", age=DAY, protected=1, notes="before upgrade")
+    world.backup(200, "hostname: files\nrootfs: local-zfs:subvol-200-disk-0\ntags: prod\n", notes="monthly")
+    world.backup(201, None, node="pve03", notes="mail")
+    world.backup(202, None, node="pve03", notes="do not delete")
     return world
 
 
-def listed(world: RestorePointWorld, selector: str = "@all", *on: str) -> GuestBackupsReport:
+def listed(world: World, selector: str = "@all", *on: str) -> GuestBackupsReport:
     return list_backups(fleet_of(world, *on), selector)
 
 
@@ -46,7 +52,7 @@ def screen(report: GuestBackupsReport) -> str:
     return "\n".join(" ".join(line.split()) for line in output.getvalue().splitlines())
 
 
-def test_guest_backups_lists_each_backup_once_with_the_nodes_that_can_read_it(world: RestorePointWorld) -> None:
+def test_guest_backups_lists_each_backup_once_with_the_nodes_that_can_read_it(world: World) -> None:
     report = listed(world, "100")
 
     assert (report.exit_code, report.complete) == (ExitCode.OK, True)
@@ -57,7 +63,7 @@ def test_guest_backups_lists_each_backup_once_with_the_nodes_that_can_read_it(wo
 
 
 def test_guest_backups_takes_the_name_of_a_deleted_guest_from_its_archive_or_else_its_notes(
-    world: RestorePointWorld,
+    world: World,
 ) -> None:
     assert [(guest.vmid, guest.type, guest.name, guest.deleted) for guest in listed(world).guests] == [
         (100, "qemu", "web", False),
@@ -72,17 +78,15 @@ def test_guest_backups_takes_the_name_of_a_deleted_guest_from_its_archive_or_els
     ("selector", "vmids"),
     [("files", [200]), ("@tag-prod", [200]), ("101-201", [101, 200, 201]), ("@node-pve01", [100]), ("ma*", [201])],
 )
-def test_guest_backups_selector_also_matches_deleted_guests(
-    world: RestorePointWorld, selector: str, vmids: list[int]
-) -> None:
+def test_guest_backups_selector_also_matches_deleted_guests(world: World, selector: str, vmids: list[int]) -> None:
     assert [guest.vmid for guest in listed(world, selector).guests] == vmids
 
 
-def test_guest_backups_with_named_nodes_lists_only_what_those_nodes_can_read(world: RestorePointWorld) -> None:
+def test_guest_backups_with_named_nodes_lists_only_what_those_nodes_can_read(world: World) -> None:
     assert {volid.partition(":")[0] for volid in listed(world, "@all", "pve02").names} == {"pbs"}
 
 
-def test_guest_backups_table_marks_deleted_guests_and_guests_without_a_backup(world: RestorePointWorld) -> None:
+def test_guest_backups_table_marks_deleted_guests_and_guests_without_a_backup(world: World) -> None:
     text = screen(listed(world))
 
     assert "101 new pve02 no backup" in text
@@ -92,18 +96,18 @@ def test_guest_backups_table_marks_deleted_guests_and_guests_without_a_backup(wo
 
 
 def test_guest_backups_list_is_complete_although_a_shared_storage_is_offline_on_one_node(
-    world: RestorePointWorld,
+    world: World,
 ) -> None:
-    world.offline.add(("pve01", "pbs"))
+    world.backup_storages["pbs"].offline_on.add("pve01")
 
     report = listed(world, "100")
 
     assert (report.complete, report.guests[0].backups[0].nodes) == (True, NODES[1:])
 
 
-def test_guest_backups_warns_about_an_offline_storage_instead_of_reporting_no_backup(world: RestorePointWorld) -> None:
-    world.offline |= {(node, "pbs") for node in NODES}
-    world.server_secrets = "no-password"
+def test_guest_backups_warns_about_an_offline_storage_instead_of_reporting_no_backup(world: World) -> None:
+    take_server_offline(world)
+    world.backup_storages["pbs"].secrets = "no-password"
 
     report = listed(world)
 
@@ -116,7 +120,7 @@ def test_guest_backups_warns_about_an_offline_storage_instead_of_reporting_no_ba
     assert "storage pbs could not be listed" in error.value.hint
 
 
-def test_backup_list_is_marked_incomplete_if_a_node_is_dead(world: RestorePointWorld) -> None:
+def test_backup_list_is_marked_incomplete_if_a_node_is_dead(world: World) -> None:
     world.kill("pve03")
 
     report = listed(world)
@@ -141,9 +145,9 @@ def test_backup_list_is_marked_incomplete_if_a_node_is_dead(world: RestorePointW
 def test_guest_backups_warns_if_the_storage_lacks_the_encryption_key_of_a_backup(
     secrets: str, encrypted: str, state: KeyState
 ) -> None:
-    world = RestorePointWorld()
-    world.server_secrets = secrets
-    world.add_backup("pbs", 100, encrypted=encrypted)
+    world = with_backup_server()
+    world.backup_storages["pbs"].secrets = secrets
+    world.backup(100, None, encrypted=encrypted)
 
     report = listed(world)
 
@@ -153,9 +157,9 @@ def test_guest_backups_warns_if_the_storage_lacks_the_encryption_key_of_a_backup
 
 
 def test_guest_backups_reports_a_renamed_archive_in_a_note_but_does_not_count_it_as_a_backup(
-    world: RestorePointWorld,
+    world: World,
 ) -> None:
-    world.add_backup("pve01", 100, age=1, volid="local:backup/vzdump-qemu-100-keep.vma.zst")
+    world.backup(100, None, node="pve01", age=1, volid="local:backup/vzdump-qemu-100-keep.vma.zst")
 
     report = listed(world, "100")
 
@@ -169,7 +173,7 @@ def test_guest_backups_queries_a_backup_server_from_one_node_and_from_all_only_i
     monkeypatch: pytest.MonkeyPatch, lister_fails: bool
 ) -> None:
     world, poll, polls = with_restore_point(), Fleet.facts, []
-    world.offline |= {("pve01", "pbs")} if lister_fails else set()
+    world.backup_storages["pbs"].offline_on = {"pve01"} if lister_fails else set()
 
     def poll_with_delegation(fleet, *sections):
         polls.append(SERVERS_LISTED_ONCE in sections)
@@ -185,7 +189,7 @@ def test_guest_backups_queries_a_backup_server_from_one_node_and_from_all_only_i
     assert guest.backups[0].nodes == ("pve01", "pve02", "pve03")[lister_fails:]
 
 
-def test_backup_list_heading_names_the_time_zone(world: RestorePointWorld) -> None:
+def test_backup_list_heading_names_the_time_zone(world: World) -> None:
     try:
         with pytest.MonkeyPatch.context() as monkeypatch:
             monkeypatch.setenv("TZ", "JST-9")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
@@ -12,8 +11,7 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.recovery.guest_restore.options import Start
 from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem
-from tests.support.in_memory.node import NOW
-from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.state.backups import BackupStorage, vm_config
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
 from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
@@ -93,86 +91,70 @@ def test_guest_restore_is_blocked_by_an_unresponsive_storage_only_if_it_is_the_t
     assert not plan(world, "101", storage="local-zfs").report.refusals
 
 
-class ServerWorld(World):
-    """VM 101 has one snapshot, which a sync job has copied from ``pbs`` to ``pbs-offsite``."""
+def with_synced_backup(config: str = vm_config(101), *, size: int = GIB, offsite: bool = True, **primary: Any) -> World:
+    """Return a cluster in which VM 101 has one snapshot, which a sync job copies from ``pbs`` to ``pbs-offsite``."""
+    world = World(storages=ALL_STORAGES)
+    world.vm(101, "pve02", config)
+    world.backup_jobs["nightly"] = "all 1;storage pbs"
+    world.backup_storages = {"pbs": BackupStorage(), "pbs-offsite": BackupStorage()}
+    world.backup(101, f"name: vm101\n{config}", size=size, **primary)
+    if offsite:
+        world.backup(101, f"name: vm101\n{config}", size=size, storage="pbs-offsite")
+    return world
 
-    def __init__(self, config: str = vm_config(101), size: int = GIB) -> None:
-        super().__init__(storages=ALL_STORAGES)
-        self.vm(101, "pve02", config)
-        self.copies: dict[str, dict[str, Any]] = {"pbs": {}, "pbs-offsite": {}}
-        self.keys: dict[str, str] = {}
-        self._snapshot = {"vmid": 101, "subtype": "qemu", "format": "pbs-vm", "ctime": int(NOW) - HOUR, "size": size}
-        for storage in self.copies:
-            self.archives[self.volid(storage)] = f"name: vm101\n{config}#qmdump#map:scsi0:drive-scsi0:x:raw:\n"
-        for node in self.nodes.values():
-            node.overrides["backup-jobs"] = (0, "job nightly\nall 1\nstorage pbs\n", "")
 
-    @property
-    def fingerprint(self) -> str:
-        return f"{super().fingerprint} {self.copies} {self.keys}"
-
-    @staticmethod
-    def volid(storage: str) -> str:
-        return f"{storage}:backup/vm/101/2026-11-21T02:21:04Z"
-
-    def _restore_points(self, _node) -> tuple[int, str, str]:
-        blocks = []
-        for storage, listed in self.copies.items():
-            key = f"key {self.keys[storage]}\n" if storage in self.keys else ""
-            content = json.dumps([self._snapshot | {"volid": self.volid(storage)} | listed])
-            blocks.append(f"storage {storage} pbs 1\n{key}content {content}\n")
-        return 0, "".join(blocks), ""
+def volid_on(storage: str) -> str:
+    return f"{storage}:backup/vm/101/2026-11-18T10:06:40Z"
 
 
 def test_restore_prefers_the_backup_copy_on_the_storage_of_the_backup_job() -> None:
-    row = rows(plan(ServerWorld(), "101"))[101]
+    row = rows(plan(with_synced_backup(), "101"))[101]
 
-    assert (row.backup, row.why) == (ServerWorld.volid("pbs"), "the backup also exists on storage pbs-offsite")
+    assert (row.backup, row.why) == (volid_on("pbs"), "the backup also exists on storage pbs-offsite")
 
 
 @pytest.mark.parametrize("fault", [{"verification": {"state": "failed"}}, {"encrypted": "ab:cd"}])
 def test_restore_uses_the_offsite_backup_copy_if_the_primary_copy_is_unusable(fault: dict[str, Any]) -> None:
-    world = ServerWorld()
-    world.copies["pbs"] = fault
+    world = with_synced_backup(**fault)
 
-    assert rows(plan(world, "101"))[101].backup == world.volid("pbs-offsite")
+    assert rows(plan(world, "101"))[101].backup == volid_on("pbs-offsite")
 
 
 def test_refusal_for_an_unreadable_backup_suggests_its_copy_on_another_storage() -> None:
-    world = ServerWorld()
-    world.archives[world.volid("pbs")] = None
+    world = with_synced_backup()
+    world.archives[volid_on("pbs")] = None
 
     finding = findings(plan(world, "101"))["GRS-E-0003"]
 
-    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs-offsite')}")
+    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {volid_on('pbs-offsite')}")
 
 
 def test_advice_for_a_backup_with_another_key_never_overwrites_the_storages_key() -> None:
-    world = ServerWorld()
-    world.copies, world.keys = {"pbs": {"encrypted": "ab:cd"}}, {"pbs": "ef:01"}
+    world = with_synced_backup(offsite=False, encrypted="ab:cd")
+    world.backup_storages["pbs"].secrets = "key ef:01"
 
     finding = findings(plan(world, "101"))["GRS-E-0004"]
 
     assert finding.fix.startswith("Do not replace /etc/pve/priv/storage/pbs.enc")
     assert [command.split()[:4] for command in finding.commands] == [["pvesm", "add", "pbs", "pbs-old"]]
-    world.copies["pbs-offsite"], world.keys["pbs-offsite"] = {"encrypted": "ab:cd"}, "ab:cd"
+    world.backup(101, storage="pbs-offsite", encrypted="ab:cd")
+    world.backup_storages["pbs-offsite"].secrets = "key ab:cd"
     assert not plan(world, "101").report.refusals
 
 
 def test_guest_restore_uses_a_backup_that_failed_verification_only_with_archive_and_no_verify() -> None:
-    world = ServerWorld()
-    world.copies = {"pbs": {"verification": {"state": "failed"}}}
+    world = with_synced_backup(offsite=False, verification={"state": "failed"})
 
     finding = findings(plan(world, "101", verify=False))["GRS-E-0003"]
 
-    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs')} --no-verify")
+    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {volid_on('pbs')} --no-verify")
     assert fix_problem(finding) == ""
-    assert plan(world, "101", archive=world.volid("pbs")).report.refusals
-    assert not plan(world, "101", archive=world.volid("pbs"), verify=False).report.refusals
+    assert plan(world, "101", archive=volid_on("pbs")).report.refusals
+    assert not plan(world, "101", archive=volid_on("pbs"), verify=False).report.refusals
 
 
 def test_guest_restore_to_thin_storage_only_warns_if_the_pbs_snapshot_size_exceeds_the_free_space() -> None:
-    world = ServerWorld("memory: 512\nscsi0: local-lvm:vm-101-disk-0,size=2T\n", size=2048 * GIB)
+    world = with_synced_backup("memory: 512\nscsi0: local-lvm:vm-101-disk-0,size=2T\n", size=2048 * GIB)
     free_space(world, 1536 * GIB)
 
     planned = plan(world, "101")

@@ -28,6 +28,9 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from pvefleet.runbooks.drill_view import drill_page
 from pvefleet.status.reports import status_findings
 from pvefleet.status.sections import STATUS_SECTIONS
+from tests.support.backup_scenarios import (
+    with_restore_point,
+)
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
@@ -37,7 +40,6 @@ from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
 from tests.support.report_output import present
-from tests.support.restore_point_world import with_restore_point
 from tests.support.trial_stage import (
     TEST_SECONDS,
     TOKEN,
@@ -98,7 +100,7 @@ def test_restore_test_skips_a_used_vmid_and_refuses_it_if_explicitly_requested(
 
 def test_restore_test_avoids_vmids_with_backups_jobs_or_leftover_volumes() -> None:
     world = with_restore_point()
-    world.add_backup("pbs", 1000100)
+    world.backup(1000100, None)
     world["pve02"].overrides["volumes"] = (0, "storage\tnas\tnfs\nname\t1000101/vm-1000101-disk-0.raw\nwhole\n", "")
     world["pve02"].overrides["backup-jobs"] = (0, "job nightly\nvmid 100,1000102\n", "")
 

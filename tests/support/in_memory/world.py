@@ -85,6 +85,11 @@ class World(
         self.nodes[name].unreachable = UnreachableReason.TIMEOUT
         self.nodes[name].corosync = "stopped"
 
+    def override(self, source: str, answer: Answer) -> None:
+        """Set the answer of a source on every node."""
+        for node in self.nodes.values():
+            node.overrides[source] = answer
+
     def facts(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Return the cluster's facts, collected by the product's code. The default sections are REACH and GUESTS."""
         return cluster_facts.assemble(self.poll(*sections, here=here))

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 import time
+from dataclasses import dataclass, field
 from typing import Any
 
 from tests.support.in_memory.node import NOW, Answer, WorldNode
 
 HOUR = 3600
+_DEFAULT_STORAGES = {"local": "dir", "nas": "nfs"}
 
 
 def vm_config(vmid: int, more: str = "") -> str:
@@ -17,8 +19,19 @@ def vm_config(vmid: int, more: str = "") -> str:
     return f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n{more}"
 
 
+@dataclass
+class BackupStorage:
+    """A storage for backups. Every type except ``dir`` is shared."""
+
+    type: str = "pbs"
+    secrets: str = ""
+    """What the nodes report about its credentials, such as ``no-password`` or ``key FINGERPRINT``."""
+    offline_on: set[str] = field(default_factory=set)
+    is_disabled: bool = False
+
+
 class Backups:
-    """The part of :class:`World` to which :meth:`backup` adds archives."""
+    """The part of :class:`World` that holds backups, and their storages, jobs and tasks."""
 
     nodes: dict[str, WorldNode]
     storage_cfg: str
@@ -30,29 +43,99 @@ class Backups:
         self.truncated_archives: set[str] = set()
         """The backups whose disk data is damaged."""
         self.listings: dict[tuple[str, str], list[dict[str, Any]]] = {}
-        """The backups that each node lists, by node and storage."""
+        """The backups by node and storage. The node is empty for a shared storage."""
+        self.backup_storages: dict[str, BackupStorage] = {}
+        """Without an entry, only the source ``restore-points`` lists backups: those on ``local`` and ``nas``."""
+        self.backup_jobs: dict[str, str] = {}
+        """The options of each job, separated by semicolons."""
+        self.backup_tasks: dict[str, list[str]] = {}
+        self.backup_clock = int(NOW)
+        """The time from which the ages of backups, tasks and listings are counted."""
+        self.listing_age = 0
 
-    def backup(self, vmid: int, text: str = "", *, age: int = HOUR, node: str = "", **listed: Any) -> str:
-        """Add a backup to the shared storage, or to the local storage of *node*, and return its volume ID."""
-        text = text or f"name: vm{vmid}\n{vm_config(vmid)}"
-        kind, extension = ("lxc", "tar.zst") if "rootfs:" in text else ("qemu", "vma.zst")
-        storage, taken = "local" if node else "nas", int(NOW) - age
-        volid = f"{storage}:backup/vzdump-{kind}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.gmtime(taken))}"
-        volid += f".{extension}"
-        keys = re.findall(r"^(scsi\d+): (?!.*backup=0)", text, re.MULTILINE)
-        self.archives[volid] = text + "".join(f"#qmdump#map:{key}:drive-{key}:local-zfs:raw:\n" for key in keys)
+    def backup(
+        self, vmid: int, text: str | None = "", *, age: int = HOUR, node: str = "", storage: str = "", **listed: Any
+    ) -> str:
+        """Add a backup with the configuration *text*, and return its volume ID. With None, the backup is damaged.
+
+        The default storage is ``local`` on *node*, or else the first of ``backup_storages``, or else ``nas``.
+        """
+        config, taken = text or f"name: vm{vmid}\n{vm_config(vmid)}", self.backup_clock - age
+        kind, group, extension = ("lxc", "ct", "tar.zst") if "rootfs:" in config else ("qemu", "vm", "vma.zst")
+        storage = storage or ("local" if node else next(iter(self.backup_storages), "nas"))
+        name = f"vzdump-{kind}-{vmid}-%Y_%m_%d-%H_%M_%S.{extension}"
+        if storage in self.backup_storages and self.backup_storages[storage].type == "pbs":
+            name, extension = f"{group}/{vmid}/%Y-%m-%dT%H:%M:%SZ", f"pbs-{group}"
+        volid = f"{storage}:backup/{time.strftime(name, time.gmtime(taken))}"
+        keys = re.findall(r"^(scsi\d+): (?!.*backup=0)", config, re.MULTILINE)
+        config += "".join(f"#qmdump#map:{key}:drive-{key}:local-zfs:raw:\n" for key in keys)
+        self.archives[volid] = None if text is None else config
         item = {"volid": volid, "vmid": vmid, "subtype": kind, "format": extension, "ctime": taken, "size": 2**30}
-        for name in [node] if node else self.nodes:
-            self.listings.setdefault((name, storage), []).append(item | listed)
+        self.listings.setdefault((node, storage), []).append(item | listed)
         return volid
 
+    def prune_backups(self, vmid: int) -> None:
+        """Remove all backups of a guest from the storages."""
+        for listing in self.listings.values():
+            listing[:] = [item for item in listing if item["vmid"] != vmid]
+
+    def backup_task(self, node: str, vmid: int | str, status: str, *, age: int = 60, storage: str = "pbs") -> None:
+        """Add the result of a finished task; *vmid* is ``-`` if the task reached no guest."""
+        ended = self.backup_clock - age
+        upid = f"UPID:{node}:00000BAD:00001234:{ended - 5:08X}:vzdump::root@pam:"
+        self.backup_tasks.setdefault(node, []).append(f"{upid} {ended:08X} {storage} {vmid} {status}\n")
+
+    def _backups_on(self, node: WorldNode, storage: str) -> list[dict[str, Any]]:
+        return self.listings.get(("", storage), []) + self.listings.get((node.name, storage), [])
+
     def _restore_points(self, node: WorldNode) -> Answer:
+        text = ""
+        storages = self.backup_storages or {
+            name: BackupStorage(kind) for name, kind in _DEFAULT_STORAGES.items() if f": {name}\n" in self.storage_cfg
+        }
+        for name, storage in sorted(storages.items()):
+            head = f"storage {name} {storage.type} {int(storage.type != 'dir')}\n{storage.secrets}".rstrip()
+            if storage.is_disabled:
+                text = f"disabled {name}\n{text}"
+            elif node.name in storage.offline_on:
+                text += f"{head}\nerror storage '{name}' is not online\n"
+            else:
+                text += f"{head}\ncontent {json.dumps(self._backups_on(node, name))}\n"
+        return 0, text, ""
+
+    def _archive_configs(self, _node: WorldNode) -> Answer:
         blocks = (
-            f"storage {name} {kind}\ncontent {json.dumps(self.listings.get((node.name, name), []))}\n"
-            for name, kind in (("local", "dir 0"), ("nas", "nfs 1"))
-            if f": {name}\n" in self.storage_cfg
+            f"@error {volid}\nERROR: archive contains no configuration file\n"
+            if text is None
+            else f"@config {volid}\n{text}"
+            for volid, text in self.archives.items()
         )
         return 0, "".join(blocks), ""
 
-    def _archive_configs(self, _node: WorldNode) -> Answer:
-        return 0, "".join(f"@config {volid}\n{text}" for volid, text in self.archives.items()), ""
+    def _backups(self, node: WorldNode, *, delegates: bool = False) -> Answer:
+        text = "zone +0000\n"
+        for name, storage in self.backup_storages.items():
+            if storage.is_disabled:
+                text += f"disabled {name}\n"
+            elif delegates and storage.type != "dir":
+                text += f"delegated {name}\n"
+            elif node.name in storage.offline_on:
+                text += f"unread {name}\nerror {name} pvesm list timed out\n"
+            else:
+                text += "".join(map("{volid} {format} backup {size} {vmid}\n".format_map, self._backups_on(node, name)))
+                text += f"listed {name} {self.backup_clock - self.listing_age}\n"
+        return 0, text, ""
+
+    def _backup_list(self, node: WorldNode) -> Answer:
+        return self._backups(node, delegates=node is not (self.members(node.name) or [node])[0])
+
+    _backup_list_cached = _backup_list
+
+    def _backup_jobs(self, _node: WorldNode) -> Answer:
+        return 0, "".join(f"job {name};{options};" for name, options in self.backup_jobs.items()).replace(";", "\n"), ""
+
+    def _backup_tasks(self, node: WorldNode) -> Answer:
+        return 0, "".join(self.backup_tasks.get(node.name, ())), ""
+
+    def _backup_keys(self, _node: WorldNode) -> Answer:
+        return 0, "", ""

@@ -169,16 +169,7 @@ class DefaultAnswers:
         configured = re.findall(r"^(\w+): (\S+)", self._replication_storages(node)[1], re.MULTILINE)
         return 0, head + "".join(f"{name} {kind} active {size}\n" for kind, name in configured), ""
 
-    def _backups(self, node: WorldNode) -> Answer:
-        return 0, "zone +0000\n", ""
-
-    def _backup_list(self, node: WorldNode) -> Answer:
-        return 0, "zone +0000\n", ""
-
-    def _backup_list_cached(self, node: WorldNode) -> Answer:
-        return self._backup_list(node)
-
-    _backup_jobs = _backup_keys = _backup_tasks = _vmid_rules = _nothing
+    _vmid_rules = _nothing
 
     def _room_mappings(self, node: WorldNode) -> Answer:
         return 0, "", ""
