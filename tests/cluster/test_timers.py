@@ -20,7 +20,7 @@ from pvefleet.cluster.timers import (
 )
 from pvefleet.cluster.totem import LinkTimers, TotemTimers
 from tests.support.corosync_texts import cmap_text, conf_text
-from tests.support.corosync_world import CorosyncWorld
+from tests.support.in_memory.world import make_corosync_world
 
 FIXTURES = Path(__file__).resolve().parents[1] / "fixtures"
 
@@ -157,16 +157,16 @@ def test_derived_timeouts_of_a_default_cluster_exceed_the_times_observed_on_a_re
 
 
 def test_cluster_timers_are_those_of_the_slowest_node_if_the_nodes_disagree() -> None:
-    world = CorosyncWorld(3)
-    world.load(conf_text(totem="token: 9000\ntoken_coefficient: 0"), "pve02")
+    world = make_corosync_world(3)
+    world.load_conf(conf_text(totem="token: 9000\ntoken_coefficient: 0"), "pve02")
     timers = cluster_timers(world.facts())
     assert timers is not None
     assert (timers.token, timers.consensus) == (9.0, 10.8)
 
 
 def test_cluster_timers_fall_back_to_the_newest_corosync_conf_and_are_none_without_one() -> None:
-    world = CorosyncWorld(3)
-    world.write(conf_text(version=4, totem="token: 7000"), "pve03")
+    world = make_corosync_world(3)
+    world.write_conf(conf_text(version=4, totem="token: 7000"), "pve03")
     for node in world.nodes.values():
         node.corosync = "stopped"
     timers = cluster_timers(world.facts())

@@ -19,7 +19,9 @@ from pvefleet.cluster.votes import (
 )
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.facts.cluster_facts import ClusterFacts
-from tests.support.corosync_world import CorosyncWorld
+from pvefleet.facts.corosync import SETTINGS
+from pvefleet.facts.ha import HA
+from tests.support.in_memory.world import make_corosync_world
 
 
 def make_quorum_status(
@@ -140,58 +142,58 @@ def stop_refusals(facts: ClusterFacts, node: str) -> list[tuple[str, str]]:
 
 
 def test_stopping_one_node_keeps_quorum_in_a_three_node_but_not_a_two_node_cluster() -> None:
-    assert stop_refusals(CorosyncWorld(3).facts(), "pve02") == []
-    assert keeps_quorum_without(CorosyncWorld(3).facts(), node="pve02").met
-    verdict = keeps_quorum_without(CorosyncWorld(2).facts(), node="pve02")
+    assert stop_refusals(make_corosync_world(3).facts(), "pve02") == []
+    assert keeps_quorum_without(make_corosync_world(3).facts(), node="pve02").met
+    verdict = keeps_quorum_without(make_corosync_world(2).facts(), node="pve02")
     assert not verdict.met
     assert "pve01: 1 vote would remain, quorum needs 2" in verdict.why
 
 
 def test_stopping_corosync_on_a_second_of_three_nodes_is_refused() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     world["pve03"].corosync = "stopped"
     assert stop_refusals(world.facts(), "pve02") == [("VOT-E-0002", "pve03"), ("VOT-E-0001", "pve02")]
 
 
 def test_stopping_corosync_is_refused_while_another_member_is_unreachable() -> None:
-    world = CorosyncWorld(5)
+    world = make_corosync_world(5)
     world["pve04"].unreachable = UnreachableReason.TIMEOUT
     assert stop_refusals(world.facts(), "pve02") == [("VOT-E-0002", "pve04")]
     assert stop_refusals(world.facts(), "pve04") == [], "the node that stops may be unreachable"
 
 
 def test_stopping_corosync_is_refused_if_a_member_is_missing_from_hosts_toml() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     world.listed = ["pve01", "pve02"]
     assert stop_refusals(world.facts(), "pve02") == [("VOT-E-0002", "pve03")]
 
 
 def test_stopping_corosync_is_refused_in_a_partitioned_cluster() -> None:
-    world = CorosyncWorld(5)
+    world = make_corosync_world(5)
     world["pve05"].partition = 1
     assert stop_refusals(world.facts(), "pve01") == [("VOT-E-0003", "pve01")]
 
 
 def test_stopping_corosync_is_refused_on_a_node_that_is_not_a_member() -> None:
-    assert stop_refusals(CorosyncWorld(3).facts(), "pve09") == [("VOT-E-0002", "pve09")]
+    assert stop_refusals(make_corosync_world(3).facts(), "pve09") == [("VOT-E-0002", "pve09")]
 
 
 def test_stopping_corosync_is_refused_if_votequorum_reports_an_unknown_flag() -> None:
-    world = CorosyncWorld(3)
-    world.flags = "Weighted "
+    world = make_corosync_world(3)
+    world.quorum_flags = "Weighted "
     assert {code for code, _ in stop_refusals(world.facts(), "pve02")} == {"VOT-E-0005"}
 
 
 def test_stopping_corosync_is_refused_with_wait_for_all_while_another_node_is_offline() -> None:
-    world = CorosyncWorld(5)
-    world.flags = "WaitForAll "
+    world = make_corosync_world(5)
+    world.quorum_flags = "WaitForAll "
     assert stop_refusals(world.facts(), "pve01") == []
     world["pve05"].corosync = "stopped"
     assert ("VOT-E-0004", "pve01") in stop_refusals(world.facts(), "pve01")
 
 
 def test_quorum_loss_finding_for_stopping_corosync_cannot_be_accepted() -> None:
-    assert not any(finding.acceptable for finding in corosync_stop_findings(CorosyncWorld(2).facts(), "pve01"))
+    assert not any(finding.acceptable for finding in corosync_stop_findings(make_corosync_world(2).facts(), "pve01"))
 
 
 # ---- pvecm expected
@@ -236,27 +238,27 @@ def test_every_value_in_the_expected_votes_range_makes_the_present_votes_a_major
 
 
 def test_corosync_restart_order_starts_with_unarmed_nodes_and_ends_with_the_crm_master() -> None:
-    world = CorosyncWorld(4)
+    world = make_corosync_world(4)
     world.add("vm:100", "pve02")
     # The CRM master is pve01. pve02 runs an HA guest, so its watchdog is armed.
-    facts = world.corosync_facts()
+    facts = world.facts(HA, SETTINGS)
     assert corosync_restart_order(facts) == ("pve03", "pve04", "pve02", "pve01")
     assert corosync_restart_order(facts, ("pve01", "pve04")) == ("pve04", "pve01")
     assert corosync_restart_order(facts, ("pve01", "pve04", "pve01")) == ("pve04", "pve01")
 
 
 def test_crm_master_is_restarted_last_even_if_its_watchdog_is_not_armed() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     world.add("vm:100", "pve02")
     world.armed.discard("pve01")
-    assert corosync_restart_order(world.corosync_facts()) == ("pve03", "pve02", "pve01")
+    assert corosync_restart_order(world.facts(HA, SETTINGS)) == ("pve03", "pve02", "pve01")
 
 
 def test_corosync_restart_order_follows_the_nodelist_without_ha() -> None:
-    assert corosync_restart_order(CorosyncWorld(3).corosync_facts()) == ("pve01", "pve02", "pve03")
+    assert corosync_restart_order(make_corosync_world(3).facts(HA, SETTINGS)) == ("pve01", "pve02", "pve03")
 
 
 def test_corosync_restart_order_treats_the_watchdog_of_an_unreachable_node_as_armed() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     world["pve01"].unreachable = UnreachableReason.TIMEOUT
-    assert corosync_restart_order(world.corosync_facts()) == ("pve02", "pve03", "pve01")
+    assert corosync_restart_order(world.facts(HA, SETTINGS)) == ("pve02", "pve03", "pve01")

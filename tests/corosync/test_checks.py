@@ -10,8 +10,10 @@ import pytest
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.corosync.checks import corosync_report
 from pvefleet.corosync.report import CorosyncReport, Origin, Reload, Waits
+from pvefleet.facts.corosync import SETTINGS
+from pvefleet.facts.ha import HA
 from tests.support.corosync_texts import cmap_text, conf_text
-from tests.support.corosync_world import CorosyncWorld
+from tests.support.in_memory.world import World, make_corosync_world
 
 ALL = ("pve01", "pve02", "pve03")
 
@@ -24,12 +26,12 @@ def drift(report: CorosyncReport) -> list[tuple[str, Waits, tuple[str, ...]]]:
     return [(row.key, row.waits, row.nodes) for row in report.drift]
 
 
-def make_report(world: CorosyncWorld) -> CorosyncReport:
-    return corosync_report(world.corosync_facts())
+def make_report(world: World) -> CorosyncReport:
+    return corosync_report(world.facts(HA, SETTINGS))
 
 
 def test_corosync_report_of_a_healthy_cluster_shows_the_configuration_and_no_drift() -> None:
-    report = make_report(CorosyncWorld(3))
+    report = make_report(make_corosync_world(3))
 
     assert (report.findings, report.drift, report.exit_code) == ((), (), ExitCode.OK)
     assert (report.cluster, report.config_version, report.nodes_read, report.nodes_total) == ("lab", 3, 3, 3)
@@ -48,7 +50,7 @@ def test_corosync_report_shows_each_effective_timer_with_its_formula_and_origin(
     text = conf_text(5, totem="token: 1000\nconsensus: 9000").replace(
         "linknumber: 1\n", "linknumber: 1\n    knet_ping_timeout: 900\n"
     )
-    report = make_report(CorosyncWorld(5, text=text))
+    report = make_report(make_corosync_world(5, text=text))
 
     rows = {row.key: row for row in report.timers}
     assert {key: (row.value, row.configured, row.unit) for key, row in rows.items() if "interface" not in key} == {
@@ -69,8 +71,8 @@ def test_corosync_report_shows_each_effective_timer_with_its_formula_and_origin(
 
 
 def test_corosync_conf_that_was_not_reloaded_is_reported_only_as_a_version_mismatch() -> None:
-    world = CorosyncWorld(3)
-    world.write(conf_text(version=4, totem="token: 5000"))
+    world = make_corosync_world(3)
+    world.write_conf(conf_text(version=4, totem="token: 5000"))
 
     report = make_report(world)
 
@@ -82,8 +84,8 @@ def test_corosync_conf_that_was_not_reloaded_is_reported_only_as_a_version_misma
 
 
 def test_running_value_that_differs_from_corosync_conf_of_the_same_version_is_a_drift_finding() -> None:
-    world = CorosyncWorld(3)
-    world.load(conf_text(totem="token: 5000"), "pve02")
+    world = make_corosync_world(3)
+    world.load_conf(conf_text(totem="token: 5000"), "pve02")
 
     report = make_report(world)
 
@@ -99,11 +101,10 @@ def test_running_value_that_differs_from_corosync_conf_of_the_same_version_is_a_
 
 
 def test_corosync_report_flags_a_node_whose_local_corosync_conf_is_outdated() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     newer = conf_text(version=4, totem="token: 5000")
-    world.write(newer)
-    world.load(newer)
-    world.local["pve03"] = conf_text()
+    world.use_conf(newer)
+    world["pve03"].local_conf = conf_text()
 
     report = make_report(world)
 
@@ -123,11 +124,10 @@ def test_corosync_report_flags_a_node_whose_local_corosync_conf_is_outdated() ->
 def test_drift_in_a_setting_that_corosync_reads_only_at_startup_requires_a_restart(
     before: str, after: str, key: str
 ) -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     text = conf_text(version=4).replace(before, after)
-    world.write(text)
-    for name in ALL:
-        world.running[name] = cmap_text(conf_text(version=4))
+    world.write_conf(text)
+    world.load_conf(conf_text(version=4))
 
     report = make_report(world)
 
@@ -143,7 +143,7 @@ def test_legacy_ringnumber_and_bindnetaddr_from_proxmox_ve_5_are_not_reported_as
     for link in range(links):
         text = text.replace(f"linknumber: {link}\n", f"bindnetaddr: 10.{77 + link}.0.1\n    ringnumber: {link}\n")
 
-    report = make_report(CorosyncWorld(links=links, text=text))
+    report = make_report(make_corosync_world(links=links, text=text))
 
     assert "ringnumber: 0" in text
     assert (drift(report), codes(report)) == ([], [])
@@ -151,27 +151,26 @@ def test_legacy_ringnumber_and_bindnetaddr_from_proxmox_ve_5_are_not_reported_as
 
 def test_drift_of_wait_for_all_is_judged_by_the_votequorum_flags() -> None:
     """A reload copies wait_for_all into corosync's cmap, where it has no effect."""
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     text = conf_text(version=4, quorum="wait_for_all: 1")
-    world.write(text)
-    world.load(text)
+    world.use_conf(text)
     assert drift(make_report(world)) == [("quorum.wait_for_all", Waits.RESTART, ALL)]
 
-    world.flags = "WaitForAll "
+    world.quorum_flags = "WaitForAll "
     assert drift(make_report(world)) == []
 
 
 def test_wait_for_all_implied_by_two_node_is_not_reported_as_drift() -> None:
-    world = CorosyncWorld(2, text=conf_text(2, quorum="two_node: 1"))
-    world.flags = "2Node WaitForAll "
+    world = make_corosync_world(2, text=conf_text(2, quorum="two_node: 1"))
+    world.quorum_flags = "2Node WaitForAll "
     assert drift(make_report(world)) == []
 
 
 def test_link_timers_that_lag_one_reload_behind_the_token_are_only_a_note() -> None:
-    world = CorosyncWorld(3, links=1)
+    world = make_corosync_world(3, links=1)
     text = conf_text(links=1, version=4, totem="token: 5000")
-    world.write(text)
-    world.load(text, lag=conf_text(links=1))
+    world.write_conf(text)
+    world.load_conf(text, lag=conf_text(links=1))
 
     report = make_report(world)
 
@@ -184,10 +183,9 @@ def test_link_timers_that_lag_one_reload_behind_the_token_are_only_a_note() -> N
 
 
 def test_link_address_changed_in_place_is_reported_as_the_cause_of_a_refused_reload() -> None:
-    world = CorosyncWorld(3)
-    world.write(conf_text(version=4).replace("10.78.0.1\n", "10.78.0.99\n"))
-    for name in ALL:
-        world.running[name] = cmap_text(conf_text(), reload_status=7)
+    world = make_corosync_world(3)
+    world.write_conf(conf_text(version=4).replace("10.78.0.1\n", "10.78.0.99\n"))
+    world.override("cmap", (0, cmap_text(conf_text(), reload_status=7), ""))
 
     report = make_report(world)
 
@@ -197,8 +195,8 @@ def test_link_address_changed_in_place_is_reported_as_the_cause_of_a_refused_rel
 
 
 def test_different_corosync_conf_contents_with_the_same_config_version_are_critical() -> None:
-    world = CorosyncWorld(3)
-    world.record["pve03"] = world.local["pve03"] = conf_text(totem="token: 5000")
+    world = make_corosync_world(3)
+    world["pve03"].shared_conf = world["pve03"].local_conf = conf_text(totem="token: 5000")
     report = make_report(world)
     assert ("DRF-E-0003", "lab") in codes(report)
     assert report.exit_code is ExitCode.CRITICAL
@@ -206,19 +204,19 @@ def test_different_corosync_conf_contents_with_the_same_config_version_are_criti
 
 def test_corosync_report_flags_a_consensus_timeout_that_is_too_short_for_the_token() -> None:
     text = conf_text(5, totem="token: 5000\nconsensus: 6000")
-    assert codes(make_report(CorosyncWorld(5, text=text))) == [("TOT-E-0001", "lab")]
+    assert codes(make_report(make_corosync_world(5, text=text))) == [("TOT-E-0001", "lab")]
 
 
 def test_corosync_report_flags_a_long_token_timeout_only_if_ha_resources_exist() -> None:
-    world = CorosyncWorld(3, text=conf_text(totem="token: 14000"))
+    world = make_corosync_world(3, text=conf_text(totem="token: 14000"))
     assert codes(make_report(world)) == []
     world.add("vm:100", "pve02")
     assert codes(make_report(world)) == [("TOT-E-0004", "lab")]
 
 
 def test_corosync_report_flags_an_inline_comment_in_corosync_conf_before_the_next_restart() -> None:
-    world = CorosyncWorld(3)
-    world.write(conf_text(totem="token: 5000 # more"))
+    world = make_corosync_world(3)
+    world.write_conf(conf_text(totem="token: 5000 # more"))
     report = make_report(world)
     assert ("EDT-E-0005", "lab") in codes(report)
     assert next(row for row in report.timers if row.key == "token").configured is None
@@ -226,7 +224,7 @@ def test_corosync_report_flags_an_inline_comment_in_corosync_conf_before_the_nex
 
 
 def test_corosync_report_shows_the_configuration_without_quorum_or_a_running_corosync() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     for index, node in enumerate(world.nodes.values()):
         node.partition = index
     report = make_report(world)
@@ -245,7 +243,7 @@ def test_corosync_report_shows_the_configuration_without_quorum_or_a_running_cor
 
 
 def test_corosync_report_uses_the_local_corosync_conf_when_pmxcfs_hangs() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     for node in world.nodes.values():
         node.pmxcfs = "hung"
     report = make_report(world)
@@ -255,7 +253,7 @@ def test_corosync_report_uses_the_local_corosync_conf_when_pmxcfs_hangs() -> Non
 
 
 def test_corosync_report_shows_the_versions_of_an_unreachable_node_as_unknown() -> None:
-    world = CorosyncWorld(3)
+    world = make_corosync_world(3)
     world["pve02"].unreachable = UnreachableReason.TIMEOUT
     report = make_report(world)
     row = next(row for row in report.copies if row.name == "pve02")
@@ -265,11 +263,11 @@ def test_corosync_report_shows_the_versions_of_an_unreachable_node_as_unknown() 
 
 
 def test_corosync_report_exits_11_if_no_node_responds_and_is_empty_for_a_standalone_node() -> None:
-    world = CorosyncWorld(1)
+    world = make_corosync_world(1)
     world["pve01"].unreachable = UnreachableReason.TIMEOUT
     assert make_report(world).exit_code is ExitCode.NO_NODE_READ
 
-    world = CorosyncWorld(1)
+    world = make_corosync_world(1)
     world["pve01"].corosync = "absent"
     report = make_report(world)
     assert (report.settings, report.members, report.timers, report.times) == ((), (), (), None)
@@ -277,13 +275,13 @@ def test_corosync_report_exits_11_if_no_node_responds_and_is_empty_for_a_standal
 
 
 def test_corosync_report_exits_13_if_a_corosync_conf_cannot_be_parsed() -> None:
-    world = CorosyncWorld(3)
-    world.local["pve02"] = "totem {\n"
+    world = make_corosync_world(3)
+    world["pve02"].local_conf = "totem {\n"
     report = make_report(world)
     assert ("CFG-E-0007", "pve02") in codes(report)
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 
 
 def test_corosync_report_for_a_single_node_shows_only_its_files_but_all_members() -> None:
-    report = corosync_report(CorosyncWorld(3).facts(here="pve02"))
+    report = corosync_report(make_corosync_world(3).facts(here="pve02"))
     assert (report.here, [row.name for row in report.copies], len(report.members)) == ("pve02", ["pve02"], 3)

@@ -13,7 +13,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_findings import LinkFacts, add_link_findings, change_link_findings, remove_link_findings
 from tests.support.corosync_texts import conf_text
-from tests.support.corosync_world import CorosyncWorld
+from tests.support.in_memory.world import make_corosync_world
 
 NAMES = ("pve01", "pve02", "pve03")
 
@@ -28,7 +28,7 @@ def conf(links: int = 2, **options: str) -> CorosyncConf:
 
 def make_link_facts(*, links: int = 2, cut: set[tuple[str, int]] | None = None, **changes: object) -> LinkFacts:
     """Return facts for three nodes that have addresses in 10.77 to 10.81 and reach each other on all of them."""
-    cluster = CorosyncWorld(3, links=links)
+    cluster = make_corosync_world(3, links=links)
     cluster.cut = cut or set()
     facts = cluster.facts()
     node_addresses = {name: [f"10.{net}.0.{n}" for net in range(77, 82)] for n, name in enumerate(NAMES, 1)}

@@ -10,26 +10,27 @@ import jsonschema
 import pytest
 
 from pvefleet.corosync.checks import corosync_report
-from tests.support.corosync_texts import cmap_text, conf_text
-from tests.support.corosync_world import CorosyncWorld
+from pvefleet.facts.corosync import SETTINGS
+from pvefleet.facts.ha import HA
+from tests.support.corosync_texts import conf_text
+from tests.support.in_memory.world import World, make_corosync_world
 from tests.support.report_output import lines_that_must_fit, present, without_next_line
 
 SCHEMA = Path(__file__).resolve().parents[2] / "docs/schemas/cluster.corosync.json"
 
 
-def render_report(world: CorosyncWorld, width: int) -> str:
+def render_report(world: World, width: int) -> str:
     out = io.StringIO()
-    present(corosync_report(world.corosync_facts()), as_json=False, out=out, width=width)
+    present(corosync_report(world.facts(HA, SETTINGS)), as_json=False, out=out, width=width)
     return out.getvalue()
 
 
-def make_drifted_world() -> CorosyncWorld:
+def make_drifted_world() -> World:
     """Return a cluster with a new token on all nodes, an ip_version that needs a restart, and a dead node."""
-    world = CorosyncWorld(3, links=1)
+    world = make_corosync_world(3, links=1)
     written = conf_text(links=1, version=4, totem="token: 5000").replace("ipv4-6", "ipv4")
-    world.write(written)
-    for name in world.nodes:
-        world.running[name] = cmap_text(written.replace("ip_version: ipv4", "ip_version: ipv4-6"))
+    world.write_conf(written)
+    world.load_conf(written.replace("ip_version: ipv4", "ip_version: ipv4-6"))
     world.kill("pve03")
     return world
 
@@ -114,9 +115,11 @@ WARNING   corosync on pve01, pve02 must be restarted to apply changed settings
 @pytest.mark.parametrize("width", [40, 60, 80, 100, 200])
 def test_corosync_report_has_no_line_wider_than_the_terminal_except_commands(width: int) -> None:
     world = make_drifted_world()
-    world.write(conf_text(links=1, version=5).replace("10.77.0.1", "10.77.0.199"), "pve02")
+    world.write_conf(conf_text(links=1, version=5).replace("10.77.0.1", "10.77.0.199"), "pve02")
     # Commands are never wrapped, so that they can be pasted.
-    commands = {command for finding in corosync_report(world.corosync_facts()).findings for command in finding.commands}
+    commands = {
+        command for finding in corosync_report(world.facts(HA, SETTINGS)).findings for command in finding.commands
+    }
     assert (
         max(len(line) for line in lines_that_must_fit(render_report(world, width)) if line.strip() not in commands)
         <= width
@@ -130,14 +133,14 @@ def test_corosync_report_is_not_truncated_at_200_columns() -> None:
 
 
 def test_corosync_report_of_a_healthy_cluster_ends_with_no_problems_found() -> None:
-    shown = render_report(CorosyncWorld(3), 80)
+    shown = render_report(make_corosync_world(3), 80)
     assert "DIFFERING SETTING" not in shown
     assert "…" not in shown
     assert shown.endswith("No problems found.\n")
 
 
 def test_corosync_report_of_a_standalone_node_prints_not_in_a_cluster() -> None:
-    world = CorosyncWorld(1)
+    world = make_corosync_world(1)
     world["pve01"].corosync = "absent"
     assert "not in a cluster" in render_report(world, 80)
 
@@ -148,7 +151,7 @@ def test_corosync_report_as_json_conforms_to_its_schema(dead: tuple[str, ...]) -
     for name in dead:
         world.kill(name)
     out = io.StringIO()
-    present(corosync_report(world.corosync_facts()), as_json=True, out=out)
+    present(corosync_report(world.facts(HA, SETTINGS)), as_json=True, out=out)
 
     document = json.loads(out.getvalue())
     jsonschema.Draft202012Validator(json.loads(SCHEMA.read_text(encoding="utf-8"))).validate(document)

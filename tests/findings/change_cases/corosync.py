@@ -11,8 +11,7 @@ from tests.findings.cases.cluster import boot_removed_node, two_nodes_with_qdevi
 from tests.findings.cases.common import three_nodes, with_ha_resources
 from tests.findings.change_cases.case import answers, command_case, kill, set_on
 from tests.support.corosync_texts import conf_text
-from tests.support.corosync_world import CorosyncWorld
-from tests.support.in_memory.world import World
+from tests.support.in_memory.world import World, make_corosync_world
 
 SET_UP_QDEVICE = "cluster.qdevice-setup IP --install"
 
@@ -21,11 +20,11 @@ def two_nodes() -> World:
     return World(2)
 
 
-def configured(totem: str = "", count: int = 3) -> Callable[[], CorosyncWorld]:
-    return lambda: CorosyncWorld(count, text=conf_text(count, totem=totem))
+def configured(totem: str = "", count: int = 3) -> Callable[[], World]:
+    return lambda: make_corosync_world(count, text=conf_text(count, totem=totem))
 
 
-def add_ha_vm(world: CorosyncWorld) -> None:
+def add_ha_vm(world: World) -> None:
     world.add("vm:100", "pve02")
 
 
@@ -33,24 +32,23 @@ def qnetd_side(**fields: object) -> Fault:
     return lambda world: setattr(world, "qnetd_side", fields)
 
 
-def only_link_1(count: int, totem: str = "") -> Callable[[], CorosyncWorld]:
-    def build() -> CorosyncWorld:
+def only_link_1(count: int, totem: str = "") -> Callable[[], World]:
+    def build() -> World:
         text = conf_text(count, totem=totem).replace("  interface {\n    linknumber: 0\n  }\n", "")
-        world = CorosyncWorld(count, text=re.sub(r" +ring0_addr: .*\n", "", text))
+        world = make_corosync_world(count, text=re.sub(r" +ring0_addr: .*\n", "", text))
         world.link_addresses = {1: world.running_links()[1]}
         return world
 
     return build
 
 
-def slow_ping_timeout(world: CorosyncWorld) -> None:
+def slow_ping_timeout(world: World) -> None:
     text = conf_text().replace("linknumber: 0\n", "linknumber: 0\n    knet_ping_timeout: 9000\n")
-    world.write(text)
-    world.load(text)
+    world.use_conf(text)
 
 
-def pending_restart(world: CorosyncWorld) -> None:
-    world.write(conf_text().replace("link_mode: passive", "link_mode: active"))
+def pending_restart(world: World) -> None:
+    world.write_conf(conf_text().replace("link_mode: passive", "link_mode: active"))
 
 
 SHARED_SERVER = QnetdServer("witness", installed=True, runs=True, signed=("lab", "other"))

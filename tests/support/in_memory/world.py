@@ -19,6 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import REACH
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Reads, Section, all_sections
+from tests.support.corosync_texts import conf_text
 from tests.support.in_memory.node import NOW, Answer, WorldNode
 from tests.support.in_memory.state.backups import Backups
 from tests.support.in_memory.state.ceph import CephDaemons
@@ -151,6 +152,13 @@ class World(
 def make_storage_world(count: int = 3, **options: Any) -> World:
     """Return a healthy cluster that has a storage of every type."""
     return World(count, storages=ALL_STORAGES, **options)
+
+
+def make_corosync_world(count: int = 3, *, links: int = 2, text: str = "") -> World:
+    """Return a healthy cluster whose nodes store and run the corosync.conf *text*, by default :func:`conf_text`."""
+    world = World(count, links=links)
+    world.use_conf(text or conf_text(count, links=links))
+    return world
 
 
 def _timeout_of(source: str, script: bytes) -> float:

@@ -23,6 +23,8 @@ class Membership:
         """The digest of the cluster's authkey."""
         self.expected: int | None = None
         """The expected votes, if they differ from the sum of the nodelist."""
+        self.quorum_flags = ""
+        """Further flags of votequorum, each followed by a space."""
         self.ring = 13
         self.changed_at = int(NOW) - 600
         """The time of the last membership change."""
@@ -121,6 +123,17 @@ class Membership:
             node.local_conf = node.shared_conf = node.loaded_conf = text or self.generate_conf(node.record_version)
             node.config_version = read_conf(node.loaded_conf).config_version
 
+    def write_conf(self, text: str, *names: str) -> None:
+        """Write *text* to both files of the nodes *names*, by default all nodes, without a reload."""
+        for name in names or self.nodes:
+            self.nodes[name].local_conf = self.nodes[name].shared_conf = text
+
+    def load_conf(self, text: str, *names: str, lag: str = "") -> None:
+        """Make the nodes *names*, by default all nodes, run *text*, with the link timers of the configuration *lag*."""
+        for name in names or self.nodes:
+            node = self.nodes[name]
+            node.loaded_conf, node.previous_conf, node.config_version = text, lag, read_conf(text).config_version
+
     def local_conf(self, name: str) -> str:
         """Return the node's /etc/corosync/corosync.conf; empty if the node has none."""
         node = self.nodes[name]
@@ -173,7 +186,7 @@ class Membership:
             f"Votequorum information\n----------------------\n"
             f"Expected votes:   {expected}\nHighest expected: {expected}\n"
             f"Total votes:      {total}\nQuorum:           {needed} {blocked}\n"
-            f"Flags:            {'Quorate ' if quorate else ''}{'Qdevice ' if device else ''}\n\n"
+            f"Flags:            {'Quorate ' if quorate else ''}{'Qdevice ' if device else ''}{self.quorum_flags}\n\n"
             "Membership information\n----------------------\n    Nodeid      Votes    Qdevice Name\n" + rows
         )
         return (0 if quorate else 2), text, ""
