@@ -23,13 +23,13 @@ class Cluster(World):
     Attributes:
         servers: the SSH server of each node, by node name.
         vouched: wrong host keys. Maps (node, peer) to the name of the key that the node has stored for the peer.
-        bmcs: the BMC address of each node that reports one.
     """
 
     def __init__(self, site: Site, count: int = 3) -> None:
         super().__init__(count, links=1, name="prod")
         self.vouched: dict[tuple[str, str], str] = {}
-        self.bmcs: dict[str, str] = {}
+        for node in self.nodes.values():
+            node.outputs["bmc"] = (0, "\n", "")
         self.servers = {name: site.server(name, command=self._command_handler(name)) for name in self.nodes}
         forwards = {(self.address(name), 22): self.servers[name].endpoint for name in self.nodes}
         for server in self.servers.values():
@@ -54,13 +54,6 @@ class Cluster(World):
         """Return the node's corosync link address."""
         return f"127.0.0.1{self[name].nodeid}"
 
-    def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
-        """Answer a fact source like the base model, with loopback addresses. Guests, HA and replication are missing."""
-        if source not in self[name].overrides and not hasattr(self, f"_{source.replace('-', '_')}"):
-            return 127, "", "not found"
-        code, text, stderr = super().answer(name, source)
-        return code, text.replace("10.77.0.", "127.0.0.1") if isinstance(text, str) else text, stderr
-
     def _host_keys(self, node: WorldNode) -> tuple[int, str, str]:
         if node.pmxcfs != "running":
             return 1, "", "no such directory"
@@ -69,9 +62,6 @@ class Cluster(World):
         }
         return 0, "".join(f"{name} {key.get_name()} {key.get_base64()}\n" for name, key in keys.items()), ""
 
-    def _bmc(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, f"{self.bmcs.get(node.name, '')}\n", ""
-
     def _command_handler(self, name: str) -> Command:
         def run(session: Session) -> None:
             channel = session.channel
@@ -79,7 +69,7 @@ class Cluster(World):
                 script = b"".join(iter(lambda: channel.recv(1 << 20), b""))
                 argv = tuple(shlex.split(session.line)[_WRAPPER_ARGUMENTS:])
                 result: CommandResult = WorldConnection(self, name).run(argv, timeout=1.0, stdin=script)
-                channel.sendall(result.stdout)
+                channel.sendall(result.stdout.replace(b"10.77.0.", b"127.0.0.1"))
                 channel.sendall_stderr(result.stderr)
                 channel.send_exit_status(result.exit)
                 channel.shutdown_write()

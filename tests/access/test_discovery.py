@@ -239,7 +239,7 @@ def test_discovering_a_second_cluster_marks_the_existing_one_as_default(site: Si
 
 def test_discover_adds_a_commented_out_bmc_line_for_a_node_that_reports_a_bmc(site: Site, hosts: Path) -> None:
     cluster = Cluster(site)
-    cluster.bmcs["pve02"] = "10.0.9.12"
+    cluster["pve02"].overrides["bmc"] = (0, "10.0.9.12\n", "")
 
     report = run_discover(site, hosts, cluster.first.endpoint, plan=True)
 

@@ -13,7 +13,6 @@ from pvefleet.facts import recording
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
-from tests.support.in_memory.node import WorldNode
 from tests.support.in_memory.world import World
 from tests.support.waiting import HANG_TIMEOUT_SECONDS
 
@@ -28,30 +27,29 @@ print(done.returncode, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss, f
 """
 
 
-class LargeWorld(World):
-    """A cluster model whose cmap output is as large as that of a real corosync."""
-
-    def _cmap(self, node: WorldNode) -> tuple[int, str, str]:
-        common = "".join(
-            line
-            for line in CMAP.read_text().splitlines(keepends=True)
-            if not line.startswith(("nodelist.", "runtime.members.", "totem.config_version", "totem.cluster_name"))
-        )
-        per_node = "".join(
-            f"nodelist.node.{n.nodeid - 1}.name (str) = {n.name}\n"
-            f"nodelist.node.{n.nodeid - 1}.nodeid (u32) = {n.nodeid}\n"
-            f"nodelist.node.{n.nodeid - 1}.ring0_addr (str) = 10.77.0.{n.nodeid}\n"
-            f"nodelist.node.{n.nodeid - 1}.ring1_addr (str) = 10.78.0.{n.nodeid}\n"
-            f"runtime.members.{n.nodeid}.config_version (u64) = {n.config_version}\n"
-            f"runtime.members.{n.nodeid}.ip (str) = r(0) ip(10.77.0.{n.nodeid}) r(1) ip(10.78.0.{n.nodeid}) \n"
-            f"runtime.members.{n.nodeid}.join_count (u32) = 1\nruntime.members.{n.nodeid}.status (str) = joined\n"
-            for n in self.nodes.values()
-        )
-        return 0, super()._cmap(node)[1] + common + per_node, ""
+def enlarge_cmap(world: World) -> None:
+    """Make the cmap output as large as that of a real corosync."""
+    common = "".join(
+        line
+        for line in CMAP.read_text().splitlines(keepends=True)
+        if not line.startswith(("nodelist.", "runtime.members.", "totem.config_version", "totem.cluster_name"))
+    )
+    per_node = "".join(
+        f"nodelist.node.{n.nodeid - 1}.name (str) = {n.name}\n"
+        f"nodelist.node.{n.nodeid - 1}.nodeid (u32) = {n.nodeid}\n"
+        f"nodelist.node.{n.nodeid - 1}.ring0_addr (str) = 10.77.0.{n.nodeid}\n"
+        f"nodelist.node.{n.nodeid - 1}.ring1_addr (str) = 10.78.0.{n.nodeid}\n"
+        f"runtime.members.{n.nodeid}.config_version (u64) = {n.config_version}\n"
+        f"runtime.members.{n.nodeid}.ip (str) = r(0) ip(10.77.0.{n.nodeid}) r(1) ip(10.78.0.{n.nodeid}) \n"
+        f"runtime.members.{n.nodeid}.join_count (u32) = 1\nruntime.members.{n.nodeid}.status (str) = joined\n"
+        for n in world.nodes.values()
+    )
+    world.override("cmap", (0, f"{world.answer('pve01', 'cmap')[1]}{common}{per_node}", ""))
 
 
-def make_large_world(nodes: int, guests: int) -> LargeWorld:
-    world = LargeWorld(nodes)
+def make_large_world(nodes: int, guests: int) -> World:
+    world = World(nodes)
+    enlarge_cmap(world)
     names = list(world.nodes)
     for index in range(guests):
         world.vm(100 + index, names[index % nodes], "memory: 64\n")

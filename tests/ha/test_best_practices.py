@@ -35,42 +35,42 @@ ZFS = "scsi0: local-zfs:vm-{}-disk-0,size=4G\n"
 THICK = "scsi0: local-lvm:vm-{}-disk-0,size=4G\n"
 
 
-class Cluster(World):
-    """A cluster model with guest disks, replication jobs and HA resources. Every storage is active on every node."""
-
-    def __init__(self, count: int = 3) -> None:
-        super().__init__(count, storages=ALL_STORAGES)
-        for name in self.nodes:
-            self.storages(name)
-
-    def storages(self, name: str, *, down: str = "") -> None:
-        """Make a node report all of its storages as active, except for *down*."""
-        types = {"local": "dir", "local-zfs": "zfspool", "local-lvm": "lvmthin", "nas": "nfs"}
-        rows = (
-            f"{storage} {kind} {'inactive' if storage == down else 'active'} 9 1 8 1%\n"
-            for storage, kind in types.items()
-        )
-        self[name].overrides["room-storages"] = (0, STORAGES.format("".join(rows)), "")
-
-    def guest(self, vmid: int, text: str, node: str = "pve01") -> None:
-        """Add a running VM as an HA resource."""
-        self.vm(vmid, node, text.format(vmid), status="running")
-        self.add(f"vm:{vmid}", node)
-
-
-def cluster(nodes: int = 3) -> Cluster:
-    world = Cluster(nodes)
-    world.guest(100, SHARED)
-    world.guest(101, SHARED, "pve02")
+def empty_cluster(count: int = 3) -> World:
+    """Return a cluster in which every storage is active on every node."""
+    world = World(count, storages=ALL_STORAGES)
+    for name in world.nodes:
+        set_storages(world, name)
     return world
 
 
-def findings_of(world: Cluster) -> Sequence[Finding]:
+def set_storages(world: World, name: str, *, down: str = "") -> None:
+    """Make a node report all of its storages as active, except for *down*."""
+    types = {"local": "dir", "local-zfs": "zfspool", "local-lvm": "lvmthin", "nas": "nfs"}
+    rows = (
+        f"{storage} {kind} {'inactive' if storage == down else 'active'} 9 1 8 1%\n" for storage, kind in types.items()
+    )
+    world[name].overrides["room-storages"] = (0, STORAGES.format("".join(rows)), "")
+
+
+def add_ha_vm(world: World, vmid: int, text: str, node: str = "pve01") -> None:
+    """Add a running VM as an HA resource."""
+    world.vm(vmid, node, text.format(vmid), status="running")
+    world.add(f"vm:{vmid}", node)
+
+
+def cluster(nodes: int = 3) -> World:
+    world = empty_cluster(nodes)
+    add_ha_vm(world, 100, SHARED)
+    add_ha_vm(world, 101, SHARED, "pve02")
+    return world
+
+
+def findings_of(world: World) -> Sequence[Finding]:
     facts = world.facts(*SECTIONS)
     return tuple(best_practice_findings(facts, membership(facts)))
 
 
-def finding_messages(world: Cluster) -> list[str]:
+def finding_messages(world: World) -> list[str]:
     findings = findings_of(world)
     assert [fix_problem(finding) for finding in findings] == [""] * len(findings)
     return [finding.message for finding in findings]
@@ -81,7 +81,7 @@ def test_ha_guests_on_shared_storage_with_enough_memory_everywhere_produce_no_fi
 
 
 def test_ha_best_practice_checks_skip_non_ha_guests_and_ignored_resources() -> None:
-    world = Cluster()
+    world = empty_cluster()
     world.vm(100, "pve01", "memory: 999999\nhostpci0: 0000:01:00.0\n" + THICK.format(100), status="running")
     assert findings_of(world) == ()
 
@@ -92,7 +92,7 @@ def test_ha_best_practice_checks_skip_non_ha_guests_and_ignored_resources() -> N
 def test_many_ha_guests_that_are_bound_to_their_nodes_produce_a_single_finding() -> None:
     world = cluster()
     for vmid in range(200, 206):
-        world.guest(vmid, THICK)
+        add_ha_vm(world, vmid, THICK)
 
     (finding,) = findings_of(world)
 
@@ -116,7 +116,7 @@ def test_many_ha_guests_that_are_bound_to_their_nodes_produce_a_single_finding()
 )
 def test_the_finding_for_a_node_bound_ha_guest_names_the_cause_and_the_fix(text: str, why: str, fix: str) -> None:
     world = cluster()
-    world.guest(200, text)
+    add_ha_vm(world, 200, text)
 
     (finding,) = findings_of(world)
 
@@ -127,7 +127,7 @@ def test_the_finding_for_a_node_bound_ha_guest_names_the_cause_and_the_fix(text:
 
 def test_a_node_bound_ha_guest_pinned_by_a_strict_rule_produces_no_finding() -> None:
     world = cluster()
-    world.guest(200, SHARED + "hostpci0: 0000:01:00.0\n")
+    add_ha_vm(world, 200, SHARED + "hostpci0: 0000:01:00.0\n")
     world.node_affinity("gpu", "vm:200", "pve01", strict=True)
 
     assert findings_of(world) == ()
@@ -135,7 +135,7 @@ def test_a_node_bound_ha_guest_pinned_by_a_strict_rule_produces_no_finding() -> 
 
 def test_a_partly_replicated_ha_guest_gets_a_replication_finding_and_no_ha_finding() -> None:
     world = cluster()
-    world.guest(200, ZFS)
+    add_ha_vm(world, 200, ZFS)
     world.job("200-0", "pve03")
 
     assert findings_of(world) == ()
@@ -147,7 +147,7 @@ def test_cluster_check_reports_an_unreplicated_ha_guest_only_once() -> None:
     """If other guests are replicated, the replication checks also look for unreplicated guests."""
     world = cluster()
     world.job("300-0", "pve02")
-    world.guest(200, ZFS)
+    add_ha_vm(world, 200, ZFS)
     facts = world.facts(*SECTIONS)
     assert [finding.code for finding in check_report(facts).findings] == ["HAV-W-0034"]
 
@@ -170,8 +170,8 @@ def test_cluster_check_reports_a_stopped_ha_service_only_once() -> None:
 def test_ha_status_includes_the_best_practice_and_replication_findings() -> None:
     world = cluster()
     assert ha_status_report(world.facts(*SECTIONS)).exit_code is ExitCode.OK
-    world.guest(200, THICK)
-    world.guest(201, ZFS)
+    add_ha_vm(world, 200, THICK)
+    add_ha_vm(world, 201, ZFS)
     world.job("201-0", "pve02")
 
     report = ha_status_report(world.facts(*SECTIONS))
@@ -182,7 +182,7 @@ def test_ha_status_includes_the_best_practice_and_replication_findings() -> None
 
 def test_ha_status_replays_best_practice_findings_and_warns_if_a_recording_lacks_the_facts(tmp_path: Path) -> None:
     world = cluster()
-    world.guest(200, THICK)
+    add_ha_vm(world, 200, THICK)
     for name, sections in (("new", (*SECTIONS, REPLICATION_CONFIG)), ("old", (HA,))):
         recording.save(world.poll(*sections, HA_HISTORY), tmp_path / name)
     new, old = (ha_status(replay_fleet(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
@@ -191,7 +191,7 @@ def test_ha_status_replays_best_practice_findings_and_warns_if_a_recording_lacks
     assert [finding.code for finding in old.findings] == ["OUT-W-0003"]
 
 
-def without_nas(world: Cluster) -> None:
+def without_nas(world: World) -> None:
     text = str(world.answer("pve01", "replication-storages")[1]).replace(
         "nfs: nas\n", "nfs: nas\n\tnodes pve01,pve02\n"
     )
@@ -199,8 +199,8 @@ def without_nas(world: Cluster) -> None:
         node.overrides["replication-storages"] = (0, text, "")
 
 
-def mapped(world: Cluster) -> None:
-    world.guest(200, SHARED + "hostpci0: mapping=gpu\n")
+def mapped(world: World) -> None:
+    add_ha_vm(world, 200, SHARED + "hostpci0: mapping=gpu\n")
     for node in world.nodes.values():
         node.overrides["room-mappings"] = (0, "pci gpu\npci \tmap id=1,node=pve01\npci \tmap id=1,node=pve02\n", "")
 
@@ -210,14 +210,14 @@ def mapped(world: Cluster) -> None:
     [
         (without_nas, "storage nas is not enabled on pve03, where HA may start vm:100, vm:101"),
         (
-            lambda world: world.storages("pve03", down="nas"),
+            lambda world: set_storages(world, "pve03", down="nas"),
             "storage nas is not active on pve03, where HA may start vm:100, vm:101",
         ),
         (mapped, "resource mapping gpu has no device on pve03, where HA may start vm:200"),
     ],
 )
 def test_a_storage_or_mapping_missing_on_a_possible_ha_recovery_node_is_reported(
-    inject_fault: Callable[[Cluster], None], message: str
+    inject_fault: Callable[[World], None], message: str
 ) -> None:
     world = cluster()
     inject_fault(world)
@@ -235,9 +235,9 @@ def test_a_storage_query_timeout_is_reported_as_unread_and_not_as_an_inactive_st
 
 
 def test_a_node_without_enough_memory_for_the_ha_guests_of_a_failed_node_is_reported() -> None:
-    world = Cluster()
-    world.guest(200, "memory: 60000\n")
-    world.guest(201, "memory: 60000\n", "pve03")
+    world = empty_cluster()
+    add_ha_vm(world, 200, "memory: 60000\n")
+    add_ha_vm(world, 201, "memory: 60000\n", "pve03")
 
     (finding,) = findings_of(world)
 
@@ -249,9 +249,11 @@ def test_a_node_without_enough_memory_for_the_ha_guests_of_a_failed_node_is_repo
 
 
 def test_the_ha_memory_check_names_the_same_nodes_as_ha_what_if() -> None:
-    world = Cluster(5)
+    world = empty_cluster(5)
     for vmid in range(200, 240):
-        world.guest(vmid, f"memory: {vmid % 7 * 4000 + 512}\n" + (ZFS if vmid % 9 == 0 else ""), f"pve0{vmid % 3 + 1}")
+        add_ha_vm(
+            world, vmid, f"memory: {vmid % 7 * 4000 + 512}\n" + (ZFS if vmid % 9 == 0 else ""), f"pve0{vmid % 3 + 1}"
+        )
     facts = world.facts(*SECTIONS)
     predicted = {
         (finding.subject, lost)
@@ -276,10 +278,10 @@ def test_the_ha_memory_check_names_the_same_nodes_as_ha_what_if() -> None:
     ],
 )
 def test_the_ha_memory_check_is_skipped_with_a_dead_or_maintenance_node_or_ha_disarmed(
-    inject_fault: Callable[[Cluster], None],
+    inject_fault: Callable[[World], None],
 ) -> None:
     world = cluster()
-    world.guest(200, "memory: 60000\n")
+    add_ha_vm(world, 200, "memory: 60000\n")
     assert [finding.code for finding in findings_of(world)] == ["HAV-W-0039"]
     inject_fault(world)
 
@@ -288,7 +290,7 @@ def test_the_ha_memory_check_is_skipped_with_a_dead_or_maintenance_node_or_ha_di
 
 def test_the_ha_memory_check_is_skipped_if_a_node_failure_would_lose_quorum() -> None:
     world = cluster(2)
-    world.guest(200, "memory: 60000\n")
+    add_ha_vm(world, 200, "memory: 60000\n")
 
     assert findings_of(world) == ()
 
@@ -296,10 +298,10 @@ def test_the_ha_memory_check_is_skipped_if_a_node_failure_would_lose_quorum() ->
 @pytest.mark.slow
 def test_the_best_practice_checks_grow_linearly_with_the_guests() -> None:
     def operations(guests: int) -> int:
-        world = Cluster(8)
+        world = empty_cluster(8)
         names = list(world.nodes)
         for vmid in range(1000, 1000 + guests):
-            world.guest(vmid, SHARED, names[vmid % 8])
+            add_ha_vm(world, vmid, SHARED, names[vmid % 8])
             if vmid % 10 == 0:
                 world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
         facts = world.facts(*SECTIONS)

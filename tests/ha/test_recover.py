@@ -31,13 +31,9 @@ from tests.support.staged_fleet import fleet_for_stage
 RUN = "20261121-032104-0001"
 
 
-class Cluster(World):
-    """A cluster model with HA resources and replication jobs."""
-
-
 def without_recovery_node(directory: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = False) -> Stage:
     """Return an in-memory cluster in which pve02 was fenced and a rule allows no other node for VM 100."""
-    world = Cluster(3, storages=ALL_STORAGES)
+    world = World(3, storages=ALL_STORAGES)
     world.vm(100, "pve02", f"name: web\nscsi0: {disk},size=4G\n", status="running")
     world.add("vm:100", "pve02", state="recovery", exists=False)
     if apart:
@@ -183,7 +179,7 @@ def test_ha_recover_widen_relaxes_the_rule_that_leaves_the_guest_no_recovery_nod
 def test_ha_recover_widen_adds_the_replica_node_to_the_strict_rule(tmp_path: Path) -> None:
     """Without the rule, HA would choose pve01, where the guest would end in error state."""
     stage = without_recovery_node(tmp_path, disk="local-zfs:vm-100-disk-0")
-    assert isinstance(stage.world, Cluster)
+    assert isinstance(stage.world, World)
     stage.world.job("100-0", "pve03", on="pve02")
 
     methods, _ = diagnose(stage)

@@ -19,7 +19,7 @@ from pvefleet.core.inventory import Inventory
 from pvefleet.engine import planning
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.certificates import CERTIFICATES
-from pvefleet.facts.cluster import RawFacts
+from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -80,8 +80,7 @@ class NamedWorld(World):
     """A cluster model of three nodes with guests, which hosts.toml lists under the given names."""
 
     def __init__(self, called: tuple[Name, ...]) -> None:
-        self._given = called
-        super().__init__(len(called), storages=ALL_STORAGES)
+        super().__init__(names=[name.pve for name in called], storages=ALL_STORAGES)
         self.inventory = inventory(called)
         for node, name in zip(self.nodes.values(), called, strict=True):
             node.hostname = name.host
@@ -91,12 +90,10 @@ class NamedWorld(World):
         self.ct(102, self.third)
         self.cfg = f"local: 100-0\n\ttarget {self.second}\n\nlocal: 102-0\n\ttarget {self.first}\n"
 
-    def node_name(self, nodeid: int) -> str:
-        return self._given[nodeid - 1].pve
 
-    def poll(self, *sections: Section, here: str = "") -> RawFacts:
-        listed = tuple((entry.name, entry.pve_name) for entry in self.inventory.nodes)
-        return replace(super().poll(*sections, here=here), nodes=listed)
+def facts_of(world: NamedWorld, *sections: Section) -> ClusterFacts:
+    listed = tuple((entry.name, entry.pve_name) for entry in world.inventory.nodes)
+    return assemble(replace(world.poll(*sections), nodes=listed))
 
 
 def inventory(called: tuple[Name, ...]) -> Inventory:
@@ -138,14 +135,14 @@ def planned(procedure: Callable[[NamedWorld], Procedure[Any]]) -> Callable[[Name
     def build_report(world: NamedWorld) -> object:
         instance = procedure(world)
         return planning.plan(
-            instance, world.facts(*(section for section in instance.reads if isinstance(section, Section))), ()
+            instance, facts_of(world, *(section for section in instance.reads if isinstance(section, Section))), ()
         ).report
 
     return build_report
 
 
 def reported(report: Callable[[ClusterFacts], object], *sections: Section) -> Callable[[NamedWorld], object]:
-    return lambda world: report(world.facts(*sections))
+    return lambda world: report(facts_of(world, *sections))
 
 
 def third_node_key(world: NamedWorld) -> str:

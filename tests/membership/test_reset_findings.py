@@ -137,17 +137,13 @@ def test_reset_is_refused_when_the_guest_list_cannot_be_read() -> None:
     assert codes(world, "pve01") == {"SEP-E-0002"}
 
 
-class WorldWithGuestConfigs(World):
-    """A cluster model with HA and guest configurations."""
-
-
 WEB = "smbios1: uuid=11111111-2222-3333-4444-555555555555\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n"
 
 
-def with_guest(local_config: str | None, cluster_config: str | None) -> WorldWithGuestConfigs:
+def with_guest(local_config: str | None, cluster_config: str | None) -> World:
     """Return a cluster whose removed node still has an old copy of the configuration of guest 100 on pve01."""
-    world = with_removed_node(world=WorldWithGuestConfigs(3))
-    assert isinstance(world, WorldWithGuestConfigs)
+    world = with_removed_node(world=World(3))
+    assert isinstance(world, World)
     if cluster_config is not None:
         world.vm(100, "pve01", cluster_config)
     files = [(("pve01", "qemu", 100), local_config)] if local_config is not None else []

@@ -9,7 +9,7 @@ import pytest
 from pvefleet.facts.alerts import ALERT_STATUS
 from pvefleet.status.check import check_report
 from tests.support.fixes import fix_problem
-from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.world import World
 
 DELIVERED = {"delivered_at": int(NOW) - 60}
@@ -56,11 +56,11 @@ WORKS = agent("webhook", DELIVERED)
 def test_cluster_check_reports_each_alert_delivery_problem_as_one_finding(
     answers: tuple[str, ...], expected: dict[str, str]
 ) -> None:
-    class AlertWorld(World):
-        def _alert_status(self, node: WorldNode) -> tuple[int, str, str]:
-            return 0, answers[node.nodeid - 1], ""
+    world = World()
+    for node in world.nodes.values():
+        node.overrides["alert-status"] = (0, answers[node.nodeid - 1], "")
 
-    findings = check_report(AlertWorld().facts(ALERT_STATUS), only=["AGT"]).findings
+    findings = check_report(world.facts(ALERT_STATUS), only=["AGT"]).findings
 
     assert [(finding.code, finding.message) for finding in findings] == list(expected.items())
     assert not any(map(fix_problem, findings))

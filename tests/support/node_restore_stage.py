@@ -20,7 +20,7 @@ from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
 from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.recovery.node_restore.situation import Inputs
 from tests.support.in_memory.call import Call
-from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.guests import Copy
 from tests.support.in_memory.state.storages import ALL_STORAGES
@@ -57,10 +57,6 @@ class RebuildWorld(World):
         guest = {"by": "node.restore", "since": 1, "complete": True, "ha_state": "", "onboot": True}
         guests = {vmid: guest | {"replication_jobs": [], "backup_jobs": {}} | values for vmid in vmids}
         self.shared.files[hold_program.RECORD] = json.dumps({"format": 1, "guests": guests, "disabled_jobs": []})
-
-    def _held_volumes(self, node: WorldNode) -> tuple[int, str, str]:
-        local = [f"local-zfs:{name.rpartition('/')[2]}" for name in self.pools.volumes.get(node.name, ())]
-        return 0, "storage nas\nstorage local-zfs\n" + "".join(f"volume {name}\n" for name in self.nas + local), ""
 
 
 def host_files(files: Mapping[str, str], *, nodeid: int = 2) -> HostFiles:

@@ -33,7 +33,10 @@ LEFT_WITHOUT_NOTICE: Sequence[Line] = (
     (6, "corosync", "  [TOTEM ] A new membership (1.40) was formed. Members left: 2"),
     (6, "corosync", "  [TOTEM ] Failed to receive the leave message. failed: 2"),
 )
-_EMPTY = re.compile(r"(membership|operations)-log|api-requests|pstore|(boot-end|reset-reason|peer-log|logins)-\d+")
+_LOGS = (
+    *("membership-log", "operations-log", "api-requests", "pstore"),
+    *(f"{log}-{boot}" for log in ("boot-end", "reset-reason", "peer-log", "logins") for boot in range(1, 21)),
+)
 
 
 class _FixedClock(Environment):
@@ -58,12 +61,11 @@ class OutageWorld(World):
         super().__init__()
         for node in self.nodes.values():
             node.uptime = 30 * 86400
-
-    def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
-        defaults = {"boots": (0, self._list([(BOOT, -29 * 86400, 3600)]), ""), "local-bmc": (127, "", "")}
-        defaults["cluster-log"] = (0, '{"data": []}', "")
-        default = defaults.get(source, (0, "", "") if _EMPTY.fullmatch(source) else None)
-        return self[name].overrides.get(source, default) if default else super().answer(name, source)
+            node.outputs = dict.fromkeys(_LOGS, (0, "", "")) | {
+                "boots": (0, self._list([(BOOT, -29 * 86400, 3600)]), ""),
+                "local-bmc": (127, "", ""),
+                "cluster-log": (0, '{"data": []}', ""),
+            }
 
     def set_output(self, node: str, source: str, text: str) -> None:
         self[node].overrides[source] = (0, text, "")

@@ -24,7 +24,7 @@ from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.takeovers import Takeover
 from pvefleet.fleet.fleet import Fleet
 from tests.support import pasting
-from tests.support.in_memory.node import NOW, WorldNode
+from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.in_memory.state.storages import ALL_STORAGES
@@ -70,6 +70,7 @@ class SiteWorld(World):
         for node in self.nodes.values():
             node.boot_number, node.cpu_model = 1, "Xeon 1"
         self.bridge, self.key = bridge, name.encode().hex().ljust(64, "0")
+        self.read_other_clusters = _read_other_clusters
         self.other: Any = None
         self.standby: tuple[Standby, ...] = ()
         self.pinging: set[str] = set()
@@ -105,8 +106,7 @@ class SiteWorld(World):
 
     def answer_all(self, source: str, text: str, status: int = 0) -> None:
         """Set the output of a source on every node."""
-        for node in self.nodes.values():
-            node.overrides[source] = (status, text, "")
+        self.override(source, (status, text, ""))
 
     @property
     def holds(self) -> dict[int, Any]:
@@ -157,15 +157,13 @@ class SiteWorld(World):
         readings = [PowerReading(at, power, power.value) for at in (0.0, 60.0) if (power := self.bmc.get(name))]
         return Observations({WORKSTATION: ProbeRound((probe,))}, power=tuple(readings))
 
-    def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
-        if not any(isinstance(item, OtherCluster) for item in reads):
-            return facts
-        with pasting.in_memory_fleet(self) as base:
-            fleet = fleet_for_task(base, ns["cluster.status"], Selection())
-            return OtherClusters(fleet, self.statements).add_to(facts, reads)
 
-    def _room_machinery(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, super()._room_machinery(node)[1].replace("vmbr0", self.bridge), ""
+def _read_other_clusters(world: SiteWorld, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
+    if not any(isinstance(item, OtherCluster) for item in reads):
+        return facts
+    with pasting.in_memory_fleet(world) as base:
+        fleet = fleet_for_task(base, ns["cluster.status"], Selection())
+        return OtherClusters(fleet, world.statements).add_to(facts, reads)
 
 
 def two_clusters() -> SiteWorld:

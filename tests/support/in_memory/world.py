@@ -51,18 +51,24 @@ class World(
     DefaultAnswers,
     DefaultUsage,
 ):
-    """A healthy cluster of *count* nodes named pve01, pve02 and so on. *storages* is the text of storage.cfg."""
+    """A healthy cluster of the nodes *names*, or of *count* nodes from pve01 upwards. *storages* is storage.cfg."""
 
-    def __init__(self, count: int = 3, *, links: int = 2, name: str = "lab", storages: str = LOCAL_STORAGES) -> None:
+    def __init__(
+        self,
+        count: int = 3,
+        *,
+        links: int = 2,
+        name: str = "lab",
+        storages: str = LOCAL_STORAGES,
+        names: Sequence[str] = (),
+    ) -> None:
         self.name, self.links, self.storage_cfg = name, links, storages
-        self.nodes = {self.node_name(n): WorldNode(self.node_name(n), n) for n in range(1, count + 1)}
+        names = names or [f"pve{nodeid:02d}" for nodeid in range(1, count + 1)]
+        self.nodes = {node: WorldNode(node, nodeid) for nodeid, node in enumerate(names, 1)}
         self.listed = list(self.nodes)
         """The nodes in hosts.toml."""
+        self.read_other_clusters: Callable[[Any, ClusterFacts, Reads], ClusterFacts] | None = None
         super().__init__()
-
-    def node_name(self, nodeid: int) -> str:
-        """Return the Proxmox VE name of the node with this ID."""
-        return f"pve{nodeid:02d}"
 
     def __getitem__(self, name: str) -> WorldNode:
         return self.nodes[name]
@@ -96,8 +102,8 @@ class World(
         return cluster_facts.assemble(self.poll(*sections, here=here))
 
     def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
-        """Return *facts* with the other clusters that *reads* requests. This model has no other clusters."""
-        return facts
+        """Return *facts* with the other clusters that *reads* requests."""
+        return self.read_other_clusters(self, facts, reads) if self.read_other_clusters else facts
 
     def poll(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
         """Poll the nodes as pvefleet does, and return their raw answers."""

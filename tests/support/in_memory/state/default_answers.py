@@ -36,9 +36,6 @@ class DefaultAnswers:
     def _fallback(self, node: WorldNode) -> Answer:
         return 0, "timer inactive\nservice inactive\n", ""
 
-    def _held_volumes(self, node: WorldNode) -> Answer:
-        return 0, "", ""
-
     def _restore_state(self, node: WorldNode) -> Answer:
         return 0, f"{node.name}\n\n\n", ""
 
@@ -162,7 +159,7 @@ class DefaultAnswers:
 
     def _room_machinery(self, node: WorldNode) -> Answer:
         model = f"model {node.cpu_model}\n" if node.cpu_model else ""
-        return 0, f"memory {64 * 2**30}\navailable {node.memory}\ncpus 16\nflags aes\nbridge vmbr0\n{model}", ""
+        return 0, f"memory {64 * 2**30}\navailable {node.memory}\ncpus 16\nflags aes\nbridge {self.bridge}\n{model}", ""
 
     def _room_storages(self, node: WorldNode) -> Answer:
         head, size = "Name Type Status Total Used Available %\n", f"{9 << 30} {1 << 30} {8 << 30} 11.11%"

@@ -15,6 +15,8 @@ class Network:
 
     def __init__(self) -> None:
         super().__init__()
+        self.bridge = "vmbr0"
+        """The bridge that every node has for its guests."""
         self.link_addresses: dict[int, dict[str, str]] | None = None
         """The addresses that corosync is using, by link and node, if they are not the default addresses."""
         self.cut: set[tuple[str, int]] = set()

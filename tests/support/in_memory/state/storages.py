@@ -27,6 +27,8 @@ class Storages:
     def __init__(self) -> None:
         super().__init__()
         self.pools = Pools()
+        self.nas: list[str] | None = None
+        """The volume IDs on ``nas`` for the source ``held-volumes``. With None, that source lists no storage."""
         self.storage_contents: dict[str, dict[tuple[str, str], tuple[str, ...] | None]] = {}
         """The volumes on each node's non-ZFS storages, by storage name and type.
 
@@ -63,6 +65,12 @@ class Storages:
                 text += f"inside\t{name}\t{tag}\n" if tag else f"name\t{name}\n"
             text += "" if names is None else "whole\n"
         return 0, text, ""
+
+    def _held_volumes(self, node: WorldNode) -> Answer:
+        if self.nas is None:
+            return 0, "", ""
+        local = [f"local-zfs:{name.rpartition('/')[2]}" for name in self.pools.volumes.get(node.name, ())]
+        return 0, "storage nas\nstorage local-zfs\n" + "".join(f"volume {name}\n" for name in self.nas + local), ""
 
     def _snapshot_sizes(self, node: WorldNode) -> Answer:
         return self.pools.sizes(node.name)
