@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import ast
+import re
 from pathlib import Path
+from symtable import symtable
 
 import pytest
 
 from lab.pve.cfs import CommandError
 from tests.support.in_memory.call import UnknownCommand, Violation
 from tests.support.in_memory.stage import Stage
+from tests.support.in_memory.world import World
 
 DISK = "rpool/data/vm-100-disk-0"
 CONFIG = "/etc/pve/nodes/{}/qemu-server/100.conf".format
@@ -87,3 +91,21 @@ def test_without_quorum_a_program_refuses_to_write_and_a_redirection_breaks_an_i
         stage.run("pve02", "qm set 100 --onboot 0")
     with pytest.raises(Violation, match="pve02 wrote to /etc/pve without quorum"):
         run_script(stage, "pve02", f"echo 'onboot: 0' >>{CONFIG('pve02')}")
+
+
+def test_subclasses_of_world_override_only_the_constructor() -> None:
+    """A scenario configures the state. An override would answer from a state that the programs do not change."""
+    texts = [path.read_text() for path in Path(__file__).parents[1].rglob("*.py")]
+    members = {name for name in dir(World()) if name != "__init__"}
+    bases, overrides = ["World"], set()
+    while bases:
+        header = re.compile(rf"class (\w+)\([^)]*\b{bases.pop()}\b")
+        for text in filter(header.search, texts):
+            for node in ast.walk(ast.parse(text)):
+                if isinstance(node, ast.ClassDef) and node.name in header.findall(text):
+                    bases.append(node.name)
+                    (scope, *_) = symtable(ast.unparse(node), node.name, "exec").get_children()
+                    defined = {symbol.get_name() for symbol in scope.get_symbols() if symbol.is_assigned()}
+                    overrides |= {f"{node.name}.{name}" for name in defined & members}
+
+    assert overrides == set()
