@@ -69,8 +69,6 @@ class Sites:
         self.prod.job("100-0", "pve01", on="pve02")
         self.prod.pools.snapshot("vm-100-disk-0", "__replicate_100-0_1__", 60, "pve01", "pve02")
         self.standby.vm(103, "pve01", vm(103, identity=999), status="running")
-        archives = self.standby.archives.items()
-        self.answer("archive-configs", "".join(f"@config {name}\n{text}" for name, text in archives))
 
     def answer(self, source: str, text: str, status: int = 0) -> None:
         for node in self.standby.nodes.values():
