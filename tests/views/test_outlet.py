@@ -25,8 +25,6 @@ from tests.support.run_with_progress import UNDISTURBED_OUTCOME, run_rollback_wi
 from tests.support.scenarios.snapshots_rollback_guest import RUN
 from tests.support.sweep_sampling import sample_kill_points
 
-pytestmark = pytest.mark.clocked
-
 ROOT = Path(__file__).resolve().parents[2]
 FULL = "error: cannot write the output: No space left on device"
 
@@ -91,6 +89,7 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
         (("json",), ">&-", 1, "error: cannot write the output: Bad file descriptor"),
     ],
 )
+@pytest.mark.clocked
 def test_run_completes_when_its_output_goes_to_a_full_disk_or_a_closed_descriptor(
     tmp_path: Path, options: tuple[str, ...], shell: str, code: int, expected_error: str
 ) -> None:
@@ -105,6 +104,7 @@ def test_run_completes_when_its_output_goes_to_a_full_disk_or_a_closed_descripto
         assert "hint: show the outcome of the run:\n        pvefleet run.show 20261121-032104-0001" in err
 
 
+@pytest.mark.clocked
 def test_run_completes_with_a_warning_when_the_local_state_directory_is_full(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -122,6 +122,7 @@ def test_run_completes_with_a_warning_when_the_local_state_directory_is_full(
     assert "the copy of the run journal on this workstation is incomplete" in capsys.readouterr().out
 
 
+@pytest.mark.clocked
 def test_run_completes_when_its_terminal_has_been_closed(tmp_path: Path) -> None:
     """As under nohup, every write fails, including those of the live line's thread."""
     master_fd, slave_fd = os.openpty()
@@ -132,6 +133,7 @@ def test_run_completes_when_its_terminal_has_been_closed(tmp_path: Path) -> None
         os.close(slave_fd)
 
 
+@pytest.mark.clocked
 def test_run_completes_while_its_output_reader_is_stalled(tmp_path: Path) -> None:
     """Ctrl-S, a pager or a hung connection can stall the reader. It receives the buffered output when it resumes."""
     journal = tmp_path / "stage" / "machine-one" / RUN / "journal"
@@ -152,6 +154,7 @@ def test_run_completes_while_its_output_reader_is_stalled(tmp_path: Path) -> Non
     assert ": verify that VM 100 is running" in output.splitlines()[-1]
 
 
+@pytest.mark.clocked
 def test_exception_in_the_progress_view_does_not_stop_later_events(capsys: pytest.CaptureFixture[str]) -> None:
     with progress(as_json=False) as emit:
         emit(RunEvent("begun", "r", "now", count=None))  # type: ignore[arg-type]
@@ -161,6 +164,7 @@ def test_exception_in_the_progress_view_does_not_stop_later_events(capsys: pytes
 
 
 @pytest.mark.parametrize(("ignored", "code", "state"), [(False, 130, "paused"), (True, 0, "done")])
+@pytest.mark.clocked
 def test_sighup_pauses_a_run_unless_the_signal_is_ignored_as_under_nohup(
     tmp_path: Path, ignored: bool, code: int, state: str
 ) -> None:
@@ -177,6 +181,7 @@ def test_sighup_pauses_a_run_unless_the_signal_is_ignored_as_under_nohup(
     assert (exit_code, outcome["state"]) == (code, state)
 
 
+@pytest.mark.clocked
 def test_sigint_is_deferred_until_the_current_output_is_complete() -> None:
     printed, before = [], signal.getsignal(signal.SIGINT)
 
@@ -191,6 +196,7 @@ def test_sigint_is_deferred_until_the_current_output_is_complete() -> None:
     assert signal.getsignal(signal.SIGINT) is before
 
 
+@pytest.mark.clocked
 def test_interrupt_with_a_slow_reader_finishes_the_current_line_and_drops_the_rest() -> None:
     """Half of the second line is already in the pipe when the run ends and the interrupt discards the other lines."""
     lines = [f"{letter * 2999}\n".encode() for letter in "abcd"]
@@ -218,6 +224,7 @@ class Interrupted(io.StringIO):
         raise KeyboardInterrupt
 
 
+@pytest.mark.clocked
 def test_interrupt_while_printing_the_result_leaves_the_run_complete_and_exits_with_1(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -230,6 +237,7 @@ def test_interrupt_while_printing_the_result_leaves_the_run_complete_and_exits_w
     assert f"error: cannot show the result: interrupted\n{hint}" in capsys.readouterr().err
 
 
+@pytest.mark.clocked
 def test_json_output_escapes_characters_that_the_output_encoding_lacks(tmp_path: Path) -> None:
     """The output remains valid JSON, because JSON has its own escape sequences."""
     name = "caf\xe9 \U0001f600 \ud800"
