@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from lab.client import Lab
-from tests.support.waiting import poll_until
+from tests.support.waiting import poll_until, wait_for_script
 from tests.system.conftest import CommandResult, Operator
 
 pytestmark = pytest.mark.lab
@@ -216,6 +216,8 @@ class TestPower:
         assert lab.status()["nodes"][1]["state"] == "off"
         _, journal, _ = lab.exec("pve01", ["journalctl", "-t", "pvefleet", "--no-pager", "-q"])
         assert b"powering off pve02: off" in journal
+        # pvefleet distrusts a BMC that reports "off" for a corosync member.
+        wait_for_script(lab, "pve01", "corosync-quorumtool -s | grep 'Total votes: *2'")
         again = operator.fab("node.power", "pve02", "off", "--json")
         assert (again.exit, again.document["outcome"]) == (0, "already")
 

@@ -246,7 +246,7 @@ def test_corosync_restart_and_set_totem_are_refused_without_quorum(
     lab.partition(("pve01",), ("pve02",), ("pve03",))
     assert wait_until_no_node_is_quorate(operator)
 
-    for number, change in enumerate((["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=1500"])):
+    for number, change in enumerate((["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=3500"])):
         result = operator.fab(*change, "--yes", PVEFLEET_STATE=str(tmp_path / str(number)))
         assert result.exit == 3, result.err
         assert "quorum" in result.err or "member" in result.err

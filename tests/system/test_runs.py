@@ -214,7 +214,7 @@ def test_unjoined_node_in_hosts_toml_does_not_block_corosync_changes(inventory: 
     with inventory.open("a") as file:
         file.write('[clusters.lab.nodes.pve09]\naddress = "127.77.9.9:2222"\nlinks = ["10.77.0.9", "10.78.0.9"]\n')
 
-    for change in (["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=1500"]):
+    for change in (["cluster.restart-corosync"], ["cluster.set-totem", "--set", "token=3500"]):
         result = Operator(inventory).fab(*change, "--plan", PVEFLEET_STATE=str(tmp_path))
         assert result.exit == 0, result.out
 
