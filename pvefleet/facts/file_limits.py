@@ -118,17 +118,16 @@ def tar_members(path: Path | str, stream: IO[bytes] | None = None) -> Iterator[t
     size = headers = 0
 
     class CheckedHeader(tarfile.TarInfo):
-        @classmethod
-        def frombuf(cls, *args: Any, **kwargs: Any) -> Any:
+        # tarfile provides this hook for subclasses. Newer versions bypass the public frombuf() and fromtarfile().
+        def _proc_member(self, archive: tarfile.TarFile) -> Any:
             nonlocal size, headers
-            header = super().frombuf(*args, **kwargs)
             # tarfile reads a long name or an extended header into memory.
-            if header.size < 0 or (header.size > _MAX_HEADER and not header.isreg()):
+            if self.size < 0 or (self.size > _MAX_HEADER and not self.isreg()):
                 raise ValueError("oversized tar header")
-            size, headers = size + header.size, headers + 1
+            size, headers = size + self.size, headers + 1
             require_at_most(size, MAX_UNPACKED, f"the unpacked size of {path}")
             require_at_most(headers, MAX_FILES, path, "files")
-            return header
+            return super()._proc_member(archive)  # type: ignore[misc]
 
     with tarfile.open(None if stream else path, fileobj=stream, tarinfo=CheckedHeader) as archive:
         for member in archive:
