@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import inspect
 import re
 import sys
 from collections import defaultdict
@@ -84,7 +85,7 @@ def trace_lanes(*plans: Planned) -> Trace:
     for module in [module for name, module in sys.modules.items() if name.startswith("pvefleet.")]:
         for function in vars(module).values():
             # A function that caches a gate would not run again.
-            if isinstance(function, type(_positions)) and "Check" in function.__annotations__.get("return", ""):
+            if isinstance(function, type(_positions)) and "Check" in str(inspect.signature(function).return_annotation):
                 function.cache_clear()
     with Trace() as trace:
         for plan in plans:

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -72,8 +72,12 @@ def test_run_completes_when_the_output_reader_exits_at_any_event(
                 if event == at:
                     disconnect(reader)
 
-            monkeypatch.setattr(sys, "stdout" if as_json else "stderr", outlet(stream, result=as_json))
-            code, outcome, _ = run_rollback_with_progress(tmp_path / str(at), as_json=as_json, before=before)
+            with monkeypatch.context() as patch:
+                patch.setattr(sys, "stdout" if as_json else "stderr", output := outlet(stream, result=as_json))
+                code, outcome, _ = run_rollback_with_progress(tmp_path / str(at), as_json=as_json, before=before)
+            # Otherwise the garbage collector would flush the output to a descriptor that may have been reused.
+            with suppress(BrokenPipeError):
+                output.close()
 
             assert (code, outcome) == (0, UNDISTURBED_OUTCOME), at
 
