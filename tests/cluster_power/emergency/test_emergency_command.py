@@ -169,7 +169,6 @@ def test_emergency_shutdown_rejects_a_missing_invalid_or_misplaced_deadline(
         emergency_request(cluster.fleet, emergency=emergency, deadline=deadline, auto_start=False)
 
 
-@pytest.mark.slow
 def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(cluster: Cluster) -> None:
     """The dead node never answers, so this also shows that the hand-over does not wait for it."""
     kill(cluster, "pve03")
@@ -193,7 +192,6 @@ def test_emergency_report_and_journal_list_forced_guests_and_skipped_nodes(clust
     assert set(report.notes) <= set(runs.run_details(context, stored).notes)
 
 
-@pytest.mark.slow
 def test_time_at_the_confirmation_prompt_does_not_count_against_the_emergency_deadline(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
