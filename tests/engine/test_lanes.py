@@ -217,6 +217,16 @@ def test_no_further_lane_starts_after_a_failure_if_the_procedure_sets_stops_all(
     assert phases(report)["crate11"] == "waiting"
 
 
+def test_a_lane_whose_gate_opens_after_a_failure_does_not_act_if_the_procedure_sets_stops_all(tmp_path: Path) -> None:
+    crates = Crates(broken=frozenset({"crate1"}), busy={"crate0": 40.0})
+    stage = make_stage(tmp_path / "stage", crates)
+
+    report = start(stage.process("one"), PackAll(2, gate_timeout=100.0))
+
+    assert report.state is RunState.STUCK
+    assert (crates.busy, crates.started) == ({}, {"crate1": 1})
+
+
 @pytest.mark.parametrize("watched", [False, True])
 def test_a_step_with_a_watch_command_finishes_without_repeated_polls(tmp_path: Path, watched: bool) -> None:
     process = make_stage(tmp_path / "stage", Crates()).process("one")

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
-from pvefleet.core.errors import NotNow
+from pvefleet.core.errors import NotNow, Refused
 from pvefleet.engine import planning, runs
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate_and_failback import Failback, Migrate, Switchover
@@ -145,6 +145,13 @@ def test_salvage_does_not_rename_the_last_replica_of_a_guest_with_lost_disks(sta
     report = planned(stage, Salvage("pve03"))
 
     assert (report.steps, report.refusals) == ((), ())
+
+
+def test_salvage_is_refused_if_the_volumes_of_the_node_could_not_be_read(stage: Stage) -> None:
+    stage.world["pve03"].overrides["zfs-datasets"] = (124, "", "")
+
+    with pytest.raises(Refused, match="the ZFS volumes on pve03 could not be read"):
+        Salvage("pve03").premise(stage.process("plan").run_context().observe(Salvage.reads))
 
 
 def test_deleting_a_job_is_refused_for_the_newest_replica_of_a_lost_disk_only(stage: Stage) -> None:

@@ -21,6 +21,8 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.failover.decide import FailoverOptions, StartPolicy, decide_failover
+from pvefleet.guests.node_fit import can_migrate
+from pvefleet.guests.selection import select_single_guest
 from pvefleet.ha import rules_command
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manage_groups import AddGroup
@@ -237,6 +239,17 @@ def test_what_if_reports_a_container_as_down_when_ha_cannot_migrate_it() -> None
         (guest,) = simulate_scenario(facts, Scenario(drained=("pve02",))).guests
 
         assert (guest.fate, guest.target, guest.runs) == (OutcomeKind.STUCK, "pve02", runs)
+
+
+def test_migration_of_a_guest_whose_configuration_was_not_read_is_in_doubt() -> None:
+    world = make_world(CASES["VM without an identity, older target"], under_ha=False)
+    for source in GUEST_CONFIGS.sources:
+        world.override(source.name, TIMED_OUT)
+    facts = world.facts(GUESTS, GUEST_CONFIGS, HA, ROOM, REPLICATION_CONFIG)
+
+    fit = can_migrate(facts, select_single_guest(facts, "100"), "pve03")
+
+    assert [doubt.essential for doubt in fit.doubts] == [True]
 
 
 def test_a_recording_without_the_newer_sources_replays_with_unknown_answers() -> None:

@@ -16,7 +16,7 @@ from pvefleet.facts.database_check import DatabaseBackup
 from pvefleet.facts.database_check_program import read_files
 from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.decision import SourceRequest
-from pvefleet.recovery.database.repair import RepairDatabase
+from pvefleet.recovery.database.repair import RepairDatabase, is_intact
 from tests.support import kill_sweep
 from tests.support.database_stage import (
     FILES,
@@ -71,6 +71,15 @@ def start(process: Process) -> RunReport:
     planned = planning.plan(REPAIR, process.run_context().observe(REPAIR.reads), ())
     assert planned.report.refusals == ()
     return runs.start(planned, process.run_context(), f"20261121-032104-{process.runs_directory.name}")
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("", True), ("duplicate-file", False)])
+def test_repair_is_verified_by_the_database_even_if_pmxcfs_runs(tmp_path: Path, fault: str, expected: bool) -> None:
+    stage = make_database_stage(tmp_path, fault)
+    show_host(stage)
+    stage.world[NODE].pmxcfs = "running"
+
+    assert is_intact(stage.process("one").run_context().observe(REPAIR.reads), node=NODE).met is expected
 
 
 def test_repair_db_has_nothing_to_do_for_an_intact_database(tmp_path: Path) -> None:
