@@ -62,6 +62,20 @@ def test_replica_may_be_destroyed_but_the_last_copy_of_a_disk_may_not(stage: Sta
         stage.run("pve02", f"zfs destroy -r {DISK}")
 
 
+def test_migration_and_replication_of_a_guest_exclude_each_other(stage: Stage) -> None:
+    stage.seconds |= {"replication": 100, "migrate": 70}
+    stage.run("pve02", "pvesr schedule-now 100-0")
+    stage.advance_time(60)
+
+    with pytest.raises(CommandError, match="pve-migrate-100' - got timeout"):
+        stage.run("pve02", "qm migrate 100 pve01 --online")
+    stage.advance_time(100)
+    stage.run("pve02", "pvesr schedule-now 100-0")
+    stage.run("pve02", "qm migrate 100 pve01 --online")
+
+    assert stage.world.owner(100) == "pve01"
+
+
 def test_replication_over_unreplicated_writes_breaks_an_invariant(stage: Stage) -> None:
     stage.world.disks(100, "pve01")[DISK].writes = frozenset({1})
     stage.run("pve02", "pvesr schedule-now 100-0")

@@ -143,6 +143,7 @@ def migrate(stage: Stage, source: str, vmid: int, target: str, *, by_ha: bool = 
     unlocked_config(world, source, vmid)
     if world[target] not in world.members(source):
         raise CommandError(f"target node '{target}' is not online")
+    yield from replication.wait_for_migration_lock(world, source, vmid, 10)
     world.set_lock(vmid, "migrate")
     try:
         with listed_task(world, source, "migrate", vmid):

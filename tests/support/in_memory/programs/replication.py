@@ -71,13 +71,31 @@ def _is_replicating(world: World, name: str, vmid: int) -> bool:
     return any(entry.get("pid") in pids for entry in world.states.get(name, {}).get(str(vmid), {}).values())
 
 
+def wait_for_migration_lock(world: World, name: str, vmid: int, seconds: int) -> Work:
+    """Wait up to *seconds* for a running job of the guest, which holds the guest's migration lock."""
+    for _ in range(seconds):
+        if _is_replicating(world, name, vmid):
+            yield 1.0
+    if _is_replicating(world, name, vmid):
+        raise CommandError(f"can't lock file '/var/lock/pve-manager/pve-migrate-{vmid}' - got timeout")
+    return ""
+
+
+def _is_migrating(world: World, name: str, vmid: int) -> bool:
+    return any(f"migrate:{vmid}:" in task for task in world.tasks.get(name, ()))
+
+
 def run_scheduler(stage: Stage) -> None:
     """Make one pass of pvescheduler on every node that can."""
     world = stage.world
     for name in world.nodes if world.cfg else ():
         if not (world.is_active(name, SCHEDULER) and world.is_writable(name)):
             continue
-        jobs = [job for job in adopt_jobs(world, name) if _is_due(stage, name, job)]
+        jobs = [
+            job
+            for job in adopt_jobs(world, name)
+            if _is_due(stage, name, job) and not _is_migrating(world, name, job.guest)
+        ]
         for vmid in sorted({job.guest for job in jobs if not _is_replicating(world, name, job.guest)}):
             stage.spawn(name, run_jobs(stage, [job.id for job in jobs if job.guest == vmid]))
 
@@ -116,6 +134,7 @@ def run_jobs(stage: Stage, job_ids: list[str]) -> Work:
 
 def run_job(stage: Stage, job: Job, seconds: float = 0.0) -> Work:
     """Run a job on the guest's owner, and record the result. Raise CommandError if the run fails."""
+    yield from wait_for_migration_lock(stage.world, stage.world.owner(job.guest), job.guest, 2)
     world, started_at = stage.world, int(stage.now)
     source, process = world.owner(job.guest), (7000 + job.guest, 770)
     entry = job_state(world, source, job)
