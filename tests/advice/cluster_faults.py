@@ -58,6 +58,12 @@ def _destroy_pve02(cluster: Cluster) -> Operator:
     )
 
 
+# This fault is defined and injected first, because its write to /etc/pve needs the votes of both other nodes.
+@fault("corosync-pve02 conf")
+def node_missed_a_change_of_corosync_conf(cluster: Cluster) -> None:
+    _miss_a_conf_change(cluster, "pve02")
+
+
 @fault("corosync-pve02")
 def corosync_is_stopped(cluster: Cluster) -> None:
     _stop(cluster, "pve02", COROSYNC)
@@ -107,11 +113,6 @@ def authkey_differs(cluster: Cluster) -> None:
 def authkey_is_missing(cluster: Cluster) -> None:
     cluster.model["pve03"].key = ""
     cluster.native("pve03", f"systemctl restart {COROSYNC}")
-
-
-@fault("corosync-pve02 conf")
-def node_missed_a_change_of_corosync_conf(cluster: Cluster) -> None:
-    _miss_a_conf_change(cluster, "pve02")
 
 
 @fault("corosync-pve03 conf")
