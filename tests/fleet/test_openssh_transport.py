@@ -21,7 +21,7 @@ from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.inventory import Endpoint, GatewayEntry, SshDestination
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.inventory import load_inventory
-from pvefleet.fleet.ssh.tied_process import make_socket_directory
+from pvefleet.fleet.ssh.tied_process import make_socket_directory, start_tied
 from pvefleet.fleet.ssh.user_config import resolve_entries
 from pvefleet.fleet.ssh.user_keys import offered_public_keys
 from tests.support.scenarios.closed_ports import closed_port
@@ -271,3 +271,11 @@ def test_ssh_control_socket_path_fits_the_macos_limit_despite_a_long_tmpdir(
     directory.rmdir()
 
     assert len(f"{directory}/master.1234567890123456") < 104
+
+
+def test_tied_program_ends_although_it_overlooks_the_first_signal(tmp_path: Path) -> None:
+    script = "trap 'trap - TERM' TERM; echo ready; sleep 30 & wait; sleep 30; echo survived"
+    with start_tied(("/bin/sh", "-c", script), tmp_path / "sockets") as process:
+        assert process.stdout.readline() == b"ready\n"
+        process.stdin.close()
+        assert b"survived" not in process.stdout.read()

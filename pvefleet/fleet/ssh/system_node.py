@@ -241,7 +241,7 @@ class SystemSshNode:
         """Give up a command that has not been sent. Only the log of a master that has exited proves that it was not."""
         master_responds = _finishes(check_master_argv(master.socket))
         self._drop(master)
-        if not master.ended.wait(2 * _MARGIN) or mark in master.sent_marks:
+        if not master.ended.wait(4 * _MARGIN) or mark in master.sent_marks:
             return command.frozen()
         return command.no_session() if master_responds else command.local_hang()
 

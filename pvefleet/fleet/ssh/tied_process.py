@@ -14,9 +14,10 @@ EXITED = "pvefleet: the program has exited"
 """The last line of standard output. The end of the file may come later, because a child can keep the output open."""
 
 # The wrapper's standard input is a pipe from pvefleet, which also reaches end of file if pvefleet is killed.
+# Before OpenSSH 9.6, ssh overlooks a signal that arrives just before it waits for input, so SIGKILL follows.
 _WRAPPER = (
     f'directory=$1; shift; {{ "$@"; echo "{EXITED}"; }} </dev/null & exec >/dev/null 2>&1;'
-    ' read -r _; rm -rf "$directory"; trap "" TERM; kill -TERM 0; kill -CONT 0'
+    ' read -r _; rm -rf "$directory"; trap "" TERM; kill -TERM 0; kill -CONT 0; sleep 1; kill -KILL 0'
 )
 
 _PREFIX = "pvefleet-ssh."
