@@ -57,7 +57,7 @@ def send_due_alerts(fleet: Fleet) -> AgentReport:
     if settings is None:
         raise Refused(
             "alerts are not configured on this host" if fleet.origin_node else "--alerts works only on a cluster node",
-            hint=pvefleet_step("check the alert settings of the nodes", f"{PROGRAM} node.test-alert").line,
+            hint=pvefleet_step("check the alert settings of the nodes", f"{PROGRAM} node.test-alert"),
         )
     outbox, problems = _outbox(fleet, settings), list[str]()
     try:

@@ -42,7 +42,7 @@ def send_test_alerts(fleet: Fleet) -> AlertTestReport:
     else:
         cluster, rows = fleet.cluster, tuple(_test_targets(fleet))
     if all(row.state is AlertTestState.OFF for row in rows):
-        hint = pvefleet_step("write alerts.toml next to hosts.toml, then run", f"{PROGRAM} node.install").line
+        hint = pvefleet_step("write alerts.toml next to hosts.toml, then run", f"{PROGRAM} node.install")
         raise Refused(f"alerts are not configured on {', '.join(row.node for row in rows)}", hint=hint)
     return AlertTestReport(cluster, rows)
 

@@ -39,11 +39,11 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
     unread = _nodes_with_unknown_agent(facts)
     if not keepers and unread:
         message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
-        raise Refused(message, hint=pvefleet_step("check the nodes", f"{PROGRAM} cluster.nodes").line)
+        raise Refused(message, hint=pvefleet_step("check the nodes", f"{PROGRAM} cluster.nodes"))
     if not keepers:
         raise Refused(
             "the agent is not installed on any reachable node",
-            hint=pvefleet_step("install it", f"{PROGRAM} node.install").line,
+            hint=pvefleet_step("install it", f"{PROGRAM} node.install"),
         )
     packed = recording.as_zip(raw, rpo_seconds=fleet.policy.rpo_seconds)
     summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(facts)}

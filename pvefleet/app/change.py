@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,7 +14,6 @@ from typing import Any
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
 from pvefleet.app.next_commands import (
     resumable_without_terminal,
-    resume_confirmation,
     typed_command,
     with_off_statements,
     with_typed_options,
@@ -26,14 +25,14 @@ from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.identity import require_matching_identity
 from pvefleet.cluster.node_standing import without_unjoined_nodes
 from pvefleet.cluster.run import PlanReport, RunEvent, RunReport
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import Hint, pvefleet_step, run_next
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.program import program_name
 from pvefleet.engine import lease_storage, planning, runs
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.memberships import EVIDENCE
@@ -108,10 +107,8 @@ def run_context_for(
     A login to a node that *procedure* presumes down is only tried when evidence is requested and the other evidence
     does not confirm that the node is down. *monitor* is a liveness monitor that is already watching those nodes.
     """
-    statements: Mapping[str, OperatorStatement] = procedure.operator_statements if procedure else {}
-    departing: Sequence[str] = procedure.special_hosts.departing if procedure else ()
-    qnetd_address = procedure.special_hosts.qnetd_address if procedure else ""
-    presumed_down: Sequence[str] = procedure.special_hosts.presumed_down if procedure else ()
+    hosts = procedure.special_hosts if procedure else SpecialHosts()
+    statements, presumed_down = hosts.statements, hosts.presumed_down
     members = expected_up = responsive = fleet
     liveness = monitor or LivenessMonitor(fleet, presumed_down)
     other_clusters = OtherClusters(fleet, statements)
@@ -122,19 +119,19 @@ def run_context_for(
         if needs_evidence and presumed_down:
             liveness.begin([entry for entry in fleet.entries if entry.name in presumed_down])
         polled = skip_direct_logins(expected_up, presumed_down) if needs_evidence else responsive
-        facts = observe(polled, reads, liveness, statements, qnetd_address)
+        facts = observe(polled, reads, liveness, statements, hosts.qnetd_address)
         if (
             needs_evidence
             and polled is not expected_up
             and not expected.are_confirmed_down(facts, names=presumed_down).met
         ):
-            facts = observe(expected_up, reads, liveness, statements, qnetd_address)
-        if procedure and (reinstalled := procedure.special_hosts.reinstalled):
-            facts = reinstalled.with_future_identity(facts)
-        if procedure and procedure.members_only:
+            facts = observe(expected_up, reads, liveness, statements, hosts.qnetd_address)
+        if hosts.reinstalled:
+            facts = hosts.reinstalled.with_future_identity(facts)
+        if procedure and procedure.traits.members_only:
             facts = without_unjoined_nodes(facts)
             members = restrict_to_polled_nodes(fleet, facts)
-        expected_up = skip_removed_nodes(members, departing, facts)
+        expected_up = skip_removed_nodes(members, hosts.departing, facts)
         responsive = skip_unresponsive_nodes(expected_up, presumed_down, facts)
         return other_clusters.add_to(facts, reads)
 
@@ -155,9 +152,7 @@ def run_context_for(
         runs_dir=fleet.environment.state_directory() / "runs",
         owner=f"{fleet.environment.user()}@{fleet.environment.hostname()}",
         on_event=on_event,
-        read_secret=SecretSource(fleet.environment, procedure.secret_files, procedure.secret_readers)
-        if procedure
-        else SecretSource(fleet.environment),
+        read_secret=SecretSource(fleet.environment, procedure.secrets if procedure else {}),
         poll_seconds=fleet.policy.poll_seconds,
     )
 
@@ -223,7 +218,7 @@ def _plan_and_run(
             collect_secrets(context, planned.lanes)
         run_report = runs.start(planned, context, new_run_id(fleet), confirmed=confirmed, poller=polls)
         if not fleet.environment.interactive:
-            run_report = resumable_without_terminal(run_report, resume_confirmation(procedure))
+            run_report = resumable_without_terminal(run_report, procedure.special_hosts.off_confirmation)
         return replace(run_report, findings=planned.report.findings)
 
 
@@ -246,10 +241,10 @@ def _refusal_error(report: PlanReport, options: ChangeOptions, typed: str) -> Re
     shows_plan = not (options.as_json or options.quiet)
     if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)
-    hint = AdviceLine(*report.advice) or report.next_command
+    hint: Hint = report.advice or run_next(report.next_command)
     if flags := accept_flags(report):
         accept = pvefleet_step("replace REASON and run", f"{typed} {flags}", condition="to accept the risk")
-        hint = accept.line if typed else f"to accept the risk, add {flags}"
+        hint = accept if typed else f"to accept the risk, add {flags}"
     return Refused(
         f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
         hint=hint,
@@ -264,7 +259,7 @@ def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environme
         present_plan(report, view_of)
     elif prompts:
         present_plan(report.impact, lambda _lines: print_impact)
-    alternatives = planned.procedure.alternative_confirmations(planned.premise)
+    alternatives = planned.procedure.confirmation(planned.premise).older
     try:
         return confirm_plan(
             report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=alternatives
@@ -274,7 +269,7 @@ def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environme
             raise
         consent = f"--confirm {shlex.quote(report.confirmation)}" if report.confirmation else "--yes"
         raise Refused(
-            refused.message, hint=pvefleet_step("review the plan, then run", f"{typed} {consent}").line
+            refused.message, hint=pvefleet_step("review the plan, then run", f"{typed} {consent}")
         ) from refused
 
 

@@ -7,7 +7,7 @@ them. A prompt uses the same terminal as the plan. If that terminal is gone, no 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from pvefleet.core.confirmation import same_confirmation
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import in_parentheses
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.procedure import Lane
+from pvefleet.engine.procedure import Lane, Secrets
 from pvefleet.engine.run_context import RunContext
 from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.fleet.environment import Environment
@@ -26,23 +26,23 @@ _ATTEMPTS = 3
 
 @dataclass(frozen=True, slots=True)
 class SecretSource:
-    """Supplies secrets by name, from one of *files* or *readers*, a prompt, or a line of standard input."""
+    """Supplies secrets by name, from one of *sources*, a prompt, or a line of standard input."""
 
     environment: Environment
-    files: Mapping[str, str] = field(default_factory=dict)
-    readers: Mapping[str, Callable[[bool], bytes]] = field(default_factory=dict)
+    sources: Secrets = field(default_factory=dict)
     _cache: dict[str, bytes] = field(default_factory=dict, repr=False)
 
     def __call__(self, name: str) -> bytes:
         """Return the secret *name*, including its line ending. Raise Refused if it is missing."""
-        if name not in self._cache and name in self.readers:
-            self._cache[name] = self.readers[name](self.environment.interactive)
-        if name not in self._cache and name in self.files:
+        source = None if name in self._cache else self.sources.get(name)
+        if callable(source):
+            self._cache[name] = source(self.environment.interactive)
+        elif source is not None:
             try:
-                self._cache[name] = Path(self.files[name]).read_bytes()
+                self._cache[name] = Path(source).read_bytes()
             except OSError as error:
                 hint = "run the command on the workstation that has this file" if error.filename else ""
-                raise Refused(f"cannot read {name} from {self.files[name]}: {error.strerror}", hint=hint) from error
+                raise Refused(f"cannot read {name} from {source}: {error.strerror}", hint=hint) from error
         if name not in self._cache:
             from pvefleet.views.prompt import ask_secret, read_secret
 

@@ -12,7 +12,7 @@ def report_error(error: PvefleetError) -> None:
     try:
         from pvefleet.views.console import print_error
 
-        print_error(error.message, error.hint)
+        print_error(error.message, error.advice)
     except (OSError, ImportError):
         # Without a free file descriptor, no further module can be loaded.
         lines = [f"error: {error.message}", *([f"  hint: {error.hint}"] if error.hint else [])]

@@ -25,6 +25,7 @@ from pvefleet.app.fleet_builder import Selection, fleet_for_task
 from pvefleet.app.on_node import empty_fleet, local_node_fleet, node_environment, recorded_fleet
 from pvefleet.app.scope import CLUSTER_VARIABLE, LOCAL_SETTING, Targets, with_default_cluster
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, validate_arguments
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment, current_environment, expand_path
@@ -93,7 +94,9 @@ class FleetExecutor(Executor):
         if command and not any(map(_takes_command, calls)):
             remote_command = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
             task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
-            raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {remote_command}")
+            raise UsageError(
+                "a command after -- requires cluster.exec", hint=suggest(f"{PROGRAM} {task} -- {remote_command}")
+            )
         expanded = []
         for call in calls:
             validate_arguments({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
@@ -114,7 +117,9 @@ class FleetExecutor(Executor):
                 nodes = call.kwargs[NODE_ARGUMENT] if call.task.takes_node_argument else ""
                 if call.task.as_login and "command" in call.kwargs and not (command or call.kwargs["command"]):
                     node, *remote_command = nodes.split(",")
-                    hint = f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(remote_command) or 'COMMAND'}"
+                    hint = suggest(
+                        f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(remote_command) or 'COMMAND'}"
+                    )
                     raise UsageError("the command to run on the nodes must follow --", hint=hint)
                 if replay and (hosts or nodes):
                     message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"

@@ -55,7 +55,7 @@ def find_task(tasks: Collection, name: str, *, change: bool) -> TaskDefinition:
     if is_report:
         raise UsageError(f"{name} is a report, not a change", hint="use report()")
     raise UsageError(
-        f"{name} is not available from Python", hint=pvefleet_step("use the command line", f"{PROGRAM} {name}").line
+        f"{name} is not available from Python", hint=pvefleet_step("use the command line", f"{PROGRAM} {name}")
     )
 
 

@@ -6,14 +6,12 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import Any
 
 from pvefleet.cluster.run import PlanReport, RunReport
-from pvefleet.core.advice import command_of, manual_step, next_steps, pvefleet_step, steps_of
+from pvefleet.core.advice import manual_step, next_steps, pvefleet_step, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, program_name
-from pvefleet.engine.procedure import Procedure
 from pvefleet.evidence.checks import needs_only_statement
 
 
@@ -73,19 +71,11 @@ def with_off_statements(report: PlanReport, typed: str) -> PlanReport:
     return replace(report, findings=findings, advice=fix, next_command=f"{PROGRAM} explain {unconfirmed[0].code}")
 
 
-def resume_confirmation(procedure: Procedure[Any]) -> str:
-    """Return the ``--confirm`` text with which the operator repeats that nodes are powered off; may be empty."""
-    return ", ".join(statement.text for statement in procedure.operator_statements.values())
-
-
 def resumable_without_terminal(report: RunReport, confirmation: str = "") -> RunReport:
     """Return *report* with the options that ``run.resume`` needs where it cannot prompt."""
     command = report.next_command
-    if not command.startswith(f"{PROGRAM} run.resume "):
+    if suggest(command).task != "run.resume":
         return report
-    options = (f" --confirm {shlex.quote(confirmation)}" if confirmation else "") + " --yes"
-    advice = tuple(
-        replace(steps_of(line)[-1], command=command + options).line if command_of(line) == command else line
-        for line in report.next
-    )
-    return replace(report, next=advice, next_command=command + options)
+    complete = command + (f" --confirm {shlex.quote(confirmation)}" if confirmation else "") + " --yes"
+    advice = tuple(replace(step, command=complete) if step.command == command else step for step in report.advice)
+    return replace(report, advice=advice, next_command=complete)

@@ -74,7 +74,7 @@ def read_local_cluster(node: Node) -> ClusterEntry:
     except ParseError as error:
         hint = pvefleet_step(
             "check the file with corosync -t. To see this node's status only", f"{PROGRAM} --alone cluster.status"
-        ).line
+        )
         raise NotUnderstood(f"{_COROSYNC_CONF}: {error}", hint=hint) from error
     cluster = conf.cluster_name or "" if conf else ""
     entries = {

@@ -103,7 +103,7 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
     if task.targets in (Targets.ONE, Targets.NAMED) and not named:
         raise UsageError(
             f"{path} requires a node name",
-            hint=pvefleet_step("", f"{PROGRAM} {path} {name}", condition="for example").line,
+            hint=pvefleet_step("", f"{PROGRAM} {path} {name}", condition="for example"),
         )
     node = LocalNode(name)
     if path in SINGLE_NODE_CHANGES:

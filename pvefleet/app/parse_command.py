@@ -36,7 +36,7 @@ def parse_stdin(name: str) -> Parsed:
     if text is None:
         raise UsageError(
             "parse reads its text from standard input",
-            hint=pvefleet_step("", f"{PROGRAM} parse {name} <FILE", condition="for example").line,
+            hint=pvefleet_step("", f"{PROGRAM} parse {name} <FILE", condition="for example"),
         )
     try:
         return Parsed(parsers.get(name).parse(text, quiet=True))

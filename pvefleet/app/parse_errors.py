@@ -13,13 +13,12 @@ from invoke.parser.context import ParserContext, to_flag
 from pvefleet.app.command_line import HELP, SHORT_NAMES, is_documented
 from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.app.task_list import tasks_by_group
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
 _UNKNOWN = re.compile(r"No idea what '(.*)' is!", re.DOTALL)
 _MISSING_VALUE = re.compile(r"Flag <Argument: ([\w-]+).*> needed value and was not given one!")
-_LIST_COMMANDS = pvefleet_step("to list the commands", f"{PROGRAM} {HELP}").line
 
 
 def explain_parse_error(
@@ -31,9 +30,9 @@ def explain_parse_error(
     context = error.context or core
     name = context.name
     show_help = (
-        pvefleet_step("", f"{PROGRAM} {HELP} {name}", condition="to list the arguments and options").line
+        pvefleet_step("", f"{PROGRAM} {HELP} {name}", condition="to list the arguments and options")
         if name
-        else _LIST_COMMANDS
+        else _list_commands()
     )
     if unknown := _UNKNOWN.fullmatch(str(error)):
         token = unknown[1]
@@ -60,12 +59,14 @@ def unknown_command_error(tokens: Sequence[str], tasks: Collection) -> UsageErro
     groups = tasks_by_group(tasks)
     typed = list(tokens[:2]) if tokens[0] in groups and tokens[1:] and not tokens[1].startswith("-") else [tokens[0]]
     if len(typed) == 1 and typed[0] in groups:
-        return UsageError(f"{typed[0]} is a group of commands", hint=f"{_LIST_COMMANDS} {typed[0]}")
+        return UsageError(f"{typed[0]} is a group of commands", hint=_list_commands(typed[0]))
     same_verb = [name for name in tasks.task_names if name.partition(".")[2] == "-".join(typed)]
     known = [*tasks.task_names, *groups, *SHORT_NAMES, HELP]
     similar = same_verb or get_close_matches(".".join(typed), [name for name in known if name != tokens[0]], 1, 0.7)
-    if similar:
-        hint = f"did you mean {' or '.join(sorted(similar))}?"
-    else:
-        hint = f"{_LIST_COMMANDS} {tokens[0]}" if tokens[0] in groups else _LIST_COMMANDS
+    listing = _list_commands(tokens[0] if tokens[0] in groups else "")
+    hint = f"did you mean {' or '.join(sorted(similar))}?" if similar else listing
     return UsageError(f"unknown command {' '.join(typed)!r}", hint=hint)
+
+
+def _list_commands(group: str = "") -> NextStep:
+    return pvefleet_step("to list the commands", f"{PROGRAM} {HELP} {group}".rstrip())

@@ -9,9 +9,9 @@ from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.consent import require_consent
 from pvefleet.app.stored_run import stored_lanes
 from pvefleet.cluster.run import RunNoteReport
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import lease, lease_storage, run_report, runs
@@ -81,14 +81,14 @@ def lease_holders(
                 f"an earlier process of this run may still be making changes on {missing[0]}. Restore access to "
                 "the node. If it is down, abort the run",
                 f"{PROGRAM} run.clean --run {found.header.id}",
-            ).line,
+            ),
         )
     return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
 
 
 def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str]) -> None:
     """Refuse unless the lease holders *names* are confirmed down, by a BMC or by the statements of ``--off``."""
-    from pvefleet.evidence.checks import evaluate_evidence, off_statement
+    from pvefleet.evidence.checks import evaluate_evidence
     from pvefleet.evidence.command import gather_evidence, parse_off_statements, required_level
 
     stated = {node: OperatorStatement(off_statement(node), how) for node, how in parse_off_statements(fleet, off)}
@@ -99,12 +99,12 @@ def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str
         proof = evaluate_evidence(evidence[entry.name], required_level(fleet, entry))
         if proof.suffices:
             continue
-        hint = AdviceLine(*proof.findings[0].advice)
+        hint: Hint = proof.findings[0].advice
         if not (proof.alive or entry.bmc or entry.name in stated):
             statements = " ".join(f"--off {entry.name}='how you verified it'" for entry in entries if not entry.bmc)
             hint = pvefleet_step(
                 "verify on site that the node is powered off, then", f"{PROGRAM} run.clean --run {run} {statements}"
-            ).line
+            )
         raise Refused(f"{entry.name} holds the run's lease and is unreachable: {proof.findings[0].message}", hint=hint)
 
 
@@ -132,11 +132,7 @@ def release_open_run(
     own_lease = lease.Lease(run_id, epoch, context.owner, run.header.fingerprint)
     lease.take(own_lease, holders, context.on_nodes, quorate=(), optional=run.header.nodes)
     still_held = lease.release(own_lease, holders, context.on_nodes)
-    message = pvefleet_step(
-        f"lease released, so that you can recover the cluster; still to do: {first_titles(pending)}. "
-        "Complete the abort afterwards",
-        f"{PROGRAM} run.clean --run {run_id}",
-    ).line
-    return RunNoteReport(
-        run_id, message, tuple(node.name for node in holders if node.name not in still_held), still_held
-    )
+    message = f"lease released, so that you can recover the cluster; still to do: {first_titles(pending)}"
+    complete = pvefleet_step("Complete the abort afterwards", f"{PROGRAM} run.clean --run {run_id}")
+    reached = tuple(node.name for node in holders if node.name not in still_held)
+    return RunNoteReport(run_id, message, reached, still_held, (complete,))

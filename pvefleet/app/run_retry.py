@@ -11,7 +11,7 @@ from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.run_review import discard_text
 from pvefleet.cluster.run import PlanReport, RunNoteReport, RunReport, RunState
 from pvefleet.cluster.verdict import first_unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import run_report, runs
@@ -62,7 +62,7 @@ def retry_run(
         if not verdict.met:
             raise Refused(
                 f"run {header.id} has no command left to run, and its step '{step.title}' still fails: {verdict.why}",
-                hint=procedure.status_command,
+                hint=suggest(procedure.traits.status_command),
             )
     responded = tuple(node.name for node in facts.responding_nodes)
     return RunNoteReport(header.id, "no command is left to run, and the failed checks pass now", responded, ())
@@ -86,7 +86,7 @@ def _unfinished_guests(failed: KnownRun, lanes: Sequence[Lane], review: Review) 
             hint=pvefleet_step(
                 f"run {failed.header.id} is closed. Run {task} again if it is still needed. List the guests",
                 f"{PROGRAM} guest.list",
-            ).line,
+            ),
         )
     for why in replaced.values():
         present_note(f"{why}, and is left out")

@@ -14,7 +14,7 @@ from pvefleet.app.registry import view_of
 from pvefleet.app.stored_run import stored_procedure, stored_summary
 from pvefleet.cluster.fired_timers import closing_fix
 from pvefleet.cluster.run import PlanReport, RunState
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import count, in_parentheses, listed
 from pvefleet.core.program import PROGRAM
@@ -38,8 +38,10 @@ def plan_of_review(run: KnownRun, procedure: Procedure[Any], review: Review) -> 
     """Return the remaining steps of *run* and their present impact as a plan."""
     header, is_resume = run.header, review.goal is RunState.DONE
     # Independent lanes go on without the blocked ones, and so does a revert.
-    refusals = tuple(f"cannot {step.title}: {why}" for step, why in review.blocked if is_resume and procedure.stops_all)
-    original = procedure.confirmation_text(run_report.premise_of(header, procedure)) if is_resume else ""
+    refusals = tuple(
+        f"cannot {step.title}: {why}" for step, why in review.blocked if is_resume and procedure.traits.stops_all
+    )
+    original = procedure.confirmation(run_report.premise_of(header, procedure)).text if is_resume else ""
     confirmation = (original or discard_text(review.changed)) if review.new_losses else ""
     abort = pvefleet_step(
         f"{'restore the effect of that step and resume again, or ' if review.lapsed else ''}abort the run and repeat "
@@ -81,7 +83,7 @@ def obtain_consent(
 ) -> None:
     """Show *plan*, and raise Refused unless it can run and the operator agrees."""
     if plan.refusals:
-        raise Refused(f"refused, no changes were made: {plan.refusals[0]}", hint=AdviceLine(*plan.advice))
+        raise Refused(f"refused, no changes were made: {plan.refusals[0]}", hint=plan.advice)
     if not (options.as_json or options.quiet or options.unattended):
         present_plan(plan, view_of)
     elif environment.interactive and not (options.confirm if plan.confirmation else options.yes):
@@ -95,7 +97,7 @@ def obtain_consent(
         command = f"{PROGRAM} {_COMMANDS[review.goal]} {header.id} --confirm {shlex.quote(plan.confirmation)}"
         raise Refused(
             f"a new confirmation is required, no changes were made: {review.new_losses[0]}",
-            hint=AdviceLine(
+            hint=(
                 pvefleet_step("confirm the plan", command, condition="To discard that data"),
                 pvefleet_step("abort the run", f"{PROGRAM} run.clean --run {header.id}", condition="To keep it"),
             ),
@@ -118,7 +120,7 @@ def _impact(run: KnownRun, procedure: Procedure[Any], review: Review) -> Iterato
     if discarded := list(dict.fromkeys(target.label for target in targets if target.access is Access.DISCARDS)):
         yield f"data is deleted or overwritten: {listed(discarded)}"
         # The procedure's own lines describe the whole change.
-        if review.goal is RunState.DONE and procedure.stops_all:
+        if review.goal is RunState.DONE and procedure.traits.stops_all:
             with contextlib.suppress(Refused, UsageError):
                 yield from procedure.impact(run_report.premise_of(run.header, procedure), review.facts)
     yield from _first(review.new_losses)

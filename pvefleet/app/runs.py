@@ -11,7 +11,7 @@ from pvefleet.app import run_review
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, parse_accepts, require_confirmation_text, require_consent
-from pvefleet.app.next_commands import resumable_without_terminal, resume_confirmation
+from pvefleet.app.next_commands import resumable_without_terminal
 from pvefleet.app.other_clusters import read_other_clusters
 from pvefleet.app.registry import runbook_function
 from pvefleet.app.run_leases import (
@@ -27,7 +27,7 @@ from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cluster.run import PASSED, PlanReport, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Hint, pvefleet_step, suggest
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.program import PROGRAM
@@ -47,7 +47,7 @@ from pvefleet.views.progress import progress
 
 _Result = RunReport | RunNoteReport | PlanReport
 _PAUSE_TIMEOUT = 10.0
-LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list").line
+LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list")
 
 
 def list_runs(fleet: Fleet) -> RunListReport:
@@ -65,16 +65,10 @@ def _orphan_lease_note(run: str, known: KnownRuns) -> str:
     """Return the note for a lease whose run is not in the list."""
     nodes = ", ".join(sorted(held.node for held in known.leases if held.run == run))
     if any(held.run == run for held in known.foreign_leases):
-        return pvefleet_step(
-            f"a run of another cluster left its lease on {nodes}; release it", f"{PROGRAM} run.clean --run {run}"
-        ).line
+        return f"a run of another cluster left its lease on {nodes}; release it: {PROGRAM} run.clean --run {run}"
     if any(foreign.header.id == run for foreign in known.foreign_runs):
-        return pvefleet_step(
-            f"a run of another cluster holds the lease on {nodes}; show details", f"{PROGRAM} run.show {run}"
-        ).line
-    return pvefleet_step(
-        f"run {run} holds the lease on {nodes} but has no journal; release it", f"{PROGRAM} run.clean --run {run}"
-    ).line
+        return f"a run of another cluster holds the lease on {nodes}; show details: {PROGRAM} run.show {run}"
+    return f"run {run} holds the lease on {nodes} but has no journal; release it: {PROGRAM} run.clean --run {run}"
 
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
@@ -110,8 +104,8 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         notes += report.notes
     if report.state is RunState.STUCK and not (known_run.is_runbook or known_run.fired_timers):
         # Status reports and refused changes lead here, so the way on is not another status report.
-        advice = tuple(line for line in report.next if line != report.next_command)
-        report = replace(report, next=advice, next_command=f"{PROGRAM} run.resume {report.id}")
+        advice = tuple(step for step in report.advice if not step.is_suggestion)
+        report = replace(report, advice=advice, next_command=f"{PROGRAM} run.resume {report.id}")
     if report.state is RunState.RUNNING:
         report, notes = _annotate_unfinished(
             report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes
@@ -130,10 +124,10 @@ def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]
     if not alive:
         return report, [*notes, "the pvefleet process of this run has exited"]
     pause_hint, show_command = (
-        pvefleet_step("pause the run before its next step", f"{PROGRAM} run.pause {report.id}").line,
+        pvefleet_step("pause the run before its next step", f"{PROGRAM} run.pause {report.id}"),
         f"{PROGRAM} run.show {report.id}",
     )
-    return replace(report, next=(pause_hint, show_command), next_command=show_command), [
+    return replace(report, advice=(pause_hint, suggest(show_command)), next_command=show_command), [
         *notes,
         "the run is still in progress",
     ]
@@ -264,7 +258,8 @@ def _continue_run(
         procedure = stored_procedure(selected)
         if selected.judgement.match is ClusterMatch.NOT_KNOWN and not options.plan:
             _confirm_run_belongs_to_cluster(fleet, selected, options)
-        optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
+        hosts = procedure.special_hosts
+        optional_nodes = selected.header.nodes if ended else (*hosts.optional_for_undo, *hosts.switched_off)
         down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
         if down and goal is RunState.CLEANED:
             require_down(fleet, run, down, off)
@@ -305,7 +300,7 @@ def _continue_run(
                 report = with_fired_timers(report, runs.lanes_of(current.header, procedure), current.fired_timers)
         if fleet.environment.interactive:
             return report
-        return resumable_without_terminal(report, resume_confirmation(procedure))
+        return resumable_without_terminal(report, procedure.special_hosts.off_confirmation)
 
 
 def _continue_runbook(
@@ -321,7 +316,7 @@ def _continue_runbook(
             "cannot undo a runbook run: each change that it made is a separate run",
             hint=pvefleet_step(
                 "run.list shows those runs. To abort the runbook run", f"{PROGRAM} run.clean --run {found.header.id}"
-            ).line,
+            ),
         )
     if options.accept:
         raise UsageError("--accept does not apply to a runbook run", hint="resume the run of the failed change instead")
@@ -344,14 +339,16 @@ def _require_latest_change(failed: KnownRun, known: KnownRuns) -> None:
         if is_later and not later.is_runbook and step_history(later.entries).acted:
             raise Refused(
                 f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
-                hint=f"{PROGRAM} run.show {failed.header.id}",
+                hint=suggest(f"{PROGRAM} run.show {failed.header.id}"),
             )
 
 
 def _already_closed_error(run: KnownRun) -> Refused:
     """Return the error for an action on a closed run."""
     state_text = state(run.entries).words
-    return Refused(f"run {run.header.id} is already closed ({state_text})", hint=f"{PROGRAM} run.show {run.header.id}")
+    return Refused(
+        f"run {run.header.id} is already closed ({state_text})", hint=suggest(f"{PROGRAM} run.show {run.header.id}")
+    )
 
 
 def _confirm_run_belongs_to_cluster(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
@@ -371,7 +368,7 @@ def _confirm_still_off(
     procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
 ) -> None:
     """Ask the operator to confirm again that the nodes are off: they may have been started since the run began."""
-    statements, entries = procedure.operator_statements, fleet.inventory.nodes if fleet.inventory else ()
+    statements, entries = procedure.special_hosts.statements, fleet.inventory.nodes if fleet.inventory else ()
     other_clusters = read_other_clusters(
         fleet, sorted({entry.cluster for entry in entries if entry.name in statements})
     )
@@ -437,9 +434,9 @@ def _foreign_run_error(foreign_run: KnownRun, known: KnownRuns) -> Refused:
     header = foreign_run.header
     run = f"run {header.id} ({header.procedure}, started by {header.owner} at {header.started})"
     if nodes := sorted(lease.node for lease in known.foreign_leases if lease.run == header.id):
-        hint: str = pvefleet_step(
+        hint: Hint = pvefleet_step(
             f"release only its lease on {', '.join(nodes)}", f"{PROGRAM} run.clean --run {header.id}"
-        ).line
+        )
     elif holders := sorted(lease.node for lease in known.leases if lease.run == header.id):
         hint = f"{holders[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"
     else:

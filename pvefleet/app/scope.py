@@ -56,7 +56,7 @@ def choose_targets(
         if hosts is not None or targets is not Targets.ANY:
             count = "exactly one node" if targets is Targets.ONE else "at least one node"
             example = _NODE.sub(inventory.nodes[0].name, arguments) if inventory.nodes else arguments
-            hint = pvefleet_step("", f"{PROGRAM} {task} {example}", condition="for example").line
+            hint = pvefleet_step("", f"{PROGRAM} {task} {example}", condition="for example")
             raise UsageError(f"{task} requires {count}, as an argument or with -H", hint=hint)
         cluster = default_cluster(inventory)
         return cluster, cluster.nodes

@@ -17,4 +17,4 @@ def require_cluster(fleet: Fleet, alternative: str) -> None:
         return
     node = fleet.entries[0].name
     instead = pvefleet_step("on a standalone host, use", f"{PROGRAM} {alternative.format(node=node)}")
-    raise Refused(f"this command needs a cluster, but {node} is a standalone host", hint=alternative and instead.line)
+    raise Refused(f"this command needs a cluster, but {node} is a standalone host", hint=alternative and instead)

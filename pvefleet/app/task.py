@@ -222,7 +222,7 @@ def _print_report(report: Any, fleet: Any, *, output: Output, json_lines: bool) 
     report_error(
         Undelivered(
             message,
-            hint=pvefleet_step("show the outcome of the run", f"{PROGRAM} run.show {run_id}").line if run_id else "",
+            hint=pvefleet_step("show the outcome of the run", f"{PROGRAM} run.show {run_id}") if run_id else "",
         )
     )
     return Undelivered.exit_code if code in NON_FATAL_CODES else code

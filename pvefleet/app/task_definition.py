@@ -178,7 +178,7 @@ class TaskDefinition(Task[Any]):
         """Raise UsageError if a required option is missing. Invoke only enforces positional arguments."""
         for name in self._required_options:
             if options[name] is None:
-                hint = pvefleet_step("", f"{PROGRAM} {self.path} --help", condition="to list the options").line
+                hint = pvefleet_step("", f"{PROGRAM} {self.path} --help", condition="to list the options")
                 raise UsageError(f"{self.path} requires --{name}", hint=hint)
 
     def reject_empty_options(self, given: Mapping[str, Any]) -> None:

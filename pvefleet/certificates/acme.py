@@ -15,11 +15,12 @@ from pvefleet.certificates import acme_checks as acme
 from pvefleet.certificates import checks, custom_certificate
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Secrets, Step, Traits
 from pvefleet.facts.acme import ACME, AcmeFacts
 from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -84,9 +85,8 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
 
     name: ClassVar[str] = "cluster.acme-register"
     reads: ClassVar[frozenset[Section]] = _READS
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     account: str
     contact: str
@@ -98,11 +98,7 @@ class RegisterAcmeAccount(Procedure[AcmeNode]):
         return f"register ACME account {self.account}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.acme-status"
-
-    @property
-    def secret_files(self) -> Mapping[str, str]:
+    def secrets(self) -> Secrets:
         return {_EAB: self.eab} if self.eab else {}
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
@@ -146,9 +142,8 @@ class AddAcmePlugin(Procedure[AcmeNode]):
 
     name: ClassVar[str] = "cluster.acme-plugin"
     reads: ClassVar[frozenset[Section]] = _READS
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True, status_task="cluster.acme-status", next_task="cluster.acme-status")
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     plugin: str
     api: str
@@ -160,18 +155,14 @@ class AddAcmePlugin(Procedure[AcmeNode]):
         return f"add ACME plugin {self.plugin}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.acme-status"
-
-    @property
-    def secret_files(self) -> Mapping[str, str]:
+    def secrets(self) -> Secrets:
         return {_DATA: self.data}
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
         chosen = _choose_node(facts)
         if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
-            hint = f"{PROGRAM} cluster.acme-status"
+            hint = suggest(f"{PROGRAM} cluster.acme-status")
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return chosen
 
@@ -226,9 +217,8 @@ class OrderCertificate(Procedure[OrderPremise]):
 
     name: ClassVar[str] = "cluster.acme-order"
     reads: ClassVar[frozenset[Section]] = frozenset({ACME, CERTIFICATES, TASKS})
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, status_task="cluster.acme-status", next_task="cluster.certs")
     premise_type: ClassVar[type[OrderPremise]] = OrderPremise
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     node: str
     account: str = ""
@@ -238,10 +228,6 @@ class OrderCertificate(Procedure[OrderPremise]):
     @property
     def summary(self) -> str:
         return f"order an ACME certificate for {self.node}"
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.certs"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Warn about a production order for domains that have never been validated."""
@@ -257,7 +243,7 @@ class OrderCertificate(Procedure[OrderPremise]):
             raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not config.domains:
             message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
-            raise Refused(message, hint=f"{PROGRAM} --help cluster.acme-order")
+            raise Refused(message, hint=suggest(f"{PROGRAM} --help cluster.acme-order"))
         return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(facts, self.node))
 
     def lanes(self, premise: OrderPremise) -> Iterator[Lane]:

@@ -6,7 +6,7 @@ checks that the key matches the certificate, because ``pvenode`` does not.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
@@ -14,9 +14,8 @@ from typing import ClassVar
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
 from pvefleet.core.errors import Refused
-from pvefleet.core.program import PROGRAM
 from pvefleet.engine import backup_on_node, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Secrets, Step, Traits
 from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -114,9 +113,8 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
 
     name: ClassVar[str] = "cluster.cert-set"
     reads: ClassVar[frozenset[Section]] = _READS
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
     premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
     chain: str
@@ -129,11 +127,7 @@ class SetCertificate(Procedure[CustomCertificatePremise]):
         return f"install the custom certificate for {self.about} on {self.node}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.certs"
-
-    @property
-    def secret_files(self) -> Mapping[str, str]:
+    def secrets(self) -> Secrets:
         return {_KEY: self.key}
 
     def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
@@ -159,19 +153,14 @@ class DeleteCertificate(Procedure[CustomCertificatePremise]):
 
     name: ClassVar[str] = "cluster.cert-delete"
     reads: ClassVar[frozenset[Section]] = _READS
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, status_task="cluster.certs", next_task="cluster.certs")
     premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
 
     @property
     def summary(self) -> str:
         return f"remove the custom certificate from {self.node}"
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.certs"
 
     def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
         before = current_fingerprint(facts, self.node)

@@ -13,11 +13,12 @@ from typing import ClassVar
 
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
+from pvefleet.core.advice import NextStep, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import named
-from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.certificates import CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.fingerprint import CA_CERTIFICATE
@@ -53,10 +54,8 @@ class RenewCertificates(Procedure[RenewalPremise]):
 
     name: ClassVar[str] = "cluster.renew-certs"
     reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
-    keeps_backup: ClassVar[bool] = True
-    members_only: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, members_only=True, status_task="cluster.certs", next_task="cluster.certs")
     premise_type: ClassVar[type[RenewalPremise]] = RenewalPremise
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     nodes: tuple[str, ...] = ()
     authority: bool = False
@@ -68,12 +67,9 @@ class RenewCertificates(Procedure[RenewalPremise]):
     def detailed_summary(self, premise: RenewalPremise) -> str:
         return f"renew the certificate of {named(tuple(premise.before), 'node')}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.certs"
-
-    def follow_up_notes(self, premise: RenewalPremise) -> tuple[str, ...]:  # noqa: ARG002
-        return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
+    def advice(self, outcome: Outcome[RenewalPremise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield remark("Update the fingerprint on backup servers and API clients that pin the old certificate")
 
     def premise(self, facts: ClusterFacts) -> RenewalPremise:
         """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""

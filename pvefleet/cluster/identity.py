@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pvefleet.cluster.config_consistency import config_findings
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_health import node_findings
-from pvefleet.core.advice import AdviceLine
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -32,4 +31,4 @@ def require_matching_identity(facts: ClusterFacts) -> None:
     wrong = {finding.subject: finding for finding in identity_findings(facts) if finding.subject in responding}
     if wrong and responding - wrong.keys():
         name, problem = next(iter(wrong.items()))
-        raise NodeUnfit(name, problem.message, hint=AdviceLine(*problem.advice))
+        raise NodeUnfit(name, problem.message, hint=problem.advice)

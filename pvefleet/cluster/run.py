@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from pvefleet.cluster.package_report import NodePackages
-from pvefleet.core.advice import NextStep, steps_of
+from pvefleet.core.advice import NextStep, hint_text
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 
@@ -84,6 +84,23 @@ class GuestMove:
     or_more: bool = False
     how: str = ""
     backup: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Details:
+    """What a procedure adds to its plan or to the report of its run.
+
+    Attributes:
+        guests: the planned or actual outcome for each guest.
+        packages: the pending or completed package changes on each node.
+        diff: for a plan, the changes to a file as the lines of a unified diff.
+        notes: for a run, observations that ask for no action.
+    """
+
+    guests: tuple[GuestMove, ...] = ()
+    packages: tuple[NodePackages, ...] = ()
+    diff: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +210,8 @@ _EXITS = {
 }
 
 
+STUCK = "stuck"
+"""The phase of a step that has acted without success."""
 SKIPPED = "skipped"
 """The phase of a step that was not needed."""
 PASSED = frozenset({"done", "already", SKIPPED})
@@ -236,7 +255,7 @@ class RunReport:
         steps: the steps in order.
         accepted: the risks that the operator has accepted.
         left: the temporary settings that have not been reverted yet, one line each.
-        next: what the operator can or must do next: command lines, or sentences that usually end with one.
+        next: each step of *advice* as text: a command line, or a sentence that usually ends with one.
         notes: further remarks, such as nodes without a copy of the journal, or outcomes that could not be observed.
         guests: the new location of each guest after a successful run; empty if the run does not concern guests.
         findings: the findings of the plan. They are not journaled, so they are missing if a run is shown or resumed.
@@ -245,7 +264,7 @@ class RunReport:
         seconds: the run's duration, excluding the time between attempts; None if unknown.
         packages: the package changes on each node. They are not journaled, so they are missing if a run is shown.
         not_undone: if the state is ``undone``, the IDs of the steps that have acted and could not be reverted.
-        advice: the steps that the lines of *next* were rendered from.
+        advice: what the operator can or must do next, step by step.
     """
 
     id: str
@@ -269,12 +288,12 @@ class RunReport:
     advice: tuple[NextStep, ...] = ()
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "advice", tuple(step for line in self.next for step in steps_of(line)))
+        object.__setattr__(self, "next", tuple(map(hint_text, self.advice)))
 
     @property
     def exit_code(self) -> ExitCode:
         """0 done, 3 refused with nothing changed, 20 stopped midway or partly done, 21 manual intervention required."""
-        stuck = {step.id for step in self.steps if step.phase == "stuck"}
+        stuck = {step.id for step in self.steps if step.phase == STUCK}
         if (self.state is RunState.PARTLY and stuck) or not stuck.isdisjoint(self.not_undone):
             return ExitCode.NEEDS_HANDS
         return _EXITS[self.state]
@@ -299,12 +318,14 @@ class RunNoteReport:
         what: one clause on what was requested or found.
         reached: the nodes that received the request.
         missed: the nodes that could not be reached.
+        advice: what the operator must do next.
     """
 
     run: str
     what: str
     reached: tuple[str, ...]
     missed: tuple[str, ...]
+    advice: tuple[NextStep, ...] = ()
 
     @property
     def exit_code(self) -> ExitCode:

@@ -48,7 +48,7 @@ def require_read(facts: ClusterFacts, *paths: str) -> None:
     """Raise SourceUnread if a source at one of these attribute paths of :class:`NodeFacts` timed out."""
     for path in paths:
         if unread := _timed_out_at(facts, path):
-            hint = pvefleet_step("find the cause of the timeout", f"{PROGRAM} cluster.check").line
+            hint = pvefleet_step("find the cause of the timeout", f"{PROGRAM} cluster.check")
             raise SourceUnread(f"the report depends on {_describe_timeouts(unread)}", hint=hint)
 
 

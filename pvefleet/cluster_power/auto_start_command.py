@@ -14,7 +14,7 @@ from pvefleet.cluster.last_shutdown import MarkedShutdown, marked_shutdown
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.cluster_power import cluster_command, shutdown_marker, start_readiness
 from pvefleet.cluster_power.start_cluster import StartCluster
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
@@ -40,7 +40,7 @@ def start_if_requested(fleet: Fleet, options: ChangeOptions, *, discard: bool = 
     if not fleet.origin_node:
         raise UsageError(
             "--auto works only on a cluster node",
-            hint=pvefleet_step("start the cluster now", f"{PROGRAM} cluster.start").line,
+            hint=pvefleet_step("start the cluster now", f"{PROGRAM} cluster.start"),
         )
     try:
         return _start(fleet)
@@ -86,11 +86,11 @@ def _require_open_request(fleet: Fleet, known: Sequence[KnownRun], shutdown: Mar
             raise Refused(f"{still_up[0]} has not been powered off and on since the shutdown")
     elif state is not StartState.BEGUN:
         _set_state(fleet, fleet.nodes, shutdown, state)
-        raise Refused("no automatic start is requested", hint=f"{PROGRAM} cluster.status")
+        raise Refused("no automatic start is requested", hint=suggest(f"{PROGRAM} cluster.status"))
     elif not is_retry:
         # Another node may still have to retry the start.
         _set_state(fleet, [node for node in fleet.nodes if node.name == fleet.origin_node], shutdown, state)
-        raise Refused("the start has already begun", hint=f"{PROGRAM} run.show")
+        raise Refused("the start has already begun", hint=suggest(f"{PROGRAM} run.show"))
 
 
 def _interrupted_start(fleet: Fleet, known: Sequence[KnownRun], shutdown: MarkedShutdown) -> str:

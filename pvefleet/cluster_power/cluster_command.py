@@ -104,7 +104,7 @@ def pending_start(
             f"no node has a readable record of emergency shutdown {last[0].header.id}",
             hint=pvefleet_step(
                 "use guest.start --was-running and ha.arm instead, then run", f"{PROGRAM} cluster.start --discard"
-            ).line,
+            ),
         )
     start = replace(start_from_shutdown(last, _key(fleet)), discard=discard)
     if last and not discard:
@@ -139,7 +139,7 @@ def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
         node = fleet.targets[0].name
         raise UsageError(
             f"{task} applies to the whole cluster",
-            hint=pvefleet_step("", f"{PROGRAM} {single} {node}", condition="for a single node").line,
+            hint=pvefleet_step("", f"{PROGRAM} {single} {node}", condition="for a single node"),
         )
 
 

@@ -15,16 +15,17 @@ from typing import ClassVar
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
-from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -125,10 +126,9 @@ class ShutdownCluster(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "cluster.shutdown"
-    depends_on: ClassVar[tuple[str, ...]] = ("version", "guest_processes")
+    traits = Traits(depends_on=("version", "guest_processes"), members_only=True, next_task="cluster.start")
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...] = ()
     stop_rest: bool = False
@@ -144,11 +144,9 @@ class ShutdownCluster(Procedure[Premise]):
     def detailed_summary(self, premise: Premise) -> str:
         return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
-    def confirmation_text(self, premise: Premise | None) -> str:
+    def confirmation(self, premise: Premise | None) -> Confirmation:
         """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
-        if premise is None:
-            return ""
-        return premise.cluster
+        return Confirmation(premise.cluster if premise else "")
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the guests and nodes that go down."""
@@ -159,17 +157,14 @@ class ShutdownCluster(Procedure[Premise]):
             f"powered off: {listed(tuple(premise.boots))}",
         )
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
-        if self.auto_start:
-            return (f"power on all nodes{first}; the agent then starts the cluster",)
-        return (
-            pvefleet_step(f"to start the cluster again, power on the nodes{first} and run", self.next_command).line,
-        )
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.start"
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        monitors = outcome.premise.monitors
+        first = f" (first the Ceph monitor nodes: {listed(monitors)})" if monitors else ""
+        if outcome.applied and self.auto_start:
+            yield remark(f"power on all nodes{first}; the agent then starts the cluster")
+        elif outcome.applied:
+            text = f"to start the cluster again, power on the nodes{first} and run"
+            yield pvefleet_step(text, self.traits.next_command)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         view = build_ha_model(facts, membership(facts))
@@ -201,7 +196,7 @@ class ShutdownCluster(Procedure[Premise]):
             if service.state == "error":
                 yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
         """Return the rows of the guests in the order in which they are shut down."""
         groups = shutdown_groups(_cluster_guests(facts))
         rows = (
@@ -209,7 +204,7 @@ class ShutdownCluster(Procedure[Premise]):
             for group in groups
             for guest in group.guests
         )
-        return (*rows, *autostart.plan_rows(facts))
+        return Details(guests=(*rows, *autostart.plan_rows(facts)))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
@@ -247,14 +242,8 @@ class ShutdownCluster(Procedure[Premise]):
         return hosts.get(self.here, "")
 
     @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """All nodes, because they are powered off one after another."""
-        return self.nodes
-
-    @property
-    def switched_off(self) -> tuple[str, ...]:
-        """All nodes. Each has released its lease."""
-        return self.nodes
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(switched_off=self.nodes)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""

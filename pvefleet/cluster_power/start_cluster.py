@@ -14,16 +14,16 @@ from typing import ClassVar
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.last_shutdown import marked_shutdown
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -107,7 +107,7 @@ class StartCluster(Procedure[Premise]):
     name: ClassVar[str] = "cluster.start"
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True)
 
     ran: tuple[ClusterGuest, ...] | None = None
     since: str = ""
@@ -180,7 +180,7 @@ class StartCluster(Procedure[Premise]):
         keys = (key.partition(":") for key in self.accepted)
         return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
         places = {guest.vmid: guest for guest in guest_inventory(facts).guests}
         managed = self._managed(facts)
         rows = []
@@ -196,7 +196,7 @@ class StartCluster(Procedure[Premise]):
             else:
                 how = "started by HA" if guest.vmid in managed else "started"
             rows.append(GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, why, (), how=how))
-        return tuple(rows)
+        return Details(guests=tuple(rows))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
@@ -206,10 +206,10 @@ class StartCluster(Procedure[Premise]):
         marked = marked_shutdown(facts)
         # This is checked again under the lease, so only one of several agents gets past it.
         if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
-            raise Refused("the automatic start is no longer requested", hint=f"{PROGRAM} cluster.start")
+            raise Refused("the automatic start is no longer requested", hint=suggest(f"{PROGRAM} cluster.start"))
         inventory = guest_inventory(facts)
         if not inventory.known:
-            raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
+            raise Refused("the guest list could not be read", hint=suggest(f"{PROGRAM} cluster.status"))
         ha = ArmHa().premise(facts)
         places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
         present = [

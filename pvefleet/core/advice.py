@@ -40,7 +40,7 @@ class NextStep:
     @property
     def sentence(self) -> str:
         """The condition and the text, with the colon that introduces the command or with a full stop."""
-        sentence = ", ".join(filter(None, (self.condition, self.text)))
+        sentence = ", ".join(filter(None, (self.condition, self.text))).removesuffix(".")
         return sentence and f"{sentence}{':' if self.command else '.'}"
 
     @property
@@ -56,9 +56,9 @@ class NextStep:
         return next(iter(arguments[2:] if arguments[:1] == ("-H",) else arguments), "")
 
     @property
-    def line(self) -> AdviceLine:
-        """The step as a line of text, for a hint or a note."""
-        return AdviceLine(self)
+    def is_suggestion(self) -> bool:
+        """Whether the step is only a pvefleet command, as :func:`suggest` returns it."""
+        return self.kind is NextStepKind.PVEFLEET and not (self.text or self.condition)
 
     def map(self, change: Callable[[str], str]) -> NextStep:
         """Return the step with *change* applied to each of its texts."""
@@ -69,31 +69,26 @@ Fix = tuple[NextStep, ...]
 """The steps that repair one problem, in order."""
 
 
-class AdviceLine(str):
-    """The text of one or more steps, for hints and notes. Views lay the line out from its *steps*."""
-
-    steps: Fix
-
-    def __new__(cls, *steps: NextStep) -> AdviceLine:
-        """Return the text of *steps*."""
-        line = super().__new__(cls, fix_text(steps))
-        line.steps = steps
-        return line
-
-    def __getnewargs__(self) -> Fix:  # type: ignore[override]
-        return self.steps
+Hint = NextStep | Fix | str
+"""The advice of an error. A string is a remark, so a command to paste needs a step."""
 
 
-def steps_of(line: str) -> Fix:
-    """Return the steps that *line* was rendered from. Plain text is a command line of pvefleet, or else a remark."""
-    if isinstance(line, AdviceLine):
-        return line.steps
-    return (pvefleet_step("", line) if line.startswith(f"{PROGRAM} ") else remark(line.removesuffix(".")),)
+def hint_steps(hint: Hint) -> Fix:
+    """Return *hint* as steps."""
+    if isinstance(hint, str):
+        return (remark(hint),) if hint else ()
+    return (hint,) if isinstance(hint, NextStep) else hint
 
 
-def command_of(line: str) -> str:
-    """Return the command that *line* ends with; empty if there is none."""
-    return next((step.command for step in steps_of(line)[-1:]), "")
+def hint_text(hint: Hint) -> str:
+    """Return *hint* on one line. A single remark gets no full stop, because it may end with a name or a path."""
+    steps = hint_steps(hint)
+    return steps[0].text if [step.kind for step in steps] == [NextStepKind.REMARK] else fix_text(steps)
+
+
+def suggest(command: str) -> NextStep:
+    """Return a step that runs pvefleet, and needs neither an explanation nor a condition."""
+    return pvefleet_step("", command)
 
 
 def pvefleet_step(text: str, command: str, *, condition: str = "") -> NextStep:
@@ -153,4 +148,4 @@ def next_steps(fix: Sequence[NextStep]) -> Fix:
 
 def run_next(command: str) -> Fix:
     """Return the fix that consists of the pvefleet *command* alone; no steps if *command* is empty."""
-    return (pvefleet_step("", command),) if command else ()
+    return (suggest(command),) if command else ()

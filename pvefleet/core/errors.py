@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import IntEnum, StrEnum
 
+from pvefleet.core.advice import Hint, hint_steps, hint_text
+
 
 class ExitCode(IntEnum):
     """Exit codes of every command, whether started by ``fab``, ``inv`` or the node bundle."""
@@ -63,10 +65,15 @@ class PvefleetError(Exception):
 
     exit_code: ExitCode = ExitCode.BUG
 
-    def __init__(self, message: str, *, hint: str = "") -> None:
+    def __init__(self, message: str, *, hint: Hint = ()) -> None:
         super().__init__(message)
         self.message = message
-        self.hint = hint
+        self.advice = hint_steps(hint)
+
+    @property
+    def hint(self) -> str:
+        """The advice as one line of text."""
+        return hint_text(self.advice)
 
 
 class UsageError(PvefleetError):
@@ -100,7 +107,7 @@ class NotNow(Refused):
 class NodeUnfit(Refused):
     """Refused because of one node's state; nothing was changed. The command can proceed without that node."""
 
-    def __init__(self, node: str, message: str, *, hint: str = "") -> None:
+    def __init__(self, node: str, message: str, *, hint: Hint = ()) -> None:
         super().__init__(message, hint=hint)
         self.node = node
 
@@ -177,7 +184,7 @@ class UnreachableReason(StrEnum):
 class NodeError(PvefleetError):
     """Base class of errors in the communication with one node."""
 
-    def __init__(self, node: str, message: str, *, hint: str = "") -> None:
+    def __init__(self, node: str, message: str, *, hint: Hint = ()) -> None:
         super().__init__(message, hint=hint)
         self.node = node
 
@@ -188,7 +195,7 @@ class Unreachable(NodeError):
     exit_code = ExitCode.NO_NODE_READ
 
     def __init__(
-        self, node: str, message: str, *, reason: UnreachableReason, tried: tuple[str, ...] = (), hint: str = ""
+        self, node: str, message: str, *, reason: UnreachableReason, tried: tuple[str, ...] = (), hint: Hint = ()
     ) -> None:
         super().__init__(node, message, hint=hint)
         self.reason = reason
@@ -206,7 +213,7 @@ class TimedOut(NodeError):
 
     exit_code = ExitCode.OUTCOME_UNKNOWN
 
-    def __init__(self, node: str, message: str, *, seconds: float, hint: str = "") -> None:
+    def __init__(self, node: str, message: str, *, seconds: float, hint: Hint = ()) -> None:
         super().__init__(node, message, hint=hint)
         self.seconds = seconds
 

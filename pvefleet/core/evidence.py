@@ -97,6 +97,11 @@ class FencingState:
     seconds_since_lrm_round: float | None
 
 
+def off_statement(node: str) -> str:
+    """Return the text that an operator must type to state that *node* is off."""
+    return f"{node} is off"
+
+
 @dataclass(frozen=True, slots=True)
 class OperatorStatement:
     """An operator's statement. The text must be exactly ``NODE is off``; the reason explains how that is known."""

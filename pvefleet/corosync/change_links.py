@@ -14,16 +14,16 @@ from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.totem import ConfEdit
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import change_checks, link_edit, link_findings
 from pvefleet.corosync import write_conf as writing
 from pvefleet.corosync.conf_edit import next_version, with_version
 from pvefleet.corosync.link_edit import token_findings
 from pvefleet.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
@@ -35,18 +35,13 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
     """Base class of the procedures that add, remove and change a link."""
 
     reads: ClassVar[frozenset[Section]] = writing.READS
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.links")
     premise_type: ClassVar[type[writing.ConfChangePremise]] = writing.ConfChangePremise
-    members_only: ClassVar[bool] = True
 
     link: int
     asked: AddressProbe
     accepted: tuple[str, ...] = ()
     disarm_ha: bool = False
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.links"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings that would leave a node without a link, and the nodes whose watchdog stays armed."""
@@ -78,9 +73,8 @@ class _LinkChange(Procedure[writing.ConfChangePremise]):
         steps = writing.conf_change_steps(premise, accepted=self.accepted, guarded=True)
         yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.editor if premise.disarms else ""))
 
-    def diff(self, premise: writing.ConfChangePremise) -> tuple[str, ...]:
-        """Return the changes to corosync.conf, one reload after another."""
-        return tuple(line for edit in premise.edits for line in edit.diff)
+    def plan_details(self, premise: writing.ConfChangePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
     def _token_findings(self, conf: CorosyncConf, facts: ClusterFacts) -> Iterator[Finding]:
         try:

@@ -237,6 +237,6 @@ def parse_addresses(texts: Iterable[str]) -> dict[str, str]:
 def parse_link(text: str) -> int:
     """Parse the link number given with ``--link``."""
     if not text.isdecimal():
-        hint = pvefleet_step("list the links", f"{PROGRAM} cluster.links").line
+        hint = pvefleet_step("list the links", f"{PROGRAM} cluster.links")
         raise UsageError(f"invalid --link {text!r}: expected a number from 0 to 7", hint=hint)
     return int(text)

@@ -19,12 +19,11 @@ from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.corosync import change_checks
 from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START, ConfFile
 from pvefleet.facts.fallback import FALLBACK
@@ -145,9 +144,8 @@ class RefreshNode(Procedure[RefreshPremise]):
 
     name: ClassVar[str] = "cluster.refresh-node"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK})
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, members_only=True, next_task="cluster.status")
     premise_type: ClassVar[type[RefreshPremise]] = RefreshPremise
-    members_only: ClassVar[bool] = True
 
     node: str
 
@@ -158,10 +156,6 @@ class RefreshNode(Procedure[RefreshPremise]):
     @property
     def nothing_to_do_reason(self) -> str:
         return f"{self.node} is already a member and has the cluster's corosync.conf"
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""

@@ -21,7 +21,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.ha import HA
@@ -147,7 +147,7 @@ class RestartCorosync(Procedure[RestartPremise]):
     name: ClassVar[str] = "cluster.restart-corosync"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
     premise_type: ClassVar[type[RestartPremise]] = RestartPremise
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True)
 
     nodes: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()

@@ -14,9 +14,10 @@ from parsers.corosync_conf import read
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.timers import are_link_timers_current
 from pvefleet.cluster.totem import Applies
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import NextStep, native_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -25,13 +26,15 @@ from pvefleet.corosync import write_conf as writing
 from pvefleet.corosync.conf_edit import next_version
 from pvefleet.corosync.totem_keys import lookup_setting, parse_settings
 from pvefleet.corosync.totem_plan import UNCHANGED, TotemPlan, links_follow_late, plan_totem
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Remedy, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC, SETTINGS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.section import Section
 
+_RESTART = suggest(f"{PROGRAM} cluster.restart-corosync")
 _TOKEN_KEYS = frozenset({"token", "token_coefficient"})
 """The settings from which corosync computes link timers that are not set explicitly."""
 
@@ -42,9 +45,8 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
 
     name: ClassVar[str] = "cluster.set-totem"
     reads: ClassVar[frozenset[Section]] = writing.READS | {HEALTH}
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, members_only=True)
     premise_type: ClassVar[type[writing.ConfChangePremise]] = writing.ConfChangePremise
-    members_only: ClassVar[bool] = True
 
     settings: tuple[str, ...]
     accepted: tuple[str, ...] = ()
@@ -67,7 +69,7 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         if plan is None:
             raise Refused("corosync.conf could not be read from any node")
         if plan.edit is None:
-            raise NothingToDo(UNCHANGED)
+            raise NothingToDo(UNCHANGED, hint=_RESTART if self._settings_needing_restart else ())
         return writing.conf_change_premise(facts, (plan.edit,))
 
     def lanes(self, premise: writing.ConfChangePremise) -> Iterator[Lane]:
@@ -76,33 +78,18 @@ class SetTotem(Procedure[writing.ConfChangePremise]):
         late = links_follow_late(read(edit.revert), read(edit.text), len(premise.ids))
         yield Lane((*steps, _second_reload_step(premise, edit.version)) if late else steps)
 
-    def diff(self, premise: writing.ConfChangePremise) -> tuple[str, ...]:
-        return tuple(line for edit in premise.edits for line in edit.diff)
+    def plan_details(self, premise: writing.ConfChangePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(diff=tuple(line for edit in premise.edits for line in edit.diff) if premise else ())
 
-    @property
-    def next_command(self) -> str:
-        """The restart command, if a setting needs a restart."""
-        return f"{PROGRAM} cluster.restart-corosync" if self._settings_needing_restart else ""
-
-    def follow_up_notes(self, premise: writing.ConfChangePremise) -> tuple[str, ...]:  # noqa: ARG002
-        """Return a note that lists the settings that need a restart."""
-        waiting = self._settings_needing_restart
-        if not waiting:
-            return ()
-        return (f"Restart corosync on one node at a time to apply {', '.join(waiting)}.",)
-
-    def after_undo(self, premise: writing.ConfChangePremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
-        """Advise a reload after undoing a token change, because the link timers follow one reload late."""
-        if not {setting.partition("=")[0].strip() for setting in self.settings} & _TOKEN_KEYS:
-            return ()
-        return (
-            native_step(
-                "reload on any node",
-                "corosync-cfgtool -R",
-                node="",
-                condition="To adjust the link timers to the restored token timeout",
-            ).line,
-        )
+    def advice(self, outcome: Outcome[writing.ConfChangePremise]) -> Iterator[NextStep]:
+        if outcome.applied and (waiting := self._settings_needing_restart):
+            yield remark(f"Restart corosync on one node at a time to apply {', '.join(waiting)}")
+            if outcome.done:
+                yield _RESTART
+        if outcome.undone and {setting.partition("=")[0].strip() for setting in self.settings} & _TOKEN_KEYS:
+            # The link timers follow a changed token one reload late.
+            condition = "To adjust the link timers to the restored token timeout"
+            yield native_step("reload on any node", "corosync-cfgtool -R", node="", condition=condition)
 
     @property
     def _settings_needing_restart(self) -> list[str]:

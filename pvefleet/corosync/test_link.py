@@ -24,7 +24,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.corosync import change_checks
 from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.fallback import DROP_TABLE as _TABLE
 from pvefleet.facts.fallback import FALLBACK
@@ -116,7 +116,7 @@ class TestLink(Procedure[LinkTestPremise]):
     name: ClassVar[str] = "cluster.test-link"
     reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
     premise_type: ClassVar[type[LinkTestPremise]] = LinkTestPremise
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True)
 
     link: int
     node: str

@@ -62,7 +62,7 @@ def require_valid_accepts(assessment: RiskAssessment) -> None:
     if assessment.forbidden:
         raise UsageError(
             f"{assessment.forbidden[0].key} cannot be overridden with --accept",
-            hint=pvefleet_step("fix the cause instead", f"{PROGRAM} explain {assessment.forbidden[0].code}").line,
+            hint=pvefleet_step("fix the cause instead", f"{PROGRAM} explain {assessment.forbidden[0].code}"),
         )
     if assessment.unmatched:
         accept = assessment.unmatched[0]

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from pvefleet.cluster.fired_timers import closing_fix, describe_fired_timers, has_replaced_step
 from pvefleet.cluster.run import CLOSED, RunReport
-from pvefleet.core.advice import steps_of
 from pvefleet.engine.procedure import Lane
 from pvefleet.facts.held_run import FiredTimer
 
@@ -32,6 +31,5 @@ def with_fired_timers(report: RunReport, lanes: Sequence[Lane], timers: Mapping[
     if report.state in CLOSED:
         return replace(report, notes=notes, left=left)
     fix = closing_fix(report.id, timers)
-    other = (line for line in report.next if _CLOSING_TASKS.isdisjoint(step.task for step in steps_of(line)))
-    advice = (*other, *(step.line for step in fix))
-    return replace(report, notes=notes, left=left, next=advice, next_command=fix[0].command)
+    other = (step for step in report.advice if step.task not in _CLOSING_TASKS)
+    return replace(report, notes=notes, left=left, advice=(*other, *fix), next_command=fix[0].command)

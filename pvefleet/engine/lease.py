@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
@@ -71,7 +71,7 @@ class LeaseHeld(NotNow):
             hint=pvefleet_step(
                 "wait for that run, or end it with run.resume, run.undo or run.clean. Show its state",
                 f"{PROGRAM} run.show {run}",
-            ).line,
+            ),
         )
         self.run = run
 
@@ -128,7 +128,7 @@ def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> 
         error = outcome.error
         why = error.message if error else f"{node.name} did not respond in time"
         raise NodeUnfit(
-            node.name, f"cannot acquire the run lease on {node.name}: {why}", hint=error.hint if error else ""
+            node.name, f"cannot acquire the run lease on {node.name}: {why}", hint=error.advice if error else ()
         )
     if result.exit == GuardStatus.HELD:
         run, _epoch, owner, cluster = [*result.text.rstrip("\n").split("\t"), "", "", ""][:4]
@@ -149,7 +149,7 @@ def unwritable_error(node: str, failure: str, result: CommandResult) -> NodeUnfi
     """Return the error for a guarded script that could not write. *failure* is the first clause of its message."""
     kind = ROOT_READ_ONLY if guard.reports_read_only(result.text) else DISK_FULL
     finding = kind.finding(node, f"{failure} on {node}: {_last_line(result)}")
-    return NodeUnfit(node, finding.message, hint=AdviceLine(*finding.advice))
+    return NodeUnfit(node, finding.message, hint=finding.advice)
 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:
@@ -157,7 +157,7 @@ def _take_cluster_lock(lease: Lease, node: Node) -> None:
         result = run_script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=REQUEST_TIMEOUT)
     except NodeError as error:
         why = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {error.message}"
-        raise NodeUnfit(node.name, why, hint=error.hint) from error
+        raise NodeUnfit(node.name, why, hint=error.advice) from error
     if result.exit == GuardStatus.HELD:
         raise _held_error(node, result.text.strip(), "")
     if result.exit != GuardStatus.OK:
@@ -177,7 +177,7 @@ def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterCom
         node.name,
         f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is from another cluster: "
         f"{judgement.reason}",
-        hint=pvefleet_step("release the lease (this changes nothing else)", f"{PROGRAM} run.clean --run {run}").line,
+        hint=pvefleet_step("release the lease (this changes nothing else)", f"{PROGRAM} run.clean --run {run}"),
     )
 
 

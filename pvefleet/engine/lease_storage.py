@@ -12,7 +12,6 @@ from typing import Any
 
 from pvefleet.cluster.run import GuestMove, PlannedStep, PlanReport
 from pvefleet.cluster.run_storage import run_storage_finding
-from pvefleet.core.advice import AdviceLine
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure, Step
@@ -25,7 +24,7 @@ _LEFT_OUT = "so this run leaves the node out; no step acts there"
 
 def is_rescue(procedure: Procedure[Any], premise: Any) -> bool:
     """Check whether *procedure* may run without the nodes on which no step acts."""
-    return procedure.is_rescue or bool(procedure.rescued_guests(premise))
+    return procedure.traits.is_rescue or bool(procedure.rescued_guests(premise))
 
 
 def acting_nodes(steps: Iterable[Step]) -> frozenset[str]:
@@ -77,4 +76,4 @@ def raise_if_only_blocker(report: PlanReport) -> None:
 
 
 def _unfit(finding: Finding) -> NodeUnfit:
-    return NodeUnfit(finding.subject, f"{finding.message} ({finding.code})", hint=AdviceLine(*finding.advice))
+    return NodeUnfit(finding.subject, f"{finding.message} ({finding.code})", hint=finding.advice)

@@ -12,7 +12,7 @@ from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.run import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
-from pvefleet.core.advice import next_steps
+from pvefleet.core.advice import Fix, next_steps, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -67,8 +67,8 @@ def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequenc
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return the procedure's findings. A split brain and blocking timeouts come before them, other timeouts after."""
     split = None if procedure.allowed_in_split_brain else split_brain.find_split_brain(facts)
-    for_safety = [path for path in procedure.depends_on if isinstance(path, SafetyCritical)]
-    unread = partial(plan_timeout_findings, facts, required=procedure.depends_on, for_safety=for_safety)
+    for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
+    unread = partial(plan_timeout_findings, facts, required=procedure.traits.depends_on, for_safety=for_safety)
     try:
         own_findings = tuple(procedure.findings(facts))
     except (Refused, UsageError) as error:
@@ -77,7 +77,7 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
             raise split_brain.refusal(split) from error
         if blocking := next((finding for finding in unread(()) if finding.code in _UNREAD), None):
             raise Refused(
-                f"refused, no changes were made: {blocking.message}", hint=f"{PROGRAM} cluster.check"
+                f"refused, no changes were made: {blocking.message}", hint=suggest(f"{PROGRAM} cluster.check")
             ) from error
         raise
     found = tuple(unread(own_findings))
@@ -124,40 +124,40 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     refusals = [
         f"{finding.code}:{finding.subject}"
         for finding in risks.blocking
-        if finding.code not in procedure.per_guest_codes
+        if finding.code not in procedure.traits.per_guest_codes
     ]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
-    idle_reason, suggestion = (
-        procedure.nothing_to_do_reason,
-        f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else "",
-    )
+    idle_reason, idle_command = procedure.nothing_to_do_reason, procedure.traits.next_command
+    hint: Fix = ()
+    explain = f"{PROGRAM} explain {refusals[0].partition(':')[0]}" if refusals else ""
     try:
         premise = procedure.premise(facts)
         lanes = tuple(procedure.lanes(premise))
     except NothingToDo as nothing:
         idle_reason = nothing.message
+        idle_command = next((step.command for step in nothing.advice if step.is_suggestion), idle_command)
     except Refused as refused:
         refusals.append(refused.message)
-        suggestion = suggestion or refused.hint
+        hint = refused.advice
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
     if not refusals:
         blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.
-        if blocked and (procedure.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
+        if blocked and (procedure.traits.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
             transient = not any(verdict.final for _, verdict in blocked)
     steps = planned_steps(lanes, facts)
     if not refusals and all(first_unmet(step.done, facts).met for lane in lanes for step in lane.steps):
         steps = ()
-    blocking, moves = set(risks.blocking), procedure.guest_moves(facts)
+    blocking, details = set(risks.blocking), procedure.plan_details(premise, facts)
     holders = frozenset(node.name for node in facts.responding_nodes).difference(procedure.special_hosts.departing)
     optional: frozenset[str] = frozenset()
     if steps:
         if lease_storage.is_rescue(procedure, premise):
-            optional = lease_storage.uninvolved_nodes(holders, lanes, steps, moves)
+            optional = lease_storage.uninvolved_nodes(holders, lanes, steps, details.guests)
         unwritable = lease_storage.blocking_findings(facts, holders - optional)
         refusals += [f"{finding.code}:{finding.subject}" for finding in unwritable]
         # The first blocker gives the advice, and a full disk may be the cause of the procedure's own findings.
@@ -167,8 +167,6 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     elif refusals:
         # Such a node may be the reason why no target was found for a guest.
         findings += lease_storage.blocking_findings(facts, holders)
-    if not refusals:
-        suggestion = "" if steps else procedure.next_command_for(facts)
     report = PlanReport(
         cluster=facts.cluster,
         procedure=procedure.name,
@@ -179,25 +177,27 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         ),
         accepted=risks.accepted,
         refusals=tuple(refusals),
-        confirmation=procedure.confirmation_text(premise),
-        diff=() if premise is None else procedure.diff(premise),
-        guests=moves,
+        confirmation=procedure.confirmation(premise).text,
+        diff=details.diff,
+        guests=details.guests,
         summary=procedure.summary if premise is None else procedure.detailed_summary(premise),
         idle="" if steps or refusals else idle_reason,
-        next_command=(suggestion or procedure.status_command) if refusals else suggestion,
+        next_command="" if steps else idle_command,
         impact=procedure.impact(premise, facts) if steps and not refusals else (),
-        packages=procedure.planned_packages(facts),
+        packages=details.packages,
     )
     if refusals:
         # If every guest is excluded, the findings that exclude them are what blocks the change.
         excluding = [shown for shown, finding in zip(report.findings, findings, strict=True) if finding in blocking]
-        report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()))
+        report = replace(report, next_command=explain or procedure.traits.status_command)
+        report = _with_advice(report, report.blocking_findings or (excluding if premise is None else ()), hint)
     return Planned(procedure, facts, premise, lanes, report, transient, optional)
 
 
-def _with_advice(report: PlanReport, blockers: Sequence[Finding]) -> PlanReport:
-    """Return the plan with the start of the fix for its first blocker. A risk that could be accepted comes last."""
-    advice = next((next_steps(finding.advice) for finding in sorted(blockers, key=lambda found: found.acceptable)), ())
+def _with_advice(report: PlanReport, blockers: Sequence[Finding], hint: Fix) -> PlanReport:
+    """Return the plan with the start of the fix for its first blocker, or else with the *hint* of its refusal."""
+    # A risk that could be accepted comes last.
+    advice = next_steps(min(blockers, key=lambda finding: finding.acceptable).advice) if blockers else hint
     step = advice[-1] if advice else None
     # A script that runs the next command must not accept a risk by doing so.
     if step is None or not step.command or "--accept" in step.arguments:

@@ -4,24 +4,26 @@ from __future__ import annotations
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar
 
-from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import GuestMove, RunReport
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import Check
+from pvefleet.core.advice import Fix, NextStep
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
 P = TypeVar("P")
+Secrets = Mapping[str, str | Callable[[bool], bytes]]
+"""By the name of a secret: the path of its file, or a function that reads it. The argument allows a prompt."""
 
 
 REFUSED = 75
@@ -33,7 +35,7 @@ class NothingToDo(Refused):
 
 
 class SafetyCritical(str):
-    """An entry of ``Procedure.depends_on`` without which the plan could lose data. Its timeout cannot be accepted."""
+    """An entry of ``Traits.depends_on`` without which the plan could lose data. Its timeout cannot be accepted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,14 +109,6 @@ class Remedy:
     act: tuple[Command, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Repair:
-    """Advice for a step that has failed halfway: a *note* on the damage, and the *command* that repairs it."""
-
-    note: str
-    command: str
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
     """One change to the cluster, with the checks that allow it and the checks that prove its success.
@@ -167,10 +161,9 @@ class Step:
             complete at this point. If it fails, the run is closed and releases its lease, even if more steps follow.
         cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
         remedy: tried once if the step has acted and its checks do not pass in time.
-        repair: shown if the step has failed, and then advised once the run is undone or aborted. Also shown if a data
-            check has skipped the step.
+        repair: the advice if the step has failed, or if a data check has skipped the step.
         leftovers: if the step has acted but not completed, finds the damage that a retry cannot repair, in one more
-            poll of ``reads``. Each note is an instruction that introduces its command.
+            poll of ``reads``, and yields the steps that repair the damage.
         expects: the findings that the step causes, for which the agent sends no alert until ``timeout`` expires.
         skip_if: makes this a decision without commands. Once its gate passes, the step is *skipped* if this check is
             met. The decision is journaled and not made again.
@@ -207,8 +200,8 @@ class Step:
     verifies: bool = False
     cfs_locks: tuple[str, ...] = ()
     remedy: Remedy | None = None
-    repair: Repair | None = None
-    leftovers: Callable[[ClusterFacts], Iterable[Repair]] | None = None
+    repair: Fix = ()
+    leftovers: Callable[[ClusterFacts], Iterable[NextStep]] | None = None
     expects: tuple[Expected, ...] = ()
     skip_if: Check | None = None
     skipped_with: str = ""
@@ -241,6 +234,50 @@ class Lane:
     wave: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Confirmation:
+    """The *text* that the operator must type, and the *older* texts that scripts for earlier releases still pass."""
+
+    text: str = ""
+    older: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Traits:
+    """The constant properties of a procedure.
+
+    Attributes:
+        depends_on: attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although
+            no pre-check refuses it. If one timed out on any node, the plan is refused until the operator accepts that.
+        stops_all: a failed lane stops the other lanes. If False, the lanes are independent and each runs to its end.
+        keeps_backup: every node backs up its configuration before the first step.
+        is_rescue: leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``.
+        members_only: ignore nodes that hosts.toml lists but that have not joined the cluster yet.
+        per_guest_codes: codes of findings that exclude only the affected guest instead of refusing the whole change.
+        status_task: the report that shows what the procedure changes; the default next command after a failure.
+        next_task: the default next command after success, or if there is nothing to do; empty for none.
+    """
+
+    depends_on: tuple[str, ...] = ()
+    stops_all: bool = True
+    keeps_backup: bool = False
+    is_rescue: bool = False
+    members_only: bool = False
+    per_guest_codes: frozenset[str] = frozenset()
+    status_task: str = "cluster.status"
+    next_task: str = ""
+
+    @property
+    def status_command(self) -> str:
+        """The command line of *status_task*."""
+        return f"{PROGRAM} {self.status_task}"
+
+    @property
+    def next_command(self) -> str:
+        """The command line of *next_task*; empty for none."""
+        return self.next_task and f"{PROGRAM} {self.next_task}"
+
+
 class Procedure(ABC, Generic[P]):
     """The definition of one command that changes the cluster: a frozen dataclass whose fields are its options.
 
@@ -268,33 +305,10 @@ class Procedure(ABC, Generic[P]):
     reads: ClassVar[Reads]
     """The sections of facts that :meth:`findings` and :meth:`premise` need, besides the base facts."""
 
-    depends_on: ClassVar[tuple[str, ...]] = ()
-    """Attributes of ``NodeFacts``, such as ``ha.watchdog``, without which the plan may be wrong although no check of
-    the procedure refuses it. If one timed out on any node, the plan is refused until the operator accepts that."""
-
     premise_type: ClassVar[type[Any]]
     """The dataclass that :meth:`premise` returns."""
 
-    stops_all: ClassVar[bool] = True
-    """Whether a failed lane stops the other lanes. If False, the lanes are independent and each runs to its end."""
-
-    keeps_backup: ClassVar[bool] = False
-    """Whether every node backs up its configuration before the first step."""
-
-    is_rescue: ClassVar[bool] = False
-    """Whether to leave out a node with a full or read-only disk if no step acts there, as for ``rescued_guests``."""
-
-    members_only: ClassVar[bool] = False
-    """Whether to ignore nodes that hosts.toml lists but that have not joined the cluster yet."""
-
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset()
-    """Codes of findings that exclude only the affected guest instead of refusing the whole change."""
-
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.status"
-    """The command that shows the state of what this procedure changes. It is suggested after a refusal or failure."""
-
-    resume_repairs: ClassVar[bool] = False
-    """Whether ``run.resume`` repairs what a failed step has left, and is suggested instead of ``status_command``."""
+    traits: ClassVar[Traits] = Traits()
 
     @property
     @abstractmethod
@@ -326,89 +340,36 @@ class Procedure(ABC, Generic[P]):
         """A clause that explains why a plan has no steps."""
         return ""
 
-    @property
-    def next_command(self) -> str:
-        """The command to suggest after success or if there was nothing to do. Empty for none."""
-        return ""
+    def confirmation(self, premise: P | None) -> Confirmation:  # noqa: ARG002
+        """Return the text that the operator must type. Without a text, a plain "yes" is enough.
 
-    def next_command_for(self, facts: ClusterFacts) -> str:  # noqa: ARG002
-        """Return the command to suggest if there was nothing to do. By default, that is :attr:`next_command`."""
-        return self.next_command
-
-    def confirmation_text(self, premise: P | None) -> str:  # noqa: ARG002
-        """Return the text that the operator must type, or an empty string if a plain "yes" is enough.
-
-        A plain "yes" is enough if nothing is lost beyond the risks that the operator has accepted. *premise* is None
-        for a plan that has none, because it was refused or there is nothing to do.
+        That applies if nothing is lost beyond the risks that the operator has accepted. *premise* is None for a plan
+        that has none, because it was refused or there is nothing to do.
         """
-        return ""
-
-    def alternative_confirmations(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
-        """Return texts that are accepted besides the one that is shown: scripts still pass those of older releases."""
-        return ()
+        return Confirmation()
 
     def impact(self, premise: P, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
-        """Return up to four short lines on the affected guests and their downtime or worst-case data loss.
+        """Return a few short lines on the affected guests and their downtime or worst-case data loss.
 
         They are printed directly above the prompt. Shorten long lists of guests with ``core.formatting.listed``.
         """
         return ()
 
-    def diff(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the planned changes to a file as the lines of a unified diff."""
-        return ()
+    def plan_details(self, premise: P | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        """Return the tables and the diff that the plan shows. *premise* is as for :meth:`confirmation`."""
+        return Details()
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:  # noqa: ARG002
-        """Return the planned outcome for each guest, which the plan shows as a table."""
-        return ()
+    def run_details(self, outcome: Outcome[P]) -> Details:  # noqa: ARG002
+        """Return the tables and the notes that the report of the run shows."""
+        return Details()
 
-    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:  # noqa: ARG002
-        """Return the pending package changes on each node, which the plan shows as a table."""
-        return ()
+    def advice(self, outcome: Outcome[P]) -> Iterator[NextStep]:  # noqa: ARG002
+        """Yield what the operator needs to know or do next.
 
-    def moved(self, premise: P) -> tuple[GuestMove, ...]:  # noqa: ARG002
-        """Return the location of each guest after a successful run."""
-        return ()
-
-    def follow_up_notes(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what the operator needs to know or do after the change has been made."""
-        return ()
-
-    def notes_from_journal(self, premise: P, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return notes for every report of the run. *results* has the journaled output of each step that has begun."""
-        return ()
-
-    def measure_result(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Poll once more with *observe* after a successful run, and return notes on the result."""
-        return ()
-
-    def leftover_notes(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Poll once more after any attempt, undo or abort, and return notes on what failed commands have left."""
-        return ()
-
-    def amend_report(self, report: RunReport, premise: P, observe: Callable[[Reads], ClusterFacts]) -> RunReport:  # noqa: ARG002
-        """Return *report* with results that only a poll can show. This is also called for a run that has stopped."""
-        return report
-
-    def after_undo(self, premise: P, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what an undo leaves behind, and how to remove it. *acted* is as for :meth:`recovery`."""
-        return ()
-
-    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Return what else to try if the step with id *step* is stuck, once ``run.clean`` has closed the run."""
-        return ()
-
-    @property
-    def retry_command(self) -> str:
-        """The command to suggest instead of :attr:`status_command` after a run that closed without success, if any."""
-        return ""
-
-    def recovery(self, premise: P, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
-        """Return notes on what an unfinished run has left behind, and the command that restores it, if there is one.
-
-        *acted* holds the ids of the steps that have acted, or may have.
+        The first step from ``suggest`` becomes the report's next command. While the run is open, its lease blocks other
+        changes, so the engine keeps only a suggestion to resume or abort the run.
         """
-        return (), ""
+        return iter(())
 
     def rescued_guests(self, premise: P) -> tuple[int, ...]:  # noqa: ARG002
         """Return the VMIDs of a rescue command, which a stopped run that concerns other guests must not block."""
@@ -425,26 +386,6 @@ class Procedure(ABC, Generic[P]):
         return SpecialHosts()
 
     @property
-    def switched_off(self) -> tuple[str, ...]:
-        """Nodes that the run powers off. They release their lease before they go down."""
-        return ()
-
-    @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """Nodes that do not need to be reachable for an undo."""
-        return ()
-
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        """The operator's statements that nodes are powered off, by node name."""
-        return {}
-
-    @property
-    def secret_files(self) -> Mapping[str, str]:
-        """The file from which to read each secret that the commands need, by the secret's name."""
-        return {}
-
-    @property
-    def secret_readers(self) -> Mapping[str, Callable[[bool], bytes]]:
-        """The function that produces each other secret, such as a part of a backup. Its argument allows a prompt."""
+    def secrets(self) -> Secrets:
+        """The source of each secret that the commands need and that the operator does not type."""
         return {}

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
-from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState, RunStep
-from pvefleet.core.advice import command_of, pvefleet_step
+from pvefleet.cluster.run import RunReport, RunState, RunStep
+from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_history, steps_with_leftovers
-from pvefleet.engine.procedure import Lane, Procedure, Repair, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.reverts import can_revert
+from pvefleet.engine.run_advice import find_leftovers, run_advice, ways_to_close
 from pvefleet.engine.state_machine import History, Phase
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
 
 _TITLES_SHOWN = 5
 WAITING = "waiting"
@@ -94,11 +98,15 @@ def _skipped_reverts(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[tu
     ]
 
 
-def _skipped_advice(entries: Sequence[Entry], lanes: Sequence[Lane]) -> Iterator[str]:
+def _advice_from_steps(outcome: Outcome[Any], entries: Sequence[Entry], lanes: Sequence[Lane]) -> Iterator[NextStep]:
+    """Yield the reverts that were skipped, the changes that an abort has kept, and the repairs of failed steps."""
+    show = pvefleet_step("Show what remains in place, and how to fix it", f"{PROGRAM} cluster.status")
     for step, why in _skipped_reverts(entries, lanes):
-        yield f"did not {step.title}: {why}"
-        repair = step.repair or Repair("Show what remains in place, and how to fix it", f"{PROGRAM} cluster.status")
-        yield pvefleet_step(repair.note, repair.command).line
+        yield remark(f"did not {step.title}: {why}")
+        yield from step.repair or (show,)
+    if outcome.state is RunState.CLEANED:
+        yield from map(remark, _kept_by_abort(step_history(entries), lanes))
+    yield from _pending_repairs(entries, lanes)
 
 
 def reported_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
@@ -115,8 +123,9 @@ def build_run_report(
     procedure: Procedure[Any],
     *,
     notes: tuple[str, ...] = (),
+    observe: Callable[[Reads], ClusterFacts] | None = None,
 ) -> RunReport:
-    """Return the report of a run with these *lanes*, including the additional *notes*."""
+    """Return the report of a run with these *lanes* and additional *notes*. With *observe*, the report may poll."""
     last = _last_entries(entries)
     known = {step.id for lane in lanes for step in lane.steps}
     undoing = {step.undo.id: step.undo.title for lane in lanes for step in lane.steps if step.undo}
@@ -125,68 +134,70 @@ def build_run_report(
         for step in reported_steps(lanes, entries)
     ]
     steps += [_step(name, undoing.get(name, name), entry) for name, entry in last.items() if name not in known]
-    current_state = run_state(entries)
-    guests: tuple[GuestMove, ...] = ()
-    premise, left = premise_of(header, procedure), unreverted_settings(entries, lanes)
-    advice: tuple[str, ...] = ()
-    not_undone: tuple[str, ...] = ()
-    next_command = (procedure.retry_command if current_state in CLOSED else "") or procedure.status_command
-    past = step_history(entries)
-    recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
-    repairs = _pending_repairs(entries, lanes)
-    recovery_notes += tuple(repair.note for repair in repairs)
-    recovery_command = repairs[0].command if repairs else recovery_command
-    stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
-    alternatives = tuple(dict.fromkeys(alternative for name in stuck for alternative in procedure.alternatives(name)))
-    if current_state is RunState.DONE:
-        guests, advice, next_command = (
-            procedure.moved(premise),
-            procedure.follow_up_notes(premise),
-            procedure.next_command,
-        )
-    elif current_state is RunState.UNDONE:
-        not_undone = steps_not_undone(entries, lanes)
-        # A step that failed halfway and cannot be undone still needs its repair.
-        needs_repair = bool(repairs) or not set(stuck).isdisjoint(not_undone)
-        advice = (*procedure.after_undo(premise, past.acted), *(recovery_notes if needs_repair else ()))
-        next_command = (recovery_command or procedure.status_command) if needs_repair else ""
-    elif current_state is RunState.CLEANED:
-        advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
-    elif current_state is RunState.PARTLY:
-        follow_up = procedure.follow_up_notes(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
-        advice = tuple(dict.fromkeys((*follow_up, *recovery_notes, *alternatives)))
-        next_command = recovery_command or next_command
-    elif current_state not in CLOSED:
-        ways = _open_run_advice(header.id, left=bool(left), can_undo=can_revert(lanes, entries))
-        advice = (*recovery_notes, *alternatives, *ways)
-        next_command = next_command if stuck and not procedure.resume_repairs else f"{PROGRAM} run.resume {header.id}"
-    advice = (*dict.fromkeys(_skipped_advice(entries, lanes)), *advice)
-    if next_command and not any(next_command in (line, command_of(line)) for line in advice):
-        advice = (*advice, next_command)
+    outcome = _outcome(header.id, premise_of(header, procedure), entries, lanes, observe)
+    details, left = procedure.run_details(outcome), unreverted_settings(entries, lanes)
+    leftovers = find_leftovers(lanes, step_history(entries), observe) if observe else {}
+    can_undo = outcome.is_open and can_revert(lanes, entries)
+    advice, next_command = run_advice(
+        procedure,
+        outcome,
+        leftovers=tuple(repair for repairs in leftovers.values() for repair in repairs),
+        from_steps=tuple(_advice_from_steps(outcome, entries, lanes)),
+        closing=tuple(ways_to_close(outcome, has_temporary_settings=bool(left), can_undo=can_undo)),
+    )
     return RunReport(
         id=header.id,
         cluster=header.cluster,
         procedure=header.procedure,
-        state=current_state,
+        state=outcome.state,
         owner=header.owner,
         started=header.started,
         steps=tuple(steps),
         accepted=header.accepted,
         left=left,
-        next=advice,
-        notes=(*notes, *procedure.notes_from_journal(premise, _results(entries))),
-        guests=guests,
-        summary=procedure.detailed_summary(premise),
+        advice=advice,
+        notes=(*notes, *details.notes),
+        guests=details.guests,
+        packages=details.packages,
+        summary=procedure.detailed_summary(outcome.premise),
         next_command=next_command,
         seconds=_run_duration(entries),
-        not_undone=not_undone,
+        not_undone=steps_not_undone(entries, lanes) if outcome.undone else (),
     )
 
 
-def _pending_repairs(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[Repair]:
+def _outcome(
+    run: str,
+    premise: Any,
+    entries: Sequence[Entry],
+    lanes: Sequence[Lane],
+    observe: Callable[[Reads], ClusterFacts] | None,
+) -> Outcome[Any]:
+    state, past, last = run_state(entries), step_history(entries), _last_entries(entries)
+    incomplete = bool(past.acted) and state is not RunState.DONE
+    if state is RunState.UNDONE:
+        # A step that failed halfway and cannot be undone still needs its repair.
+        stuck = {name for name, entry in last.items() if entry.phase == Phase.STUCK}
+        incomplete = bool(_pending_repairs(entries, lanes) or stuck.intersection(steps_not_undone(entries, lanes)))
+    only_checks_failed = state is RunState.PARTLY and bool(past.acted) and all_commands_succeeded(past, lanes)
+    return Outcome(
+        run=run,
+        state=state,
+        premise=premise,
+        acted=past.acted,
+        phases={name: entry.phase for name, entry in last.items()},
+        output=_results(entries),
+        reasons={name: entry.why for name, entry in last.items()},
+        applied=state is RunState.DONE or only_checks_failed,
+        incomplete=incomplete,
+        observe=observe,
+    )
+
+
+def _pending_repairs(entries: Sequence[Entry], lanes: Sequence[Lane]) -> Fix:
     """Return the repair of each step that has failed and has not been completed since."""
     failed = {entry.step for entry in entries if entry.phase == Phase.STUCK} - step_history(entries).ended
-    return [step.repair for lane in lanes for step in lane.steps if step.repair and step.id in failed]
+    return tuple(repair for lane in lanes for step in lane.steps if step.id in failed for repair in step.repair)
 
 
 def _results(entries: Sequence[Entry]) -> dict[str, list[str]]:
@@ -244,13 +255,3 @@ def _step(name: str, title: str, entry: Entry | None, *, check_only: bool = Fals
     if entry is None:
         return RunStep(name, title, WAITING, "", "", check_only=check_only)
     return RunStep(name, title, entry.phase, entry.why, entry.at, check_only=check_only)
-
-
-def _open_run_advice(run: str, *, left: bool, can_undo: bool) -> tuple[str, ...]:
-    """Return the commands that abort, undo and resume an open run."""
-    abort = "abort the run and revert its temporary settings" if left else "abort the run and keep its changes"
-    return (
-        pvefleet_step(abort, f"{PROGRAM} run.clean --run {run}").line,
-        *((pvefleet_step("undo the run", f"{PROGRAM} run.undo {run}").line,) if can_undo else ()),
-        pvefleet_step("resume the run", f"{PROGRAM} run.resume {run}").line,
-    )

@@ -13,7 +13,7 @@ from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
 from pvefleet.cluster.run_storage import prefer_writable
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
@@ -28,12 +28,12 @@ from pvefleet.engine.identity_gates import with_identity_gates
 from pvefleet.engine.journal import FORMAT, OBJECTS, TAKEN, Entry, Header, step_history, taken_by, with_leftovers
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease, LeaseHeld
-from pvefleet.engine.leftovers import find_leftovers, with_leftover_advice
 from pvefleet.engine.object_states import Observation, observe_objects, sections_for, targets_of
 from pvefleet.engine.planning import Planned, plan_reads, plan_with_retry
 from pvefleet.engine.poller import Poller
-from pvefleet.engine.procedure import Lane, Procedure, Repair
+from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.engine.review import Review, reads_for, review_run
+from pvefleet.engine.run_advice import find_leftovers
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import (
     build_run_report,
@@ -82,10 +82,10 @@ def start(
         returned = stopped_runs.return_lease(borrowed, context, quorate=_writable_members(planned.facts))
     stopped = borrowed.lease.run
     state = "still open" if returned else "still open, but no longer holds the lease"
-    note = pvefleet_step(
+    show = pvefleet_step(
         f"run {stopped} concerns other guests and is {state}; show it", f"{PROGRAM} run.show {stopped}"
-    ).line
-    return replace(report, notes=(*report.notes, note))
+    )
+    return replace(report, advice=(show, *report.advice))
 
 
 def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poller: Poller | None) -> RunReport:
@@ -108,13 +108,13 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         if current.report.refusals:
             raise NotNow(
                 f"the cluster has changed since the plan was shown: {current.report.reasons[0]}",
-                hint=AdviceLine(*current.report.advice),
+                hint=current.report.advice,
             )
         if current.premise != planned.premise:
             raise NotNow(
                 "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
             )
-        if procedure.keeps_backup:
+        if procedure.traits.keeps_backup:
             backups.back_up_nodes(procedure, context, run_lease, holders)
         header = _header(planned, context, run_lease, holders, confirmed)
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
@@ -165,7 +165,7 @@ def review(known: KnownRun, procedure: Procedure[Any], context: RunContext, goal
     current = poll() if (first := poll()).lapsed or first.changed else first
     facts = current.facts
     if (mismatch := next(identity_findings(facts), None)) is not None:
-        raise Refused(f"{mismatch.code}: {mismatch.message}", hint=AdviceLine(*mismatch.advice))
+        raise Refused(f"{mismatch.code}: {mismatch.message}", hint=mismatch.advice)
     if not _is_allowed_in_split_brain(procedure, current) and (split := split_brain.find_split_brain(facts)):
         raise split_brain.refusal(split, lease_of="" if known.closed or goal is RunState.CLEANED else header.id)
     judgement = compare_with_cluster(
@@ -371,25 +371,25 @@ def _execute(
             over=len(before.ended.intersection(steps)),
         )
     )
-
-    @cache
-    def read_leftovers() -> dict[str, tuple[Repair, ...]]:
-        return find_leftovers(shown, step_history((*past, *scheduler.entries)), site.observe)
-
+    # Only the report polls through this cache, after the last step has ended.
+    observe = cache(site.observe)
     try:
         with journal_copies.mark_active(site.runs_dir, run):
             if not scheduler.entries:
                 scheduler.journal_run_state(TAKEN, taken_by(goal, site.owner))
             if consented:
                 scheduler.journal_objects(consented)
-            stops = scheduler.run_lanes(guarded, before, stops_all=procedure.stops_all)
-            current_state = _outcome(stops, (*past, *scheduler.entries), goal, lanes, stops_all=procedure.stops_all)
+            stops = scheduler.run_lanes(guarded, before, stops_all=procedure.traits.stops_all)
+            current_state = _outcome(
+                stops, (*past, *scheduler.entries), goal, lanes, stops_all=procedure.traits.stops_all
+            )
             summary = f"run {run}: {header.procedure} {current_state}"
             why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
-            if current_state is RunState.UNDONE and (leftovers := read_leftovers()):
+            history = step_history((*past, *scheduler.entries))
+            if current_state is RunState.UNDONE and (leftovers := find_leftovers(shown, history, observe)):
                 # The journal keeps the result, so that run.show and run.list do not call the run undone.
                 why = with_leftovers(leftovers)
-            powered_off = procedure.switched_off if current_state is RunState.DONE else ()
+            powered_off = procedure.special_hosts.switched_off if current_state is RunState.DONE else ()
             still_leased = scheduler.journal_run_state(
                 current_state, why, summary=summary, over=current_state in CLOSED, switched_off=powered_off
             )
@@ -397,19 +397,15 @@ def _execute(
         raise _interrupted(scheduler, past, lanes, goal) from error
     except LocalFailure as error:
         raise _stopped_locally(error, run) from error
-    all_notes = [*notes, *(_lease_not_released(name, run) for name in still_leased if name not in powered_off)]
-    all_notes += [backups.location_note(run)] if procedure.keeps_backup else []
+    all_notes = [*notes, *([backups.location_note(run)] if procedure.traits.keeps_backup else [])]
     all_notes += [
         f"the copy of the run journal on {name} is incomplete"
         for name in sorted(scheduler.incomplete_copies.difference(powered_off))
     ]
-    if current_state is RunState.DONE:
-        all_notes += procedure.measure_result(premise_of(header, procedure), site.observe)
-    all_notes += procedure.leftover_notes(premise_of(header, procedure), site.observe)
-    report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
-    if goal is RunState.DONE:
-        report = procedure.amend_report(report, premise_of(header, procedure), site.observe)
-    report = with_leftover_advice(report, read_leftovers())
+    entries = (*past, *scheduler.entries)
+    report = build_run_report(header, entries, shown, procedure, notes=tuple(all_notes), observe=observe)
+    if leased := [name for name in still_leased if name not in powered_off]:
+        report = replace(report, advice=(_lease_not_released(", ".join(leased), run), *report.advice))
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
     return report
 
@@ -418,16 +414,16 @@ def _stopped_locally(error: LocalFailure, run: str) -> LocalFailure:
     """Return the error for a run that this host cannot continue. The run stays open, as if it had been killed."""
     stopped = LocalFailure(
         f"run {run} has stopped: {error.message}",
-        hint=pvefleet_step("resume it from this or another workstation", f"{PROGRAM} run.resume {run}").line,
+        hint=pvefleet_step("resume it from this or another workstation", f"{PROGRAM} run.resume {run}"),
     )
     stopped.exit_code = ExitCode.STOPPED_MIDWAY
     return stopped
 
 
-def _lease_not_released(nodes: str, run: str) -> str:
+def _lease_not_released(nodes: str, run: str) -> NextStep:
     return pvefleet_step(
         f"the lease of this run is still held on {nodes}; release it", f"{PROGRAM} run.clean --run {run}"
-    ).line
+    )
 
 
 def _outcome(
@@ -467,7 +463,7 @@ def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[La
     other_way = "undo the run with run.undo" if can_undo else "abort the run with run.clean"
     return Interrupted(
         f"interrupted: run {run} is paused; commands already started on the nodes keep running, {consequence_of_pause}",
-        hint=pvefleet_step(f"{other_way}, or resume it", f"{PROGRAM} run.resume {run}").line,
+        hint=pvefleet_step(f"{other_way}, or resume it", f"{PROGRAM} run.resume {run}"),
     )
 
 

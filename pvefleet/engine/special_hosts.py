@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from pvefleet.core.evidence import OperatorStatement, off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 
@@ -45,9 +46,25 @@ class SpecialHosts:
         presumed_down: nodes that are presumed dead. An SSH login is attempted only in polls that collect evidence.
         qnetd_address: the address of a QNetd server to poll in addition to the nodes.
         reinstalled: a host whose identity the run changes.
+        switched_off: nodes that the run powers off. They release their lease before they go down.
+        optional_for_undo: further nodes that do not need to be reachable for an undo or abort.
+        stated_off: the nodes that the operator has stated to be powered off, each with how that was verified.
     """
 
     departing: tuple[str, ...] = ()
     presumed_down: tuple[str, ...] = ()
     qnetd_address: str = ""
     reinstalled: ReinstalledHost | None = None
+    switched_off: tuple[str, ...] = ()
+    optional_for_undo: tuple[str, ...] = ()
+    stated_off: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def statements(self) -> dict[str, OperatorStatement]:
+        """The statements of *stated_off*, by node."""
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.stated_off}
+
+    @property
+    def off_confirmation(self) -> str:
+        """The text with which the operator confirms these statements; empty if there are none."""
+        return ", ".join(off_statement(node) for node, _ in self.stated_off)

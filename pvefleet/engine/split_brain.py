@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import split_brain_findings
-from pvefleet.core.advice import AdviceLine, pvefleet_step
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -30,7 +30,7 @@ def refusal(finding: Finding, *, lease_of: str = "") -> Refused:
     )
     return Refused(
         f"refused, no changes were made: {finding.message} ({finding.code})",
-        hint=AdviceLine(*warnings, *([release] if lease_of else []), runbook),
+        hint=(*warnings, *([release] if lease_of else []), runbook),
     )
 
 

@@ -159,5 +159,5 @@ def superseded_error(node: str, output: str) -> Superseded:
         f"this process no longer controls the run and has stopped; {node} reported: {output.strip()}",
         hint=pvefleet_step(
             "another process took over the run, or the node lost the lease. List the runs", f"{PROGRAM} run.list"
-        ).line,
+        ),
     )

@@ -78,7 +78,7 @@ def _from_file(description: str, path: Path) -> str:
             if stat.S_IMODE(path.stat().st_mode) & 0o077:
                 raise InventoryError(
                     f"other users can read {description} in {path}",
-                    hint=native_step("run", f"chmod 600 {path}", node="").line,
+                    hint=native_step("run", f"chmod 600 {path}", node=""),
                 )
             line = file.readline().rstrip("\r\n")
     except (OSError, UnicodeDecodeError) as error:

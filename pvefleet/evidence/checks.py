@@ -10,7 +10,16 @@ from collections.abc import Iterator
 
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.bmc import Power, PowerReading
-from pvefleet.core.evidence import Evidence, FencingState, LevelAssessment, ProbeMethod, ProbeSign, Proof, Vantage
+from pvefleet.core.evidence import (
+    Evidence,
+    FencingState,
+    LevelAssessment,
+    ProbeMethod,
+    ProbeSign,
+    Proof,
+    Vantage,
+    off_statement,
+)
 from pvefleet.core.evidence_level import Level
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import same_host
@@ -88,11 +97,6 @@ LOWEST_MINIMUM = Level.E2
 def default_minimum(*, has_bmc: bool) -> Level:
     """Return the required level if the policy sets none: the highest level that the available means can reach."""
     return Level.E4 if has_bmc else Level.E3
-
-
-def off_statement(node: str) -> str:
-    """Return the text that an operator must type to state that *node* is off."""
-    return f"{node} is off"
 
 
 def evaluate_evidence(evidence: Evidence, minimum: Level) -> Proof:

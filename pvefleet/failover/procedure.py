@@ -14,17 +14,17 @@ from typing import ClassVar
 
 from pvefleet.cluster import departure
 from pvefleet.cluster.black_box import last_seen_at, last_seen_findings
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.run_storage import prefer_writable
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, SafetyCritical, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, Procedure, SafetyCritical, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -101,8 +101,12 @@ class Failover(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "guest.failover"
-    is_rescue: ClassVar[bool] = True
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum", SafetyCritical("replication.jobs"))
+    traits = Traits(
+        is_rescue=True,
+        depends_on=("quorum", SafetyCritical("replication.jobs")),
+        per_guest_codes=failover_findings.PER_GUEST_CODES,
+        next_task="guest.list",
+    )
     reads: ClassVar[frozenset[Section]] = frozenset(
         {
             GUESTS,
@@ -121,7 +125,6 @@ class Failover(Procedure[Premise]):
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    per_guest_codes: ClassVar[frozenset[str]] = failover_findings.PER_GUEST_CODES
     """Findings that block only one guest, and never the others."""
 
     wish: FailoverOptions
@@ -137,33 +140,22 @@ class Failover(Procedure[Premise]):
         return f"fail over {count(len(premise.going), 'guest')} from {self.wish.lost}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} guest.list"
-
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
-
-    @property
     def special_hosts(self) -> SpecialHosts:
-        """The failed node. It is contacted only to check for signs of life."""
-        return SpecialHosts(presumed_down=(self.wish.lost,))
+        """The failed node is contacted only to check for signs of life."""
+        return SpecialHosts(presumed_down=(self.wish.lost,), stated_off=self.off)
 
     @property
     def node_confirmation(self) -> str:
         """The operator's statements, or else the node's name. :meth:`confirmation_text` adds the data loss."""
         return ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
 
-    def confirmation_text(self, premise: Premise | None) -> str:
-        """Return the text to type: the node, and whether data is lost. The amount is shown above the prompt."""
+    def confirmation(self, premise: Premise | None) -> Confirmation:
+        """Name the node, and whether data is lost. The text of release 0.2.0 also had the seconds of data loss."""
         if premise is None:
-            return self.node_confirmation
-        return f"{self.node_confirmation}, {data_loss.accepted_loss(premise.going)}"
-
-    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
-        """Return the text of release 0.2.0, which has the seconds of data loss."""
+            return Confirmation(self.node_confirmation)
         lower_bound = any(map(self._loss_is_lower_bound, premise.going))
-        return (f"{self.node_confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}",)
+        older = f"{self.node_confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}"
+        return Confirmation(f"{self.node_confirmation}, {data_loss.accepted_loss(premise.going)}", (older,))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
@@ -193,8 +185,8 @@ class Failover(Procedure[Premise]):
             yield from unread_import_findings(facts, {guest.target for guest in self._decide(facts).going})
         yield from last_seen_findings(facts)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost)
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         members, since = gates.quorate_nodes(facts), departure.left_membership_at(facts, self.wish.lost)
@@ -226,51 +218,38 @@ class Failover(Procedure[Premise]):
         """Yield one lane: end imports, disable jobs, roll back disks, move configurations, start guests."""
         yield Lane(tuple(self._steps(premise)))
 
-    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        return tuple(
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
+        rows = (
             replace(failover_findings.failover_row(guest, self.wish.lost), or_more=self._loss_is_lower_bound(guest))
-            for guest in premise.going
+            for guest in outcome.premise.going
         )
+        return Details(guests=tuple(rows) if outcome.done else ())
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        lost = self.wish.lost
-        lines = list(release_guests.re_add_notes(dict(premise.released), premise.given_up))
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        """Advise as after a complete failover once guests may be running, because the run may be aborted now."""
+        premise, lost = outcome.premise, self.wish.lost
+        if not (outcome.applied or (outcome.incomplete and any(step.startswith("start/") for step in outcome.acted))):
+            return
+        yield from release_guests.re_add_notes(dict(premise.released), premise.given_up)
         if any(guest.start for guest in premise.going):
-            lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
-        lines += (
-            pvefleet_step(
-                f"repeat the interrupted rollback of guest {guest.vmid} before you start it; the command is shown by",
-                f"{PROGRAM} guest.list {guest.vmid}",
-            ).line
-            for guest in premise.going
-            if guest.needs_rollback
-        )
+            yield remark("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
+        for vmid in (guest.vmid for guest in premise.going if guest.needs_rollback):
+            text = f"repeat the interrupted rollback of guest {vmid} before you start it; the command is shown by"
+            yield pvefleet_step(text, f"{PROGRAM} guest.list {vmid}")
         if premise.staying:
-            staying = gates.format_vmids(premise.staying)
-            lines.append(f"left on {lost} and down, unless recovered by HA: {staying}")
+            yield remark(f"left on {lost} and down, unless recovered by HA: {gates.format_vmids(premise.staying)}")
         if premise.forced:
-            lines.append(
-                pvefleet_step(
-                    f"expected votes were lowered manually, so the copy of /etc/pve on {lost} could overwrite "
-                    f"the cluster's; keep {lost} powered off or disconnected until this check reports that "
-                    "nothing would be lost",
-                    f"{PROGRAM} cluster.compare",
-                ).line
+            yield pvefleet_step(
+                f"expected votes were lowered manually, so the copy of /etc/pve on {lost} could overwrite the "
+                f"cluster's; keep {lost} powered off or disconnected until this check reports that nothing would "
+                "be lost",
+                f"{PROGRAM} cluster.compare",
             )
-        if premise.stopped:
-            jobs = ", ".join(premise.stopped)
-            lines.append(f"these replication jobs stay disabled to protect unreplicated data on their targets: {jobs}")
-        lines.append(
-            pvefleet_step(
-                "save its unreplicated data", f"{PROGRAM} guest.salvage --node {lost}", condition=f"when {lost} is back"
-            ).line
-        )
-        lines.append(pvefleet_step("then fail back the guests", f"{PROGRAM} guest.failback --to {lost}").line)
-        return tuple(lines)
-
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-        """Return the notes of a complete failover once guests may be running, because the run may be aborted now."""
-        return (self.follow_up_notes(premise) if any(step.startswith("start/") for step in acted) else ()), ""
+        if jobs := ", ".join(premise.stopped):
+            yield remark(f"these replication jobs stay disabled to protect unreplicated data on their targets: {jobs}")
+        salvage = f"{PROGRAM} guest.salvage --node {lost}"
+        yield pvefleet_step("save its unreplicated data", salvage, condition=f"when {lost} is back")
+        yield pvefleet_step("then fail back the guests", f"{PROGRAM} guest.failback --to {lost}")
 
     def _loss_is_lower_bound(self, guest: Relocated) -> bool:
         """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""

@@ -6,27 +6,27 @@ snapshot or clone would not be enough, because the received stream replaces the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from shlex import quote
 from typing import ClassVar
 
-from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.unreplicated import displaced_guests
 from pvefleet.cluster.verdict import MET, Verdict, is_blocked, unmet
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import gates
 from pvefleet.guests.inventory import guest_inventory
@@ -115,7 +115,8 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
     if view.storages is None or view.guests is None:
         missing = "storage.cfg" if view.storages is None else "the guest list"
         raise Refused(
-            f"cannot check {node} for unreplicated data: {missing} could not be read", hint=f"{PROGRAM} cluster.check"
+            f"cannot check {node} for unreplicated data: {missing} could not be read",
+            hint=suggest(f"{PROGRAM} cluster.check"),
         )
     chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
     readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
@@ -139,12 +140,12 @@ def _guests_option(selector: str) -> str:
     return "" if selector == ALL_GUESTS else f" --guests {quote(selector)}"
 
 
-def _retry_hint(node: str, selector: str, chosen: Collection[int], vmid: int) -> str:
+def _retry_hint(node: str, selector: str, chosen: Collection[int], vmid: int) -> NextStep:
     if len(chosen) == 1:
-        return pvefleet_step("try again", _command(node, selector)).line
+        return pvefleet_step("try again", _command(node, selector))
     terms = selector.split(",")
     others = [term for term in terms if term != str(vmid)] if all(map(str.isdecimal, terms)) else [*terms, f"-{vmid}"]
-    return pvefleet_step("try again, or exclude the guest", _command(node, ",".join(others))).line
+    return pvefleet_step("try again, or exclude the guest", _command(node, ",".join(others)))
 
 
 def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[tuple[int, str]]:
@@ -224,11 +225,9 @@ class Salvage(Procedure[Premise]):
     """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
     name: ClassVar[str] = "guest.salvage"
-    is_rescue: ClassVar[bool] = True
+    traits = Traits(is_rescue=True, stops_all=False, status_task="guest.list")
     reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *REPLICA_READS})
-    stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     node: str
     guests: str = "@all"
@@ -237,42 +236,32 @@ class Salvage(Procedure[Premise]):
     def summary(self) -> str:
         return f"save the unreplicated data on {self.node}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status" + _guests_option(self.guests)
-
-    def next_command_for(self, facts: ClusterFacts) -> str:
-        """Suggest the failback if it would move a guest. It moves no HA guest, and would not respect a selection."""
-        view = quorate_view(facts)
-        if view is None or self.guests != ALL_GUESTS:
-            return self.next_command
-        away = {job.guest for job in view.jobs if job.disabled and effective_target(view, job) == self.node}
-        can_fail_back = any(guest.vmid in away and not guest.ha_managed for guest in guest_inventory(facts).guests)
-        return f"{PROGRAM} guest.failback --to {self.node}" if can_fail_back else self.next_command
-
-    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
-        if report.state is not RunState.DONE or self.guests != ALL_GUESTS:
-            return report
-        command = self.next_command_for(observe(frozenset({GUESTS, GUEST_CONFIGS, REPLICATION})))
-        return replace(report, next=(*self.follow_up_notes(premise), command), next_command=command)
-
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
-        """How to find the saved disks, and how to delete them when they are no longer needed."""
-        return (
-            native_step(f"list the saved disks on {self.node}", "zfs list | grep salvage-", node=self.node).line,
-            native_step(
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield native_step(f"list the saved disks on {self.node}", "zfs list | grep salvage-", node=self.node)
+            yield native_step(
                 "a saved VM disk is available as /dev/zvol/NAME; delete it when neither its data nor its "
                 "snapshots, such as sanoid's, are needed",
                 "zfs destroy -r NAME",
                 node=self.node,
-            ).line,
-            f"if /dev/zvol/NAME-part1 is missing, {self.node} may have activated LVM inside the disk, and the old "
-            "partition links still point to it; find the volume group with pvs, and release it: vgchange -an GROUP",
-        )
+            )
+            yield remark(
+                f"if /dev/zvol/NAME-part1 is missing, {self.node} may have activated LVM inside the disk, and the old "
+                "partition links still point to it; find the volume group with pvs, and release it: vgchange -an GROUP"
+            )
+        if outcome.done:
+            reads = frozenset({GUESTS, GUEST_CONFIGS, REPLICATION})
+            yield self._after_salvage(outcome.observe(reads) if outcome.observe and self.guests == ALL_GUESTS else None)
+        elif outcome.failed:
+            yield suggest(_command(self.node, self.guests))
 
-    @property
-    def retry_command(self) -> str:
-        return _command(self.node, self.guests)
+    def _after_salvage(self, facts: ClusterFacts | None) -> NextStep:
+        """Suggest the failback if it would move a guest. It moves no HA guest, and would not respect a selection."""
+        if facts and self.guests == ALL_GUESTS and (view := quorate_view(facts)):
+            away = {job.guest for job in view.jobs if job.disabled and effective_target(view, job) == self.node}
+            if any(guest.vmid in away and not guest.ha_managed for guest in guest_inventory(facts).guests):
+                return suggest(f"{PROGRAM} guest.failback --to {self.node}")
+        return suggest(f"{PROGRAM} replication.status{_guests_option(self.guests)}")
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Name the guests that are skipped, and the volumes that may only have been read."""
@@ -296,13 +285,14 @@ class Salvage(Procedure[Premise]):
                     blocked[0][1],
                     hint=pvefleet_step(
                         "unless the data is permanently lost, try again", _command(self.node, self.guests)
-                    ).line,
+                    ),
                 )
             if unread := _unread(facts):
                 raise Refused(
                     f"cannot check {self.node} for unreplicated data: the ZFS volumes on {unread} could not be read"
                 )
-            raise NothingToDo(f"{self.node} has no unreplicated data that replication would overwrite")
+            message = f"{self.node} has no unreplicated data that replication would overwrite"
+            raise NothingToDo(message, hint=self._after_salvage(facts))
         return Premise(volumes, blocked)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:

@@ -7,8 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.detached_tasks import task_on
+from pvefleet.core.advice import NextStep
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Queued, Repair, Step
+from pvefleet.engine.procedure import REFUSED, Queued, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guests import GUESTS
@@ -82,7 +83,7 @@ def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, 
     return tuple(steps)
 
 
-def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[Repair]:
+def _failed_start_repairs(facts: ClusterFacts, *, guests: Sequence[Relocated], key: str) -> Iterator[NextStep]:
     """Yield a start for each moved guest that did not come up. A resume repeats only starts that were cancelled."""
     owners = gates.guest_owners(facts) or {}
     tasks = [task_on(facts, node=guest.target, task=takeover_checks.task_name("start", guest, key)) for guest in guests]

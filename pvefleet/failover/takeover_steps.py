@@ -14,10 +14,11 @@ from pvefleet.cluster import cluster_health, departure
 from pvefleet.cluster import detached_tasks as detached_rules
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.verdict import Check
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import attempts, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Repair, Step
+from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.engine.targets import Access, guest_targets, guests_of_jobs, resource_targets
 from pvefleet.facts.base import BASE
 from pvefleet.facts.detached import FOLDER, TASKS
@@ -113,7 +114,9 @@ def toggle_jobs_step(
         gate_reads=REPLICA_READS,
         data_checks=(partial(reenabling_loses_no_data, jobs=tuple(jobs)),),
         independent=True,
-        repair=Repair(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan"),
+        repair=(
+            pvefleet_step(f"Review and enable job {jobs[0]}{others}", f"{PROGRAM} replication.enable {jobs[0]} --plan"),
+        ),
     )
 
 

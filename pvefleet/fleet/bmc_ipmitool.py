@@ -91,7 +91,7 @@ class IpmitoolBmc:
             self._run("chassis", "power", action)
         except TimedOut as error:
             message = f"the power command to the BMC of {self.node} timed out; it may or may not have taken effect"
-            hint = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status").line
+            hint = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
             raise OutcomeUnknown(self.node, message, hint=hint) from error
 
     def _session_options(self) -> list[str]:

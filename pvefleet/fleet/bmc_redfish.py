@@ -20,7 +20,7 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import urljoin, urlsplit
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.bmc import SLOW_BMC_HINT, BmcError, BmcEvent, BmcLog, BmcMachine, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.core.inventory import BmcEntry
@@ -239,8 +239,8 @@ class RedfishBmc:
                         f"({connection.describe_error(error)}); "
                         "it may or may not have taken effect"
                     )
-                    hint = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status").line
-                    raise OutcomeUnknown(self.node, message, hint=hint) from error
+                    check = pvefleet_step("check the power state", f"{PROGRAM} node.power {self.node} status")
+                    raise OutcomeUnknown(self.node, message, hint=check) from error
                 raise self._no_response(connection, error) from error
 
     def _no_response(self, connection: _PinnedConnection, error: Exception) -> BmcError:
@@ -264,7 +264,7 @@ class RedfishBmc:
             raise self._error(f"did not return a JSON object for {path}")
         return document
 
-    def _error(self, problem: str, hint: str = "") -> BmcError:
+    def _error(self, problem: str, hint: Hint = ()) -> BmcError:
         return BmcError(self.node, f"the BMC of {self.node} ({self.where}) {problem}", hint=hint)
 
     @contextmanager

@@ -110,7 +110,7 @@ def _run_on_node(
         if failure := resource_failure(problem):
             local_failures.append(failure)
     except PvefleetError as problem:
-        error = NodeError(node.name, problem.message, hint=problem.hint)
+        error = NodeError(node.name, problem.message, hint=problem.advice)
         error.exit_code = problem.exit_code
         error.__cause__ = problem
     except ValueError as problem:

@@ -134,8 +134,8 @@ def _parse(path: Path) -> dict[str, Any]:
         missing = isinstance(error.__cause__, FileNotFoundError)
         create = pvefleet_step(
             "set PVEFLEET_HOSTS to an existing file, or create the file", f"{PROGRAM} cluster.discover ADDRESS"
-        ).line
-        hint = create if missing else error.hint
+        )
+        hint = create if missing else error.advice
         raise InventoryError(error.message, hint=hint) from error
 
 

@@ -72,7 +72,7 @@ class LocalNode:
             "the process is blocked on a disk or file system; if pmxcfs hangs, run",
             "systemctl restart pve-cluster",
             node="",
-        ).line
+        )
         return TimedOut(self.name, message, seconds=timeout, hint=hint)
 
 

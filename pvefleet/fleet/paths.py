@@ -40,7 +40,7 @@ def require_hosts_toml(environment: Environment) -> Path:
         return found
     raise InventoryError(
         f"no hosts.toml (the list of nodes) was found in {' or '.join(map(str, _search_directories()))}",
-        hint=pvefleet_step("create it from any reachable node", f"{PROGRAM} cluster.discover ADDRESS").line,
+        hint=pvefleet_step("create it from any reachable node", f"{PROGRAM} cluster.discover ADDRESS"),
     )
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from pvefleet.cluster.last_shutdown import pending_start_findings
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
@@ -49,28 +49,30 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool, off: Sequence[
     statements = parse_off_statements(fleet, off, fleet.other_cluster_names)
     if own := [node for node, _ in statements if node in (entry.name for entry in fleet.entries)]:
         step = pvefleet_step("", f"{PROGRAM} guest.failover {own[0]} --plan", condition="to start its guests elsewhere")
-        raise UsageError(f"--off {own[0]}: the option is only for nodes of another cluster", hint=step.line)
+        raise UsageError(f"--off {own[0]}: the option is only for nodes of another cluster", hint=step)
     if not was_running:
         if not guests:
-            raise UsageError("specify the guests to start, or --was-running", hint=f"{PROGRAM} guest.start 100")
+            raise UsageError(
+                "specify the guests to start, or --was-running", hint=suggest(f"{PROGRAM} guest.start 100")
+            )
         return replace(change_power(fleet, StartGuests, guests), off=statements)
     parse(guests or ALL_GUESTS)
     facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     if not guest_inventory(facts).known:
-        raise Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
+        raise Refused("no node returned the guest list", hint=suggest(f"{PROGRAM} cluster.status"))
     if not guests and not on and (shutdown := next(pending_start_findings(facts), None)):
         # Its guests count as stopped deliberately, and only cluster.start also restores HA and onboot.
         raise Refused(
-            shutdown.message, hint=pvefleet_step("start the guests that ran before it", f"{PROGRAM} cluster.start").line
+            shutdown.message, hint=pvefleet_step("start the guests that ran before it", f"{PROGRAM} cluster.start")
         )
     choice = choose_guests(facts, guests, on)
     vmids = ",".join(map(str, choice.vmids))
     if choice.unknown:
         reasons = "; ".join(f"on {node}: {reason}" for node, reason in choice.unknown.items())
-        hint = pvefleet_step("list the guests, and start them by VMID", f"{PROGRAM} guest.list").line
+        hint = pvefleet_step("list the guests, and start them by VMID", f"{PROGRAM} guest.list")
         if vmids:
-            hint = pvefleet_step("start the guests of the other nodes", f"{PROGRAM} guest.start {vmids}").line
+            hint = pvefleet_step("start the guests of the other nodes", f"{PROGRAM} guest.start {vmids}")
         raise Refused(f"cannot tell which guests were running {reasons}", hint=hint)
     return StartGuests(vmids, on=on, notes=tuple(choice.notes()), off=statements)

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import CLOSED, RunReport
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named, selector_for
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
-from pvefleet.evidence.checks import off_statement
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -40,7 +39,6 @@ from pvefleet.guests.findings import outside_guest_findings, outside_owner_findi
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import is_lock_timeout
 from pvefleet.guests.inventory import Guest, guest_inventory
-from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.other_site import require_not_held
 from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
@@ -65,11 +63,11 @@ class ChangePower(Procedure[Premise]):
     action: ClassVar[Action]
     reads: ClassVar[Reads] = _READS | checks.QEMU_READS
     premise_type: ClassVar[type[Premise]] = Premise
-    stops_all: ClassVar[bool] = False
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
-        kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)
+    traits = Traits(
+        stops_all=False,
+        per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)),
+        status_task="guest.list",
     )
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str
     on: tuple[str, ...] = ()
@@ -137,17 +135,17 @@ class ChangePower(Procedure[Premise]):
                 f"blocked by {finding.code}{accept if finding.code == GUEST_MAY_RUN_ELSEWHERE else ''}",
             )
         if not guest_inventory(facts).known:
-            return Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
+            return Refused("no node returned the guest list", hint=suggest(f"{PROGRAM} cluster.status"))
         if assessment.unchanged:
             state = "stopped" if self.action.powers_off else "running"
             return NothingToDo("; ".join((f"{_are(assessment.unchanged)} already {state}", *self.notes)))
         if assessment.stopped:
             vmids = ",".join(str(guest.vmid) for guest in assessment.stopped)
             message = f"there is nothing to {verb}: {_are(assessment.stopped)} stopped"
-            return Refused(message, hint=f"{PROGRAM} guest.start {vmids}")
+            return Refused(message, hint=suggest(f"{PROGRAM} guest.start {vmids}"))
         if selection.templates and self.action.powers_off:
             return NothingToDo("templates never run")
-        return Refused(f"cannot {verb} any of the selected guests", hint=f"{PROGRAM} guest.list")
+        return Refused(f"cannot {verb} any of the selected guests", hint=suggest(f"{PROGRAM} guest.list"))
 
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return tuple(guest.vmid for guest in premise.guests)
@@ -158,20 +156,15 @@ class ChangePower(Procedure[Premise]):
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         return (*self.notes, *impact_lines(facts, premise, self.action))
 
-    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the task that holds a guest's lock file, if a command has timed out waiting for that file."""
-        timed_out = {step.id for step in report.steps if is_lock_timeout(step.why)}
-        guests = [guest for guest in premise.guests if f"{self.action}/{guest.vmid}" in timed_out]
-        if not guests or report.state not in CLOSED:
-            return report
-        facts = observe(power_tasks.READS)
-        holders = [(guest, task) for guest in guests for task in power_tasks.power_tasks(facts, guest.node, guest.vmid)]
-        notes = (f"{guest.short_label}: {task.description}" for guest, task in holders)
-        commands = [
-            native_step(f"wait for the task, or end it on {task.node}", task.end_command, node=task.node).line
-            for _, task in holders
-        ]
-        return with_next_commands(replace(report, notes=(*report.notes, *notes)), commands)
+        if not (outcome.failed and outcome.observe):
+            return
+        for guest in outcome.premise.guests:
+            if is_lock_timeout(outcome.reasons.get(f"{self.action}/{guest.vmid}", "")):
+                for task in power_tasks.power_tasks(outcome.observe(power_tasks.READS), guest.node, guest.vmid):
+                    yield remark(f"{guest.short_label}: {task.description}")
+                    yield native_step(f"wait for the task, or end it on {task.node}", task.end_command, node=task.node)
 
 
 def _are(guests: Sequence[PowerGuest]) -> str:
@@ -193,11 +186,11 @@ class StartGuests(ChangePower):
     off: tuple[tuple[str, str], ...] = ()
 
     @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(stated_off=self.off)
 
-    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
-        return ", ".join(off_statement(node) for node, _ in self.off)
+    def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
+        return Confirmation(self.special_hosts.off_confirmation)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from ChangePower.findings(self, facts)
@@ -273,12 +266,12 @@ class ShutDownGuests(_PowerOff):
     name: ClassVar[str] = "guest.shutdown"
     action: ClassVar[Action] = Action.SHUTDOWN
 
-    def alternatives(self, step: str) -> tuple[str, ...]:
-        action, _, vmid = step.partition("/")
-        advice = pvefleet_step(
-            "", f"{PROGRAM} guest.stop {vmid}", condition="To cut the power of a guest that does not shut down"
-        ).line
-        return (advice,) if action == self.action else ()
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        for guest in outcome.premise.guests:
+            if f"{self.action}/{guest.vmid}" in outcome.stuck:
+                condition = "To cut the power of a guest that does not shut down"
+                yield pvefleet_step("", f"{PROGRAM} guest.stop {guest.vmid}", condition=condition)
+        yield from ChangePower.advice(self, outcome)
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,12 +281,9 @@ class StopGuests(_PowerOff):
     name: ClassVar[str] = "guest.stop"
     action: ClassVar[Action] = Action.STOP
 
-    def confirmation_text(self, premise: Premise | None) -> str:
-        return (
-            f"cut power to {named([guest.vmid for guest in premise.guests], 'guest')}"
-            if premise and premise.guests
-            else ""
-        )
+    def confirmation(self, premise: Premise | None) -> Confirmation:
+        vmids = [guest.vmid for guest in premise.guests] if premise else []
+        return Confirmation(f"cut power to {named(vmids, 'guest')}" if vmids else "")
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.guests.guest_marks import TYPE_LABELS
@@ -26,9 +26,11 @@ def console_of(guest: Guest) -> Console:
     """Return the guest's console. Raise Refused if it has none."""
     vmid, label = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
     if guest.state is GuestState.STOPPED:
-        raise Refused(f"{label} is not running", hint=pvefleet_step("start it", f"{PROGRAM} guest.start {vmid}").line)
+        raise Refused(f"{label} is not running", hint=pvefleet_step("start it", f"{PROGRAM} guest.start {vmid}"))
     if guest.state is not GuestState.RUNNING or guest.conf is None:
-        raise Refused(f"the state of {label} on {guest.node} could not be read", hint=f"{PROGRAM} cluster.status")
+        raise Refused(
+            f"the state of {label} on {guest.node} could not be read", hint=suggest(f"{PROGRAM} cluster.status")
+        )
     conf, opening = guest.conf, f"console of {label}: press Enter for a prompt"
     if guest.type == "lxc":
         leave = "type exit" if conf.get("cmode") == "shell" else "press Ctrl+A and then Q"
@@ -39,5 +41,7 @@ def console_of(guest: Guest) -> Console:
     raise Refused(
         f"{label} has no serial port of type socket. A new port needs a reboot of the VM, and the guest operating "
         f"system must offer a login on it (Linux: console=ttyS{free[-1]})",
-        hint=f"{PROGRAM} cluster.exec {guest.node} -- qm set {vmid} --{free} socket && {PROGRAM} guest.reboot {vmid}",
+        hint=suggest(
+            f"{PROGRAM} cluster.exec {guest.node} -- qm set {vmid} --{free} socket && {PROGRAM} guest.reboot {vmid}"
+        ),
     )

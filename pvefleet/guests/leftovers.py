@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.cluster.status_report import GuestState
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Repair
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests import guest_marks
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
 
 
-def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[Repair]:
+def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[NextStep]:
     """Yield the repairs in order: a second instance, the lock of a migration, and a guest that should be running.
 
     *facts* must hold GUESTS, and GUEST_MARKS for the lock. Each command checks again that no task uses the guest.
@@ -26,8 +26,8 @@ def guest_repairs(facts: ClusterFacts, *, promise: GuestPromise) -> Iterator[Rep
     if marked and guest_marks.lock_holding_tasks(facts, marked):
         return
     if vmid in dict(inventory.running_twice) or vmid in dict(inventory.running_unowned):
-        yield Repair(f"Find and stop the stray process of {label}", f"{PROGRAM} guest.list {vmid}")
+        yield pvefleet_step(f"Find and stop the stray process of {label}", f"{PROGRAM} guest.list {vmid}")
     if marked and marked.conf and marked.conf.get("lock") == "migrate":
-        yield Repair(f"Remove the migrate lock of {label}", f"{PROGRAM} guest.unlock {vmid}")
+        yield pvefleet_step(f"Remove the migrate lock of {label}", f"{PROGRAM} guest.unlock {vmid}")
     if promise.running and guest.state is GuestState.STOPPED:
-        yield Repair(f"Start {label}", f"{PROGRAM} guest.start {vmid}")
+        yield pvefleet_step(f"Start {label}", f"{PROGRAM} guest.start {vmid}")

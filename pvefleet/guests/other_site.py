@@ -13,7 +13,7 @@ from datetime import datetime
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
-from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.advice import manual_step, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import selector_for, span
@@ -188,10 +188,10 @@ def site_held_for(facts: ClusterFacts, vmid: int) -> str:
 def require_not_held(facts: ClusterFacts, vmid: int) -> None:
     """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
     if held_guests(facts) is None:
-        raise Refused(UNREAD_HOLDS, hint=f"{PROGRAM} cluster.check")
+        raise Refused(UNREAD_HOLDS, hint=suggest(f"{PROGRAM} cluster.check"))
     if site := site_held_for(facts, vmid):
         step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {vmid}")
-        raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step.line)
+        raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step)
 
 
 def link_of(facts: ClusterFacts, guest: Guest) -> SiteLink | None:

@@ -73,7 +73,7 @@ def owner_of(view: ReplicationView, guest: int) -> str:
         raise Refused("the guest list could not be read on any node")
     if guest not in view.guests:
         raise UsageError(
-            f"guest {guest} does not exist", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list").line
+            f"guest {guest} does not exist", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list")
         )
     return view.guests[guest][0]
 

@@ -10,11 +10,12 @@ from typing import ClassVar
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.advice import Fix, native_step, pvefleet_step
+from pvefleet.core.advice import Fix, NextStep, native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -90,7 +91,7 @@ class RemoveLock(Procedure[Premise]):
     """Also remove locks of an unknown kind, which requires the task list of every node."""
     reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+    traits = Traits(status_task="guest.list")
 
     guest: str
     accepted: tuple[str, ...] = ()
@@ -124,29 +125,22 @@ class RemoveLock(Procedure[Premise]):
         left = _LEFT_BEHIND.get(premise.lock)
         return (f"the interrupted operation may have left {left}",) if left else ()
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        vmid = premise.place.vmid
-        notes = [
-            pvefleet_step("Delete the incomplete snapshot", f"{PROGRAM} snapshot.delete {vmid} {name}").line
-            for name in premise.half
-        ]
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if not outcome.applied:
+            return
+        premise, vmid, label = outcome.premise, outcome.premise.place.vmid, outcome.premise.place.label
+        for name in premise.half:
+            yield pvefleet_step("Delete the incomplete snapshot", f"{PROGRAM} snapshot.delete {vmid} {name}")
         if premise.newest:
-            notes.append(
-                pvefleet_step(
-                    f"Repeat the rollback before you start {premise.place.label}. For its newest snapshot",
-                    f"{PROGRAM} snapshot.rollback {vmid} {premise.newest}",
-                ).line
-            )
+            text = f"Repeat the rollback before you start {label}. For its newest snapshot"
+            yield pvefleet_step(text, f"{PROGRAM} snapshot.rollback {vmid} {premise.newest}")
         if premise.lock == "migrate":
-            notes.append(
-                native_step(
-                    "the migration may have left copies of them on its target node. List the copies there",
-                    f"pvesm list STORAGE --vmid {vmid}",
-                    node="",
-                    condition=f"If {premise.place.label} has local disks without a replication job",
-                ).line
+            yield native_step(
+                "the migration may have left copies of them on its target node. List the copies there",
+                f"pvesm list STORAGE --vmid {vmid}",
+                node="",
+                condition=f"If {label} has local disks without a replication job",
             )
-        return tuple(notes)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane with one step, or no lane if the guest is not locked."""

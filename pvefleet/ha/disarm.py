@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import offline_and_unreachable
 from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_natively_disarmed
 from pvefleet.cluster.membership import membership
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Lane, Procedure
-from pvefleet.evidence.checks import off_statement
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.ha import HA
@@ -66,7 +66,7 @@ class DisarmHa(_SwitchHa):
     """Disarm HA. *mode* is the resource mode while HA is disarmed: ``freeze`` or ``ignore``."""
 
     name: ClassVar[str] = "ha.disarm"
-    depends_on: ClassVar[tuple[str, ...]] = ("version",)
+    traits = Traits(depends_on=("version",))
 
     mode: str = "freeze"
 
@@ -100,33 +100,26 @@ class DisarmHa(_SwitchHa):
         """State that the guests lose their HA protection."""
         return ("no downtime; HA does not restart or recover any guest until it is armed again",)
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Explain how to arm HA again, and what to avoid until then."""
-        notes = (
-            pvefleet_step("HA recovers no guests until you arm it again", f"{PROGRAM} ha.arm").line,
-            *(
-                f"The HA services of {node} start when it boots, and may arm its watchdog. Then run ha.disarm again."
-                for node in (premise.offline if premise.service_nodes else ())
-            ),
-        )
-        if not premise.service_nodes or self.mode == "ignore":
-            return notes
-        return (
-            *notes,
-            "While HA is disarmed, qm and pct requests for HA resources stay queued. A node that shuts down or reboots "
-            "kills its running HA guests.",
-        )
-
-    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Explain what to do if an LRM does not stop."""
-        return (
-            pvefleet_step(
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step("HA recovers no guests until you arm it again", f"{PROGRAM} ha.arm")
+        if outcome.applied and outcome.premise.service_nodes:
+            for node in outcome.premise.offline:
+                yield remark(
+                    f"The HA services of {node} start when it boots, and may arm its watchdog. Then run ha.disarm again"
+                )
+            if self.mode != "ignore":
+                yield remark(
+                    "While HA is disarmed, qm and pct requests for HA resources stay queued. A node that shuts down or "
+                    "reboots kills its running HA guests"
+                )
+        if outcome.stuck:
+            yield pvefleet_step(
                 "Never kill an LRM: the watchdog would reset its node. An LRM does not stop while HA is "
                 "migrating one of its resources. To release that resource, run ha-manager set SID --state "
                 "ignored. Find the resource",
                 f"{PROGRAM} ha.status",
-            ).line,
-        )
+            )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
@@ -191,12 +184,12 @@ class ArmHa(_SwitchHa):
         )
 
     @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.stated_off}
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(stated_off=self.stated_off)
 
-    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+    def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
         """Return the text that the operator must type to confirm that the nodes are off."""
-        return ", ".join(off_statement(node) for node, _ in self.stated_off)
+        return Confirmation(self.special_hosts.off_confirmation)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA starts or shuts down as soon as it is armed."""
@@ -205,17 +198,14 @@ class ArmHa(_SwitchHa):
             stopping=[promise.sid for promise in premise.promises if not promise.running],
         )
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Explain how to recover the resources that stay frozen on a node that is down."""
-        return tuple(
-            native_step(
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        for sid in outcome.premise.frozen if outcome.applied else ():
+            yield native_step(
                 f"{sid} stays frozen because its node is down. To have HA recover it, run ha-manager set {sid} "
                 f"--state ignored, wait until {PROGRAM} ha.status shows it as ignored, then run",
                 f"ha-manager set {sid} --state started",
                 node="",
-            ).line
-            for sid in premise.frozen
-        )
+            )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -75,7 +75,7 @@ class _ManageGroup(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the group's current and new settings, and the resources that the change affects."""
-        return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self.guest_moves(facts)))
+        return replace(self._change(facts)[1], promises=rule_steps.promises_for_moves(facts, self._moves(facts)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
@@ -100,9 +100,12 @@ class _ManageGroup(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.move_impact(facts, self.guest_moves(facts))
+        return impact.move_impact(facts, self._moves(facts))
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(facts))
+
+    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
         return estimate.predicted_moves(facts, *self._models(facts))
 
@@ -154,7 +157,7 @@ class AddGroup(_ManageGroup):
         """Return the new group. If a group of this name exists, it must have the same settings."""
         after = requested_group(facts, self.request, None)
         if before not in (None, after):
-            hint = pvefleet_step("use", f"{PROGRAM} ha.set-group {self.group}", condition="to change the group").line
+            hint = pvefleet_step("use", f"{PROGRAM} ha.set-group {self.group}", condition="to change the group")
             raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
         return after, requested_members(facts, ha, self.request, members)
 

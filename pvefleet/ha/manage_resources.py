@@ -9,12 +9,13 @@ from typing import ClassVar
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -63,7 +64,7 @@ class _ManageGuests(Procedure[Premise]):
         {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, HELD_GUESTS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} ha.status"
+    traits = Traits(status_task="ha.status")
 
     guests: str
 
@@ -141,17 +142,12 @@ class _ManageGuests(Procedure[Premise]):
             step = guest_state.with_ha_error_details(step, premise.promises)
             yield Lane((replace(step, atomic=True), *guest_state.verification_step(premise.promises)))
 
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the command that clears the HA state ``error``, in which a failed start or shutdown ends."""
-        managed = [guest.sid for guest in premise.guests if guest.after and guest.after.state != IGNORED]
-        if not managed or self.name not in acted:
-            return (), ""
-        vmid = managed[0].partition(":")[2] if len(managed) == 1 else "VMID"
-        return (
-            pvefleet_step(
-                "recover it", f"{PROGRAM} ha.recover {vmid}", condition="If an HA resource is in error state"
-            ).line,
-        ), ""
+        managed = [guest.sid for guest in outcome.premise.guests if guest.after and guest.after.state != IGNORED]
+        if managed and outcome.incomplete and self.name in outcome.acted:
+            recover = f"{PROGRAM} ha.recover {managed[0].partition(':')[2] if len(managed) == 1 else 'VMID'}"
+            yield pvefleet_step("recover it", recover, condition="If an HA resource is in error state")
 
     def _selected_guests(self, facts: ClusterFacts) -> Sequence[Guest]:
         return match_guests(facts, parse(self.guests)).guests
@@ -172,7 +168,7 @@ class _ManageGuests(Procedure[Premise]):
         if ha.all_support_rules is False and any(
             change.after and _failback(change.before) != _failback(change.after) for change in changes
         ):
-            hint = pvefleet_step("set it on the group", f"{PROGRAM} ha.set-group GROUP --failback no").line
+            hint = pvefleet_step("set it on the group", f"{PROGRAM} ha.set-group GROUP --failback no")
             raise Refused("Proxmox VE 8 supports failback only for HA groups, not for single resources", hint=hint)
         return ha, tuple(changes)
 
@@ -276,15 +272,13 @@ class DisableGuests(_ManageGuests):
     """Set HA resources to ``ignored``. The guests keep their power state, options and rules."""
 
     name: ClassVar[str] = "ha.disable"
-    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
+    traits = replace(_ManageGuests.traits, depends_on=("guest_processes",))
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
-        """Remind the operator that the resources stay ignored until they are enabled again."""
-        return (
-            pvefleet_step(
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step(
                 "HA does not restart or recover these guests until you run", f"{PROGRAM} ha.enable {self.guests}"
-            ).line,
-        )
+            )
 
     def title(self, names: str) -> str:
         return f"set the HA state of {names} to ignored"
@@ -300,7 +294,7 @@ class EnableGuests(_ManageGuests):
     """Resume HA management of ignored resources. Running guests keep running, and stopped guests stay stopped."""
 
     name: ClassVar[str] = "ha.enable"
-    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
+    traits = replace(_ManageGuests.traits, depends_on=("guest_processes",))
 
     def title(self, names: str) -> str:
         return f"resume HA management of {names}"

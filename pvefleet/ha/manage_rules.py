@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -89,7 +89,7 @@ class _ManageRule(Procedure[Premise]):
             before,
             after,
             unmanaged,
-            rule_steps.promises_for_moves(facts, self.guest_moves(facts)),
+            rule_steps.promises_for_moves(facts, self._moves(facts)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -107,9 +107,12 @@ class _ManageRule(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.move_impact(facts, self.guest_moves(facts))
+        return impact.move_impact(facts, self._moves(facts))
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=self._moves(facts))
+
+    def _moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
         ha, _, after = self._change(facts)
         return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
@@ -185,7 +188,7 @@ class AddRule(_WriteRule):
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
         after = requested_rule(facts, ha, self.rule, self.request, None)
         if before not in (None, after):
-            hint = pvefleet_step("use", f"{PROGRAM} ha.set-rule {self.rule}", condition="to change the rule").line
+            hint = pvefleet_step("use", f"{PROGRAM} ha.set-rule {self.rule}", condition="to change the rule")
             raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
         return after
 

@@ -138,7 +138,7 @@ class MoveRequest:
         service, resource = view.services.get(sid), (view.resources or {}).get(sid)
         if service is None or resource is None or view.manager is None:
             raise Refused(
-                f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", f"{PROGRAM} ha.status").line
+                f"the CRM does not manage {sid}", hint=pvefleet_step("check its HA state", f"{PROGRAM} ha.status")
             )
         if self.node not in (view.available_nodes or ()):
             state = view.node_states.get(self.node, "unknown")
@@ -216,11 +216,11 @@ def _resolve_sid(facts: ClusterFacts, view: HaModel, guest: str) -> str:
     resource = view.resources.get(sid)
     if resource is None or resource.state == "ignored":
         exists = sid in known.values()
-        hint = pvefleet_step("list the HA resources", f"{PROGRAM} ha.status").line
+        hint = pvefleet_step("list the HA resources", f"{PROGRAM} ha.status")
         if exists:
             hint = pvefleet_step(
                 "migrate the guest without HA", f"{PROGRAM} guest.migrate --guests {sid[3:]} --to NODE"
-            ).line
+            )
         raise UsageError(f"guest {guest} is {'not an HA resource' if resource is None else 'ignored by HA'}", hint=hint)
     return sid
 

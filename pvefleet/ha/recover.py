@@ -12,12 +12,13 @@ from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -88,10 +89,9 @@ class RecoverGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "ha.recover"
-    is_rescue: ClassVar[bool] = True
+    traits = Traits(is_rescue=True, status_task="ha.status")
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} ha.status"
 
     guest: str
     way: str
@@ -104,19 +104,12 @@ class RecoverGuest(Procedure[Premise]):
         """Return the summary with the guest's name."""
         return _SUMMARIES[self.way].format(premise.shown)
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
-        """Explain how to start the guest again, if the method leaves it stopped."""
-        if self.way != STOP:
-            return ()
-        return (
-            pvefleet_step(
-                "start the guest", f"{PROGRAM} ha.set {self.guest} --state started", condition="When the cause is fixed"
-            ).line,
-        )
-
-    def alternatives(self, step: str) -> tuple[str, ...]:  # noqa: ARG002
-        """Refer the operator to the other recovery methods."""
-        return (pvefleet_step("Choose another recovery option", f"{PROGRAM} ha.recover {self.guest}").line,)
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied and self.way == STOP:
+            start = f"{PROGRAM} ha.set {self.guest} --state started"
+            yield pvefleet_step("start the guest", start, condition="When the cause is fixed")
+        if outcome.stuck:
+            yield pvefleet_step("Choose another recovery option", f"{PROGRAM} ha.recover {self.guest}")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield a finding if the method shuts down a running guest, or if a lock or an import blocks the start."""
@@ -146,7 +139,7 @@ class RecoverGuest(Procedure[Premise]):
         if resource.stuck_state is None:
             raise NothingToDo(f"HA resource {resource.label} is not in error or recovery state")
         if self.way not in {method.name for method in recovery_methods(facts, resource)}:
-            hint = pvefleet_step("list the recovery options", f"{PROGRAM} ha.recover {self.guest} --plan").line
+            hint = pvefleet_step("list the recovery options", f"{PROGRAM} ha.recover {self.guest} --plan")
             raise Refused(
                 f"{self.way} is not a recovery option for {resource.label} in state {resource.state}", hint=hint
             )

@@ -17,7 +17,7 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import NextStep, native_step
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.targets import resource_targets
@@ -178,7 +178,7 @@ def _option_arguments(resource: ResourceInError) -> list[str]:
     return [f"--{key}={value}" for key, value in resource.options]
 
 
-def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[ResourceInError]) -> Iterator[str]:
+def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[ResourceInError]) -> Iterator[NextStep]:
     """Yield instructions for adding the removed resources to HA again once HA works."""
     for resource in errored_resources:
         if not resource.managed:
@@ -186,7 +186,7 @@ def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[Resource
                 ["ha-manager", "add", resource.sid, "--state", states[resource.sid], *_option_arguments(resource)]
             )
             text = f"{resource.sid} was in error state and was removed from HA. Add it again"
-            yield native_step(text, line, node="").line
+            yield native_step(text, line, node="")
 
 
 def error_state_note(errored_resources: Sequence[ResourceInError]) -> str:

@@ -62,7 +62,7 @@ def sid_of(guest: Guest | PlacedGuest) -> str:
 def not_an_ha_resource(vmid: int) -> UsageError:
     """Return the error for a guest that a command requires to be an HA resource."""
     return UsageError(
-        f"guest {vmid} is not an HA resource", hint=pvefleet_step("add it to HA first", f"{PROGRAM} ha.add {vmid}").line
+        f"guest {vmid} is not an HA resource", hint=pvefleet_step("add it to HA first", f"{PROGRAM} ha.add {vmid}")
     )
 
 
@@ -76,7 +76,7 @@ def select_ha_resources(facts: ClusterFacts, view: HaModel, selector_text: str) 
     named = [guest for guest in outside if _is_named_explicitly(guest, selector)]
     if named or len(outside) == len(chosen):
         vmids = ",".join(str(guest.vmid) for guest in named or outside)
-        hint = pvefleet_step("add them to HA first", f"{PROGRAM} ha.add {vmids}").line
+        hint = pvefleet_step("add them to HA first", f"{PROGRAM} ha.add {vmids}")
         raise UsageError(f"these guests are not HA resources: {vmids}", hint=hint)
     return tuple(sid_of(guest) for guest in chosen if sid_of(guest) in managed)
 
@@ -99,7 +99,7 @@ def requested_rule(
     _require_matching_type(name, request, before)
     settings = replace(before, guests=_members(facts, view, request, before))
     if not settings.guests:
-        hint = pvefleet_step("remove the rule instead", f"{PROGRAM} ha.remove-rule {name}").line
+        hint = pvefleet_step("remove the rule instead", f"{PROGRAM} ha.remove-rule {name}")
         raise UsageError(f"HA rule {name} would have no resources left", hint=hint)
     settings = settings.with_options(_options(request))
     if request.prefer or request.avoid:

@@ -130,18 +130,18 @@ def with_group(
 def require_rule_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 9 and its groups have been migrated to rules."""
     if _runs_pve_8(view):
-        hint = pvefleet_step("use an HA group", f"{PROGRAM} ha.add-group {name} --prefer NODE").line
+        hint = pvefleet_step("use an HA group", f"{PROGRAM} ha.add-group {name} --prefer NODE")
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
     if view.groups:
         names = ", ".join(sorted(view.groups))
-        hint = pvefleet_step("find out what delays the migration", f"{PROGRAM} ha.groups").line
+        hint = pvefleet_step("find out what delays the migration", f"{PROGRAM} ha.groups")
         raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
 
 
 def require_group_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 8."""
     if not _runs_pve_8(view):
-        hint = pvefleet_step("use a node affinity rule", f"{PROGRAM} ha.add-rule {name} --prefer NODE").line
+        hint = pvefleet_step("use a node affinity rule", f"{PROGRAM} ha.add-rule {name} --prefer NODE")
         raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from pvefleet.cluster.node_health import unread_source_findings
-from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.diagnosis.boot_check import checks
+from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
@@ -79,16 +80,9 @@ def _remaining_risks(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet("; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,))))
 
 
-def with_boot_problems(report: RunReport, facts: ClusterFacts, nodes: Collection[str]) -> RunReport:
-    """Return the report of an upgrade with a note for each failure and risk of the next boot of *nodes*."""
-    problems = [
-        (node, finding)
-        for node in sorted(nodes)
-        for finding in findings(facts, (node,))
-        if finding.severity is not Severity.INFO
-    ]
-    report = replace(report, notes=(*report.notes, *(f"{found.message} ({found.code})" for _, found in problems)))
-    if not problems or report.state is not RunState.DONE:
-        return report
-    command = f"{PROGRAM} node.check-boot {' '.join(dict.fromkeys(node for node, _ in problems))}"
-    return replace(report, next=(*report.next, command), next_command=command)
+def problems_after_upgrade(outcome: Outcome[Any], nodes: Collection[str]) -> Iterator[tuple[str, Finding]]:
+    """Yield each failure and risk of the next boot of *nodes*, with its node."""
+    if outcome.observe and not outcome.reverted:
+        for node in sorted(nodes):
+            found = findings(outcome.observe(READS), (node,))
+            yield from ((node, finding) for finding in found if finding.severity is not Severity.INFO)

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from pvefleet.app.change import run_context_for
 from pvefleet.cluster.run import RunState
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
@@ -70,7 +71,7 @@ def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
     if switch not in ("on", "off"):
         raise UsageError(
             f"maintenance mode must be on or off, not {switch!r}",
-            hint=f"{PROGRAM} ha.maintenance {fleet.targets[0].name} on",
+            hint=suggest(f"{PROGRAM} ha.maintenance {fleet.targets[0].name} on"),
         )
     return Drain(fleet.targets[0].name) if switch == "on" else undrain(fleet)
 

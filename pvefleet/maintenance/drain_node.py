@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from pvefleet.cluster.run import GuestMove
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.cluster.run import Details
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.maintenance import node_steps, stop_steps
@@ -30,10 +31,9 @@ class Drain(Procedure[DrainPlan]):
     """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
 
     name: ClassVar[str] = "node.drain"
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), stops_all=False)
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[DrainPlan]] = DrainPlan
-    stops_all: ClassVar[bool] = False
 
     node: str
     stop_rest: bool = False
@@ -52,8 +52,8 @@ class Drain(Procedure[DrainPlan]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from drain_findings(facts, self.node, self.drain_options)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, (self.node,), self.drain_options)
+    def plan_details(self, premise: DrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
 
     def premise(self, facts: ClusterFacts) -> DrainPlan:
         return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
@@ -86,28 +86,22 @@ class Drain(Procedure[DrainPlan]):
         """Return the downtime of the node's guests."""
         return drain_impact((premise,), until="node.undrain")
 
-    def moved(self, premise: DrainPlan) -> tuple[GuestMove, ...]:
-        return tuple(map(migration_row, premise.migrations))
+    def run_details(self, outcome: Outcome[DrainPlan]) -> Details:
+        return Details(guests=tuple(map(migration_row, outcome.premise.migrations)) if outcome.done else ())
 
-    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:
-        """Return how to end the maintenance, and how to reinsert ejected ISO images."""
-        media = (f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom" for medium in premise.media)
+    def advice(self, outcome: Outcome[DrainPlan]) -> Iterator[NextStep]:
+        """Explain how to end the maintenance. After a failure, name the guests that the run has stopped."""
+        premise, stopped = outcome.premise, stop_steps.stopped_guests_advice(outcome.premise, outcome)
         state = f"{self.node} stays in maintenance mode and receives no guests until you run"
         if premise.without_maintenance:
             state = f"HA is not in use, so {self.node} is not in maintenance mode. To bring its guests back, run"
-        return (
-            pvefleet_step(state, f"{PROGRAM} node.undrain {self.node}").line,
-            *(f"{rule.label} stays suspended until then" for rule in premise.suspended),
-            *(
-                native_step(
-                    f"an ISO image was ejected; to insert it again, run on {self.node}", command, node=self.node
-                ).line
-                for command in media
-            ),
-        )
-
-    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-        """Name the guests that the run has stopped, or else the maintenance mode that it has left enabled."""
-        notes, command = stop_steps.recovery((premise,), acted)
-        enabled = f"maintenance/{self.node}" in acted and f"service/{self.node}" not in acted
-        return notes or (self.follow_up_notes(premise)[:1] if enabled else ()), command
+        in_maintenance = f"maintenance/{self.node}" in outcome.acted and f"service/{self.node}" not in outcome.acted
+        if outcome.applied or (outcome.incomplete and in_maintenance and not stopped):
+            yield pvefleet_step(state, f"{PROGRAM} node.undrain {self.node}")
+        if outcome.applied:
+            yield from (remark(f"{rule.label} stays suspended until then") for rule in premise.suspended)
+            for medium in premise.media:
+                text = f"an ISO image was ejected; to insert it again, run on {self.node}"
+                insert = f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom"
+                yield native_step(text, insert, node=self.node)
+        yield from stopped

@@ -11,7 +11,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.advice import Fix, pvefleet_step, remark
+from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
@@ -83,7 +83,7 @@ class DrainPlan:
 def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> DrainPlan:
     """Return the plan for draining *node*, based on the verdicts on its guests."""
     if not (member := has_quorum(facts, node=node)).met:
-        raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
+        raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
     through = resource_steps.ha_manager_node(facts, build_ha_model(facts, membership(facts)))
     if not through:
         raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")

@@ -8,7 +8,7 @@ from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.cluster.vote_advice import missing_votes_fix
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Fix, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
@@ -97,19 +97,19 @@ def passes_or_rebooted(facts: ClusterFacts, *, checks: tuple[Check, ...], node: 
     return MET if has_rebooted(facts, node=node, since=since).met else first_unmet(checks, facts)
 
 
-def no_return_advice(node: str) -> tuple[str, ...]:
+def no_return_advice(node: str) -> Fix:
     """Return what to try if *node* does not return from its reboot."""
     return (
         pvefleet_step(
             f"{node} may still be booting or waiting for input on its console", f"{PROGRAM} node.power {node} status"
-        ).line,
+        ),
         pvefleet_step(
             "", f"{PROGRAM} runbook.run node-does-not-boot --set node={node}", condition=f"if {node} does not boot"
-        ).line,
+        ),
         pvefleet_step(
             f"the guests of {node} can keep running on other nodes; to bring them back after run.clean",
             f"{PROGRAM} node.undrain {node}",
-        ).line,
+        ),
     )
 
 

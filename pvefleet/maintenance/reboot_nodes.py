@@ -6,22 +6,23 @@ does not return. That node's guests then keep running on other nodes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health, next_boot, qdevice, votes
-from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import GuestMove, RunReport, RunState
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.timers import cluster_timers
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
@@ -104,9 +105,8 @@ class Reboot(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "node.reboot"
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
     premise_type: ClassVar[type[Premise]] = Premise
-    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...]
     stop_rest: bool = False
@@ -132,9 +132,9 @@ class Reboot(Procedure[Premise]):
         return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
     @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """All selected nodes: a node that does not return must not prevent aborting the run."""
-        return self.nodes
+    def special_hosts(self) -> SpecialHosts:
+        """A node that does not return must not prevent aborting the run."""
+        return SpecialHosts(optional_for_undo=self.nodes)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers for all nodes, before the first node goes down."""
@@ -158,11 +158,9 @@ class Reboot(Procedure[Premise]):
     def late_findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         return boot_gate.findings(facts, self.nodes)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, self._order(facts), self.drain_options)
-
-    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:
-        return tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        packages = tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
+        return Details(guests=plan_rows(facts, self._order(facts), self.drain_options), packages=packages)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         if self.if_needed and (
@@ -317,28 +315,32 @@ class Reboot(Procedure[Premise]):
             stable_for=premise.hold,
         )
 
-    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
-        if not self.update:
-            return report
-        report = update_need.with_package_results(report, _update_counts(premise), observe)
-        advice = (
-            f"{row.node} did not boot kernel {row.kernel}; check its boot loader: proxmox-boot-tool kernel list"
-            for row in report.packages
-            if row.needs_reboot and report.state is RunState.DONE
-        )
-        return replace(report, next=(*report.next, *advice))
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
+        return update_need.package_results(outcome, _update_counts(outcome.premise)) if self.update else Details()
 
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        for row in self.run_details(outcome).packages:
+            if outcome.done and row.needs_reboot:
+                text = f"{row.node} did not boot kernel {row.kernel}; check its boot loader"
+                yield native_step(text, "proxmox-boot-tool kernel list", node=row.node)
+        if outcome.incomplete:
+            yield from self._unfinished_work(outcome)
+        for verb, _, node in (step.partition("/") for step in outcome.stuck):
+            if verb == "reboot":
+                yield from node_outage.no_return_advice(node)
+            yield from update_packages.apt_log_hint(verb, (node,) if node else self.nodes)
+
+    def _unfinished_work(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the guests that the run has stopped or moved away, and the nodes that it has not rebooted."""
-        notes, command = stop_steps.recovery((turn.emptied for turn in premise.turns), acted)
-        for drain in (turn.emptied for turn in premise.turns):
-            away = (guest for guest in drain.migrations if f"move/{guest.vmid}" in acted)
-            if not command and f"reboot/{drain.node}" not in acted and any(away):
-                command = f"{PROGRAM} node.undrain {drain.node}"
+        drains = [turn.emptied for turn in outcome.premise.turns]
+        remaining = [drain.node for drain in drains if f"reboot/{drain.node}" not in outcome.acted]
+        for drain in drains:
+            if stopped := stop_steps.stopped_guests_advice(drain, outcome):
+                yield from stopped
+            elif drain.node in remaining and any(f"move/{guest.vmid}" in outcome.acted for guest in drain.migrations):
                 text = f"bring back the guests that have left {drain.node}"
-                notes += (pvefleet_step(text, command, condition="After you abort the run").line,)
-        remaining = [turn.emptied.node for turn in premise.turns if f"reboot/{turn.emptied.node}" not in acted]
-        if 0 < len(remaining) < len(premise.turns):
+                yield from stop_steps.undrain_advice(text, drain.node, outcome)
+        if 0 < len(remaining) < len(drains):
             options = {
                 "--stop-rest": self.stop_rest,
                 "--eject": self.eject,
@@ -347,20 +349,8 @@ class Reboot(Procedure[Premise]):
                 "--if-needed": self.if_needed,
             }
             arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
-            notes += (
-                pvefleet_step(
-                    "some nodes were not rebooted. If you abort the run, continue with",
-                    f"{PROGRAM} node.reboot {arguments}",
-                ).line,
-            )
-        return notes, command
-
-    def alternatives(self, step: str) -> tuple[str, ...]:
-        """Return advice for a node that does not return or was not upgraded."""
-        verb, _, node = step.partition("/")
-        if verb != "reboot":
-            return update_packages.apt_log_hint(verb, (node,) if node else self.nodes)
-        return node_outage.no_return_advice(node)
+            text = "some nodes were not rebooted. If you abort the run, continue with"
+            yield pvefleet_step(text, f"{PROGRAM} node.reboot {arguments}")
 
 
 def _update_counts(premise: Premise) -> dict[str, int]:

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ceph_health, cluster_health
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
-from pvefleet.core.advice import AdviceLine, pvefleet_step, remark
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
-from pvefleet.facts.section import Reads, Section
+from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
 from pvefleet.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps
 from pvefleet.maintenance.drain_plan import READS, DrainPlan, drain_impact, plan_drain, plan_rows
@@ -34,10 +36,9 @@ class Shutdown(Procedure[DrainPlan]):
     """Drain a node and power it off. The options are those of :class:`pvefleet.maintenance.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
+    traits = Traits(depends_on=("quorum", "version", "guest_processes"), members_only=True)
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS
     premise_type: ClassVar[type[DrainPlan]] = DrainPlan
-    members_only: ClassVar[bool] = True
 
     node: str
     stop_rest: bool = False
@@ -55,30 +56,25 @@ class Shutdown(Procedure[DrainPlan]):
         return DrainOptions(self.stop_rest, self.eject)
 
     @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """The node, because it is off at the end."""
-        return (self.node,)
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(switched_off=(self.node,))
 
-    @property
-    def switched_off(self) -> tuple[str, ...]:
-        """The node. It has released its lease."""
-        return (self.node,)
-
-    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:  # noqa: ARG002
-        return (
-            pvefleet_step(
-                f"{self.node} stays in maintenance mode; after you power it on, run",
-                f"{PROGRAM} node.undrain {self.node}",
-            ).line,
-        )
+    def advice(self, outcome: Outcome[DrainPlan]) -> Iterator[NextStep]:
+        if outcome.done and outcome.observe:
+            for finding in ceph_health.noout_findings(outcome.observe(ceph_steps.RECOVERY_READS)):
+                yield from (remark(finding.message), *finding.advice)
+        if outcome.applied:
+            text = f"{self.node} stays in maintenance mode; after you power it on, run"
+            yield pvefleet_step(text, f"{PROGRAM} node.undrain {self.node}")
+        yield from stop_steps.stopped_guests_advice(outcome.premise, outcome)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from node_outage.findings(
             facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
         )
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, (self.node,), self.drain_options)
+    def plan_details(self, premise: DrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=plan_rows(facts, (self.node,), self.drain_options))
 
     def premise(self, facts: ClusterFacts) -> DrainPlan:
         return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
@@ -101,17 +97,6 @@ class Shutdown(Procedure[DrainPlan]):
     def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the node's guests."""
         return drain_impact((premise,), until="node.undrain")
-
-    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-        """Name the guests that the run has stopped, and the command that starts them."""
-        return stop_steps.recovery((premise,), acted)
-
-    def measure_result(self, premise: DrainPlan, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return a note that ``noout`` stays set, if this run has set it."""
-        return tuple(
-            AdviceLine(remark(finding.message), *finding.advice)
-            for finding in ceph_health.noout_findings(observe(ceph_steps.RECOVERY_READS))
-        )
 
     def _off(self, premise: DrainPlan) -> Step:
         return Step(

@@ -6,16 +6,18 @@ resource is set to ``ignored`` for the shutdown, and to ``stopped`` only after t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
-from pvefleet.core.advice import AdviceLine, pvefleet_step, remark
+from pvefleet.core.advice import Fix, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import duration
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
@@ -132,25 +134,25 @@ def _runs_only_on_its_owner(facts: ClusterFacts, *, guest: StoppedGuest) -> Verd
     return gates.runs_nowhere_else(facts, guests=(start,))
 
 
-def recovery(drains: Iterable[DrainPlan], acted: Collection[str]) -> tuple[tuple[str, ...], str]:
+def stopped_guests_advice(drain: DrainPlan, outcome: Outcome[Any]) -> Fix:
     """Name the guests that an unfinished run has stopped and not started again, and the command that starts them."""
-    notes: list[str] = []
-    command = ""
-    for premise in drains:
-        stopped = [
-            f"{TYPE_LABELS[guest.type]} {guest.vmid}"
-            for guest in premise.stops
-            if any(f"{verb}/{guest.vmid}" in acted for verb in ("ignore", "shutdown", "stop"))
-            and not any(f"{verb}/{guest.vmid}" in acted for verb in ("start", "manage"))
-        ]
-        if stopped:
-            command = f"{PROGRAM} node.undrain {premise.node}"
-            stopped_note = remark(
-                f"this run has shut down, or tried to shut down, {', '.join(stopped)} on {premise.node}"
-            )
-            text, condition = "start the stopped guests and restore their HA state", "After you abort the run"
-            notes.append(AdviceLine(stopped_note, pvefleet_step(text, command, condition=condition)))
-    return tuple(notes), command
+    stopped = [
+        f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+        for guest in drain.stops
+        if any(f"{verb}/{guest.vmid}" in outcome.acted for verb in ("ignore", "shutdown", "stop"))
+        and not any(f"{verb}/{guest.vmid}" in outcome.acted for verb in ("start", "manage"))
+    ]
+    if not (stopped and outcome.incomplete):
+        return ()
+    note = remark(f"this run has shut down, or tried to shut down, {', '.join(stopped)} on {drain.node}")
+    return (note, *undrain_advice("start the stopped guests and restore their HA state", drain.node, outcome))
+
+
+def undrain_advice(text: str, node: str, outcome: Outcome[Any]) -> Fix:
+    """Advise ``node.undrain``, which is the next command once the run is closed."""
+    command = f"{PROGRAM} node.undrain {node}"
+    condition = "After you abort the run" if outcome.is_open else ""
+    return pvefleet_step(text, command, condition=condition), suggest(command)
 
 
 def is_ignored_by_ha(facts: ClusterFacts, *, sid: str) -> Verdict:

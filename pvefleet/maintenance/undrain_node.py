@@ -13,12 +13,14 @@ from typing import ClassVar
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, is_blocked
+from pvefleet.core.advice import NextStep, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.section import Section
@@ -103,9 +105,8 @@ class Undrain(Procedure[UndrainPlan]):
 
     name: ClassVar[str] = "node.undrain"
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
-    depends_on: ClassVar[tuple[str, ...]] = ("version",)
+    traits = Traits(depends_on=("version",), stops_all=False)
     premise_type: ClassVar[type[UndrainPlan]] = UndrainPlan
-    stops_all: ClassVar[bool] = False
 
     node: str
     away: tuple[tuple[int, str], ...] = ()
@@ -128,7 +129,7 @@ class Undrain(Procedure[UndrainPlan]):
         vmids += (vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == self.node)
         yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: UndrainPlan | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
         """Return which guests come back, and why the others do not."""
         outlook = self._outlook(facts)
         names = {guest.vmid: guest.name or "" for guest in guest_inventory(facts).guests}
@@ -141,15 +142,17 @@ class Undrain(Procedure[UndrainPlan]):
             GuestMove(vmid, names[vmid], "", "", None, None, False, why, ())
             for vmid, why in {**outlook.staying, **outlook.blocked}.items()
         ]
-        return tuple(sorted(rows, key=lambda row: row.guest))
+        return Details(guests=tuple(sorted(rows, key=lambda row: row.guest)))
 
     def premise(self, facts: ClusterFacts) -> UndrainPlan:
         """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(facts, node=self.node)).met:
-            raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
+            raise Refused(member.why, hint=suggest(f"{PROGRAM} cluster.status"))
         inventory, view = guest_inventory(facts), build_ha_model(facts, membership(facts))
         if not inventory.known or view.resources is None:
-            raise Refused("the guest list or the HA configuration could not be read", hint=f"{PROGRAM} cluster.status")
+            raise Refused(
+                "the guest list or the HA configuration could not be read", hint=suggest(f"{PROGRAM} cluster.status")
+            )
         outlook = self._outlook(facts)
         going = outlook.plan.migrations
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
@@ -200,10 +203,10 @@ class Undrain(Procedure[UndrainPlan]):
         migrated = (promise for promise in premise.promises if promise.vmid not in started)
         return (*migration_impact(migrated), *impact_line("started again", premise.starts))
 
-    def recovery(self, premise: UndrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
-        """Point to the next undrain, which finishes the job."""
-        note = f"some guests may not be back on {self.node}. Fix the cause, then run node.undrain again."
-        return (note,), f"{PROGRAM} node.undrain {self.node}"
+    def advice(self, outcome: Outcome[UndrainPlan]) -> Iterator[NextStep]:
+        if outcome.incomplete:
+            yield remark(f"some guests may not be back on {self.node}. Fix the cause, then run node.undrain again")
+            yield suggest(f"{PROGRAM} node.undrain {self.node}")
 
     def _lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
         """Yield the end of the maintenance with the starts of HA guests, and a lane for each other guest."""

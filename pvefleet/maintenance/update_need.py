@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster.membership import is_standalone_host
 from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import SKIPPED, RunReport, RunState
+from pvefleet.cluster.run import SKIPPED, Details
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.outcome import Outcome
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.next_boot import NEXT_BOOT, NextBoot
 from pvefleet.facts.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
-from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.maintenance import update_packages
 
@@ -150,20 +151,17 @@ def pending_packages(facts: ClusterFacts, node: str) -> NodePackages:
     return _node_packages(facts, node, changes, upgrade, boot)
 
 
-def with_package_results(
-    report: RunReport, since: Mapping[str, int], observe: Callable[[Reads], ClusterFacts]
-) -> RunReport:
-    """Return *report* with each node's package changes, pending kernel and kept configuration files."""
-    facts = observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
+def package_results(outcome: Outcome[Any], since: Mapping[str, int]) -> Details:
+    """Return each node's package changes, pending kernel and kept configuration files."""
+    if outcome.reverted or not outcome.observe:
+        return Details()
+    facts = outcome.observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
     packages = tuple(_upgrade_result(facts, node, since[node]) for node in sorted(since))
-    report = replace(report, packages=packages)
-    if report.state is not RunState.DONE:
-        return report
-    phases = {step.id: step.phase for step in report.steps}
-    skipped = [node for node in sorted(since) if phases.get(f"needed/{node}") == SKIPPED]
+    if not outcome.done:
+        return Details(packages=packages)
+    skipped = [node for node in sorted(since) if outcome.phases.get(f"needed/{node}") == SKIPPED]
     notes = [f"skipped, because there was nothing to do: {listed(skipped)}"] if skipped else []
-    notes += update_packages.kept_files(facts, tuple(since))
-    return replace(report, notes=(*report.notes, *notes))
+    return Details(packages=packages, notes=(*notes, *update_packages.kept_files(facts, tuple(since))))
 
 
 def _upgrade_result(facts: ClusterFacts, node: str, since: int) -> NodePackages:

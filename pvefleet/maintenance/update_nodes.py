@@ -6,7 +6,7 @@ only after an active CRM has frozen its resources, so HA must be working. The ne
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
@@ -14,19 +14,20 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health, qdevice, votes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import is_standalone_host, membership
-from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.cluster.vote_advice import missing_votes_fix
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import restart_corosync
 from pvefleet.engine.expected_findings import Expected
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.guest_marks import GUEST_MARKS
@@ -86,10 +87,9 @@ class Update(Procedure[UpdatePremise]):
     """Upgrade the packages of nodes, one after another, without a reboot."""
 
     name: ClassVar[str] = "node.update"
-    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "guest_processes", "ha.watchdog")
+    traits = Traits(depends_on=("quorum", "guest_processes", "ha.watchdog"), members_only=True)
     reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, SERVICES}
     premise_type: ClassVar[type[UpdatePremise]] = UpdatePremise
-    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...]
     accepted: tuple[str, ...] = ()
@@ -99,9 +99,9 @@ class Update(Procedure[UpdatePremise]):
         return f"upgrade the packages on {', '.join(self.nodes)}"
 
     @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """All selected nodes: a node that has failed must not prevent aborting the run."""
-        return self.nodes
+    def special_hosts(self) -> SpecialHosts:
+        """A node that has failed must not prevent aborting the run."""
+        return SpecialHosts(optional_for_undo=self.nodes)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from update_packages.findings(facts, self.nodes)
@@ -117,11 +117,11 @@ class Update(Procedure[UpdatePremise]):
 
     def premise(self, facts: ClusterFacts) -> UpdatePremise:
         if not (healthy := first_unmet(_HEALTHY, facts)).met:
-            raise Refused(healthy.why, hint=self.status_command)
+            raise Refused(healthy.why, hint=suggest(self.traits.status_command))
         if (armed := self._armed_restarts(facts)) and cluster_health.link_count(facts) < _SAFE_LINKS:
             raise Refused(
                 "with only one corosync link, the risk of an armed watchdog cannot be accepted",
-                hint=f"{PROGRAM} node.reboot {' '.join(armed)} --update",
+                hint=suggest(f"{PROGRAM} node.reboot {' '.join(armed)} --update"),
             )
         if is_standalone_host(facts):
             return UpdatePremise((_turn_of(facts, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
@@ -132,8 +132,8 @@ class Update(Procedure[UpdatePremise]):
         stable_for = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
         return UpdatePremise(turns, qdevice.is_qdevice_voting(facts).met, stable_for)
 
-    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:
-        return tuple(update_need.pending_packages(facts, node) for node in self.nodes)
+    def plan_details(self, premise: UpdatePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(packages=tuple(update_need.pending_packages(facts, node) for node in self.nodes))
 
     def impact(self, premise: UpdatePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         lines = ["guests keep running on their nodes; upgraded services restart, which can close open consoles"]
@@ -209,20 +209,22 @@ class Update(Procedure[UpdatePremise]):
         )
         yield from guest_state.verification_step(turn.promises, id=f"verify/{node}")
 
-    def amend_report(
-        self, report: RunReport, premise: UpdatePremise, observe: Callable[[Reads], ClusterFacts]
-    ) -> RunReport:
-        report = update_need.with_package_results(report, {turn.node: turn.lists for turn in premise.turns}, observe)
-        pending = sorted(row.node for row in report.packages if row.needs_reboot)
-        if pending and report.state is RunState.DONE:
-            reboot = "cluster.exec {} -- systemctl reboot" if premise.is_standalone else "node.reboot {}"
-            command = f"{PROGRAM} {reboot.format(' '.join(pending))}"
-            report = replace(report, next=(*report.next, command), next_command=command)
-        return boot_gate.with_boot_problems(report, observe(boot_gate.READS), self.nodes)
+    def run_details(self, outcome: Outcome[UpdatePremise]) -> Details:
+        details = update_need.package_results(outcome, {turn.node: turn.lists for turn in outcome.premise.turns})
+        problems = boot_gate.problems_after_upgrade(outcome, self.nodes)
+        return replace(details, notes=(*details.notes, *(f"{found.message} ({found.code})" for _, found in problems)))
 
-    def alternatives(self, step: str) -> tuple[str, ...]:
-        verb, _, node = step.partition("/")
-        return update_packages.apt_log_hint("upgrade" if verb == "services" else verb, (node,) if node else self.nodes)
+    def advice(self, outcome: Outcome[UpdatePremise]) -> Iterator[NextStep]:
+        for verb, _, node in (step.partition("/") for step in outcome.stuck):
+            log = "upgrade" if verb == "services" else verb
+            yield from update_packages.apt_log_hint(log, (node,) if node else self.nodes)
+        if not outcome.done:
+            return
+        if at_risk := dict(boot_gate.problems_after_upgrade(outcome, self.nodes)):
+            yield suggest(f"{PROGRAM} node.check-boot {' '.join(at_risk)}")
+        if pending := " ".join(row.node for row in self.run_details(outcome).packages if row.needs_reboot):
+            reboot = "cluster.exec {} -- systemctl reboot" if outcome.premise.is_standalone else "node.reboot {}"
+            yield suggest(f"{PROGRAM} {reboot.format(pending)}")
 
 
 def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:

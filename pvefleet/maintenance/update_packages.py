@@ -12,7 +12,7 @@ from functools import partial
 from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster import cluster_health, detached_tasks
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
@@ -193,18 +193,10 @@ def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
             )
 
 
-def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
-    task = {"lists": LISTS, "upgrade": UPGRADE}.get(verb)
-    return (
-        (
-            pvefleet_step(
-                "show the full apt log", f"{PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}"
-            ).line,
-        )
-        if task
-        else ()
-    )
+def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> Iterator[NextStep]:
+    """Yield the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
+    if task := {"lists": LISTS, "upgrade": UPGRADE}.get(verb):
+        yield pvefleet_step("show the full apt log", f"{PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}")
 
 
 def apt_update_step(since: Mapping[str, int]) -> Step:

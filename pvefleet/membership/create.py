@@ -9,11 +9,12 @@ from typing import ClassVar
 
 from pvefleet.cluster.detached_tasks import is_not_running
 from pvefleet.cluster.preflight_report import Candidate
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.preflight import PREFLIGHT
@@ -40,7 +41,7 @@ class CreateCluster(Procedure[CreatePremise]):
 
     name: ClassVar[str] = "cluster.create"
     reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS})
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, next_task="cluster.preflight")
     premise_type: ClassVar[type[CreatePremise]] = CreatePremise
 
     founder: Candidate
@@ -52,14 +53,9 @@ class CreateCluster(Procedure[CreatePremise]):
     def detailed_summary(self, premise: CreatePremise) -> str:
         return f"create cluster {premise.cluster} on {self.founder.name}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.preflight"
-
-    def follow_up_notes(self, premise: CreatePremise) -> tuple[str, ...]:  # noqa: ARG002
-        return (
-            pvefleet_step("", f"{PROGRAM} -H NODE cluster.join", condition="To add another node to the cluster").line,
-        )
+    def advice(self, outcome: Outcome[CreatePremise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step("", f"{PROGRAM} -H NODE cluster.join", condition="To add another node to the cluster")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from preflight.create_findings(facts, founder=self.founder)

@@ -7,7 +7,7 @@ it never prompts. An interrupted join resumes from its current state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -19,9 +19,8 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import algorithm_suits_node_count
-from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
@@ -29,12 +28,14 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.cfs_locks import COROSYNC_CONF
 from pvefleet.engine.detached import watch_task
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.facts.section import Login, Reads, Section
+from pvefleet.facts.section import Login, Section
 from pvefleet.findings.preflight import CLUSTER_HAS_QDEVICE
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import join_scripts as commands
@@ -73,8 +74,7 @@ class JoinCluster(Procedure[JoinPremise]):
 
     name: ClassVar[str] = "cluster.join"
     reads: ClassVar[frozenset[Section]] = _READS | {HA, *DISK_SECTIONS}
-    keeps_backup: ClassVar[bool] = True
-    resume_repairs: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, next_task="cluster.status")
     premise_type: ClassVar[type[JoinPremise]] = JoinPremise
 
     joiners: tuple[Candidate, ...]
@@ -95,28 +95,9 @@ class JoinCluster(Procedure[JoinPremise]):
         return f"the cluster already includes {', '.join(joiner.name for joiner in self.joiners)}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
-
-    @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """The joining nodes: one that died during its join cannot harm the other nodes."""
-        return tuple(joiner.name for joiner in self.joiners)
-
-    def after_undo(self, premise: JoinPremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return how to remove the cluster configuration that the join left on a node."""
-        names = ",".join(joiner.name for joiner in self.joiners)
-        reset = f"{PROGRAM} -H {names} cluster.reset"
-        condition = "If a node received cluster configuration but is not a member"
-        return (pvefleet_step("reset that node", reset, condition=condition).line,)
-
-    def alternatives(self, step: str) -> tuple[str, ...]:
-        """Return how to reset a node and start over if its join cannot be completed."""
-        kind, _, node = step.partition("/")
-        if kind not in ("join", "finish"):
-            return ()
-        restart = f"{PROGRAM} run.clean; {PROGRAM} -H {node} cluster.reset"
-        return (f"If {node} has already received cluster configuration, reset the node and start over: {restart}",)
+    def special_hosts(self) -> SpecialHosts:
+        """A node that died during its join cannot harm the other nodes."""
+        return SpecialHosts(optional_for_undo=tuple(joiner.name for joiner in self.joiners))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings of the complete preflight."""
@@ -170,44 +151,20 @@ class JoinCluster(Procedure[JoinPremise]):
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.has_cluster_conf]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
 
-    def follow_up_notes(self, premise: JoinPremise) -> tuple[str, ...]:
-        """Return how to start the guests that reinstalled nodes have inherited."""
-        notes = []
-        for newcomer in premise.newcomers:
-            name, guests = newcomer.candidate.name, newcomer.guests
-            if guests.unverified:
-                notes.append(
-                    pvefleet_step(
-                        f"The disks of these guests on {name} are missing or were not checked: "
-                        f"{listed(guests.unverified)}. Start each guest once you have found its disks, or else "
-                        "recover it from a replica or a backup. Find replicas",
-                        f"{PROGRAM} replication.status",
-                    ).line
-                )
-            if guests.others:
-                notes.append(
-                    pvefleet_step(
-                        f"Start guests of {name} without onboot if you need them", start_command(guests.others)
-                    ).line
-                )
-        if onboot := _onboot_guests(premise):
-            notes.append(
-                pvefleet_step(
-                    "A join starts no guests. Start the guests that have onboot set", start_command(onboot)
-                ).line
-            )
-        return tuple(notes)
-
-    def amend_report(
-        self,
-        report: RunReport,
-        premise: JoinPremise,
-        observe: Callable[[Reads], ClusterFacts],  # noqa: ARG002
-    ) -> RunReport:
-        """Return *report* with the start of the inherited onboot guests as its next command."""
-        if report.state is not RunState.DONE or not (onboot := _onboot_guests(premise)):
-            return report
-        return replace(report, next=self.follow_up_notes(premise), next_command=start_command(onboot))
+    def advice(self, outcome: Outcome[JoinPremise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield from _inherited_guests_advice(outcome)
+        if outcome.undone:
+            reset = f"{PROGRAM} -H {','.join(joiner.name for joiner in self.joiners)} cluster.reset"
+            condition = "If a node received cluster configuration but is not a member"
+            yield pvefleet_step("reset that node", reset, condition=condition)
+        for kind, _, node in (step.partition("/") for step in outcome.stuck):
+            if kind in ("join", "finish"):
+                text = "you can abort the run, reset the node and start over"
+                condition = f"If {node} has already received cluster configuration"
+                yield pvefleet_step(text, f"{PROGRAM} -H {node} cluster.reset", condition=condition)
+        if outcome.is_open:
+            yield suggest(outcome.resume_command)
 
     def _blocking_qdevice(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
         """Return the host of a QDevice that must be redone. Completing a listed node does not change the node count."""
@@ -402,12 +359,31 @@ def _newcomer(facts: ClusterFacts, candidate: Candidate, node: NodeFacts, member
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
-            hint=f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
+            hint=suggest(f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts"),
         )
     state = node_standing(facts, node.name)
     inside = state in (Standing.MEMBER, Standing.AWAY)
     guests = InheritedGuests() if inside else inherited_guests(facts, node, members)
     return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside, guests)
+
+
+def _inherited_guests_advice(outcome: Outcome[JoinPremise]) -> Iterator[NextStep]:
+    """Yield how to start the guests that reinstalled nodes have inherited."""
+    for newcomer in outcome.premise.newcomers:
+        name, guests = newcomer.candidate.name, newcomer.guests
+        if guests.unverified:
+            yield pvefleet_step(
+                f"The disks of these guests on {name} are missing or were not checked: {listed(guests.unverified)}. "
+                "Start each guest once you have found its disks, or else recover it from a replica or a backup. "
+                "Find replicas",
+                f"{PROGRAM} replication.status",
+            )
+        if guests.others:
+            yield pvefleet_step(f"Start guests of {name} without onboot if you need them", start_command(guests.others))
+    if onboot := _onboot_guests(outcome.premise):
+        yield pvefleet_step("A join starts no guests. Start the guests that have onboot set", start_command(onboot))
+        if outcome.done:
+            yield suggest(start_command(onboot))
 
 
 def _onboot_guests(premise: JoinPremise) -> list[int]:

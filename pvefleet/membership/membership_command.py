@@ -84,13 +84,13 @@ def _no_cluster_error(fleet: Fleet, facts: ClusterFacts) -> Refused:
     if unread:
         return Refused(
             f"no member of cluster {fleet.cluster} was found, and {unread} could not be read; no changes were made",
-            hint=pvefleet_step("check why", f"{PROGRAM} cluster.nodes").line,
+            hint=pvefleet_step("check why", f"{PROGRAM} cluster.nodes"),
         )
     return Refused(
         f"cluster {fleet.cluster} does not exist yet; no changes were made",
         hint=pvefleet_step(
             "create the cluster on one node", f"{PROGRAM} -H {fleet.targets[0].name} cluster.create {fleet.cluster}"
-        ).line,
+        ),
     )
 
 
@@ -152,9 +152,7 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
     if fleet.origin_node in names:
         raise UsageError(
             f"cannot remove {fleet.origin_node} while running on that node: it is powered off during the removal",
-            hint=pvefleet_step(
-                "run the removal from another node", f"{PROGRAM} cluster.remove {fleet.origin_node}"
-            ).line,
+            hint=pvefleet_step("run the removal from another node", f"{PROGRAM} cluster.remove {fleet.origin_node}"),
         )
     if off and not dead:
         raise UsageError("--off applies only to nodes that are down", hint="add --dead")
@@ -164,7 +162,7 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
             hint="to remove several nodes that are down, add --dead",
         )
     if drain and dead:
-        hint = pvefleet_step("fail over its guests instead", f"{PROGRAM} guest.failover {names[0]}").line
+        hint = pvefleet_step("fail over its guests instead", f"{PROGRAM} guest.failover {names[0]}")
         raise UsageError(
             "cannot use --drain with --dead: guests cannot be migrated from a node that is down", hint=hint
         )

@@ -16,13 +16,14 @@ from pvefleet.cluster import removal
 from pvefleet.cluster.detached_tasks import is_not_running, not_failed
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -82,15 +83,10 @@ class _QdeviceChange(Procedure[QdevicePremise]):
     """
 
     reads: ClassVar[frozenset[Section]] = _READS
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, status_task="cluster.qdevice-status", next_task="cluster.qdevice-status")
     premise_type: ClassVar[type[QdevicePremise]] = QdevicePremise
-    status_command: ClassVar[str] = f"{PROGRAM} cluster.qdevice-status"
 
     qnetd: str
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.qdevice-status"
 
     @property
     def special_hosts(self) -> SpecialHosts:
@@ -102,7 +98,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         if not nodes or timers is None:
             raise Refused(
                 f"no node of {facts.cluster} is a cluster member; create the cluster first",
-                hint=f"{PROGRAM} -H {facts.nodes[0].name} cluster.create {facts.cluster}",
+                hint=suggest(f"{PROGRAM} -H {facts.nodes[0].name} cluster.create {facts.cluster}"),
             )
         return QdevicePremise(
             nodes=nodes,
@@ -120,7 +116,7 @@ class SetUpQdevice(_QdeviceChange):
     """Set up a QDevice. With ``install``, first install missing packages on the nodes and on the QNetd server."""
 
     name: ClassVar[str] = "cluster.qdevice-setup"
-    depends_on: ClassVar[tuple[str, ...]] = ("conf_running_file",)
+    traits = replace(_QdeviceChange.traits, depends_on=("conf_running_file",))
 
     install: bool = False
 
@@ -132,14 +128,13 @@ class SetUpQdevice(_QdeviceChange):
     def nothing_to_do_reason(self) -> str:
         return f"the QDevice on {self.qnetd} already provides its vote to every node"
 
-    def follow_up_notes(self, premise: QdevicePremise) -> tuple[str, ...]:  # noqa: ARG002
-        return (
-            pvefleet_step(
+    def advice(self, outcome: Outcome[QdevicePremise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step(
                 "The QDevice must be set up again whenever the number of nodes changes. cluster.remove handles "
                 "this automatically. To add a node",
                 f"{PROGRAM} -H NODE cluster.join --redo-qdevice",
-            ).line,
-        )
+            )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the setup, and the leftovers that are removed first."""
@@ -185,7 +180,7 @@ class RemoveQdevice(_QdeviceChange):
     """
 
     name: ClassVar[str] = "cluster.qdevice-remove"
-    depends_on: ClassVar[tuple[str, ...]] = ("qdevice",)
+    traits = replace(_QdeviceChange.traits, depends_on=("qdevice",))
 
     purge_host: bool = False
 

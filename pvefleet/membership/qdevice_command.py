@@ -29,7 +29,7 @@ def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
                 "apt purge corosync-qnetd",
                 node="",
                 condition="if the QNetd server has no clients (corosync-qnetd-tool -l)",
-            ).line,
+            ),
         )
     return RemoveQdevice(host, purge_host=purge_host)
 

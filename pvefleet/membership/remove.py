@@ -7,7 +7,7 @@ every other node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
@@ -16,20 +16,19 @@ from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster import removal, votes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import Check
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
@@ -78,7 +77,7 @@ class RemoveNode(Procedure[RemovePremise]):
 
     name: ClassVar[str] = "cluster.remove"
     reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {MENTIONS} | READS
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True, next_task="cluster.status")
     premise_type: ClassVar[type[RemovePremise]] = RemovePremise
 
     nodes: tuple[str, ...]
@@ -92,73 +91,43 @@ class RemoveNode(Procedure[RemovePremise]):
         return f"remove {', '.join(self.nodes)} from the cluster"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
-
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
-
-    @property
     def special_hosts(self) -> SpecialHosts:
-        """The nodes that leave before the run ends, and therefore hold neither the lease nor the run journal.
+        """A node that is drained first needs the lease and the run journal until the run powers it off."""
+        if self.drain:
+            return SpecialHosts(switched_off=self.nodes, stated_off=self.off)
+        return SpecialHosts(departing=self.nodes, stated_off=self.off)
 
-        A node that is drained first needs both for the drain. It releases the lease when it shuts down.
-        """
-        return SpecialHosts(departing=() if self.drain else self.nodes)
-
-    @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        """The drained node, which may already be powered off."""
-        return self.nodes if self.drain else ()
-
-    @property
-    def switched_off(self) -> tuple[str, ...]:
-        """The drained node, which the run powers off."""
-        return self.optional_for_undo
-
-    def confirmation_text(self, premise: RemovePremise | None) -> str:  # noqa: ARG002
+    def confirmation(self, premise: RemovePremise | None) -> Confirmation:  # noqa: ARG002
         """Return the statements that the nodes are off or, without such statements, the nodes to remove."""
-        return ", ".join(off_statement(node) for node, _ in self.off) or f"remove {', '.join(self.nodes)}"
+        return Confirmation(self.special_hosts.off_confirmation or f"remove {', '.join(self.nodes)}")
 
-    @property
-    def general_notes(self) -> tuple[str, ...]:
-        """The follow-up notes that do not depend on the premise."""
-        return (
-            *(
-                pvefleet_step(
-                    f"Keep {node} powered off: it must not boot on this network with its current installation. To "
-                    "reuse the node, wipe its disk, or boot it and reset it",
-                    f"{PROGRAM} -H {node} cluster.reset",
-                ).line
-                for node in self.nodes
-            ),
-            f"Remove {', '.join(self.nodes)} from hosts.toml, unless you plan to join it again.",
-            *(
-                f"The local settings of {node} are in this run's backup; its RESTORE file explains how to restore "
-                f"them. To add the node again: {PROGRAM} -H {node} cluster.reset; {PROGRAM} -H {node} cluster.join"
-                for node in self.nodes
-            ),
-        )
-
-    def follow_up_notes(self, premise: RemovePremise) -> tuple[str, ...]:
-        """Return the general notes, plus notes on a QDevice that is not yet removed and on deleted replication jobs."""
-        jobs = [job.id for group in premise.jobs for job in group]
-        deleted_jobs_note = pvefleet_step(
-            f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
-            f"{', '.join(jobs)}). Check the remaining jobs",
-            f"{PROGRAM} replication.status",
-        ).line
-        return (*self.general_notes, *deferred_qdevice_note(premise), *((deleted_jobs_note,) if jobs else ()))
-
-    def after_undo(self, premise: RemovePremise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return how to bring back a node that was shut down or removed from the nodelist."""
+    def advice(self, outcome: Outcome[RemovePremise]) -> Iterator[NextStep]:
         names = ",".join(self.nodes)
-        return (
-            f"If you want {names} back in the cluster, power it on. A node that was already removed from the nodelist "
-            f"must be reset and joined again: {PROGRAM} -H {names} cluster.reset; "
-            f"{PROGRAM} -H {names} cluster.join",
-        )
+        if outcome.undone:
+            yield remark(f"If you want {names} back in the cluster, power it on")
+            condition = "If a node was already removed from the nodelist"
+            yield pvefleet_step("reset it", f"{PROGRAM} -H {names} cluster.reset", condition=condition)
+            yield pvefleet_step("join it again", f"{PROGRAM} -H {names} cluster.join", condition="After the reset")
+        if not outcome.applied:
+            return
+        for node in self.nodes:
+            yield pvefleet_step(
+                f"Keep {node} powered off: it must not boot on this network with its current installation. To "
+                "reuse the node, wipe its disk, or boot it and reset it",
+                f"{PROGRAM} -H {node} cluster.reset",
+            )
+            yield pvefleet_step("", f"{PROGRAM} -H {node} cluster.join", condition="To add the node again after that")
+            yield remark(
+                f"The local settings of {node} are in this run's backup; its RESTORE file explains how to restore them"
+            )
+        yield remark(f"Remove {', '.join(self.nodes)} from hosts.toml, unless you plan to join it again")
+        yield from deferred_qdevice_note(outcome.premise)
+        if jobs := [job.id for group in outcome.premise.jobs for job in group]:
+            yield pvefleet_step(
+                f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
+                f"{', '.join(jobs)}). Check the remaining jobs",
+                f"{PROGRAM} replication.status",
+            )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the removal, and the settings that refer to the nodes."""
@@ -179,12 +148,15 @@ class RemoveNode(Procedure[RemovePremise]):
         )
         return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: RemovePremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
         node = self.nodes[0]
-        return tuple(guest_verdicts(facts, node, ALL_GUESTS).rows(node)) if self._needs_drain(facts) else ()
+        return Details(
+            guests=tuple(guest_verdicts(facts, node, ALL_GUESTS).rows(node)) if self._needs_drain(facts) else ()
+        )
 
-    def moved(self, premise: RemovePremise) -> tuple[GuestMove, ...]:
-        return tuple(map(migration_row, premise.emptied.migrations)) if premise.emptied else ()
+    def run_details(self, outcome: Outcome[RemovePremise]) -> Details:
+        drain = outcome.premise.emptied
+        return Details(guests=tuple(map(migration_row, drain.migrations)) if drain and outcome.done else ())
 
     def _needs_drain(self, facts: ClusterFacts) -> bool:
         return self.drain and removal.needs_shutdown(facts, self.nodes, dead=self.dead)

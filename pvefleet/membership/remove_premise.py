@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pvefleet.core.advice import AdviceLine, manual_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.maintenance.drain_plan import DrainPlan
@@ -44,14 +44,13 @@ class RemovePremise:
     in_maintenance: bool = field(default=False, metadata=stored_as("rests"))
 
 
-def deferred_qdevice_note(premise: RemovePremise) -> tuple[str, ...]:
-    """Return the follow-up note for a QDevice that must be removed, but cannot be while other nodes are offline."""
+def deferred_qdevice_note(premise: RemovePremise) -> Fix:
+    """Return the advice for a QDevice that must be removed, but cannot be while other nodes are offline."""
     if premise.is_member or not premise.device or not premise.away:
         return ()
     offline = ", ".join(premise.away)
-    note = AdviceLine(
+    return (
         remark("The QDevice is still set up for the previous number of nodes"),
         manual_step(f"Bring {offline} back online"),
         pvefleet_step("Then remove the QDevice", f"{PROGRAM} cluster.qdevice-remove"),
     )
-    return (note,)

@@ -9,12 +9,14 @@ from typing import ClassVar
 
 from pvefleet.access.prepare.local_key import KEYS_DIR
 from pvefleet.cluster import detached_tasks, removal
+from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.facts import alerts, black_box
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS, UNIT
@@ -94,7 +96,7 @@ class ResetNode(Procedure[ResetPremise]):
 
     name: ClassVar[str] = "cluster.reset"
     reads: ClassVar[frozenset[Section]] = _READS | RemoveNode.reads
-    keeps_backup: ClassVar[bool] = True
+    traits = Traits(keeps_backup=True)
     premise_type: ClassVar[type[ResetPremise]] = ResetPremise
 
     node: str
@@ -105,33 +107,27 @@ class ResetNode(Procedure[ResetPremise]):
     def summary(self) -> str:
         return f"separate {self.node} from its cluster"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} -H {self.node} cluster.join"
+    def confirmation(self, premise: ResetPremise | None) -> Confirmation:  # noqa: ARG002
+        return Confirmation(f"reset {self.node}")
 
-    def confirmation_text(self, premise: ResetPremise | None) -> str:  # noqa: ARG002
-        return f"reset {self.node}"
-
-    @property
-    def general_notes(self) -> tuple[str, ...]:
-        """The follow-up notes that do not depend on the premise."""
-        keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login."
+    def advice(self, outcome: Outcome[ResetPremise]) -> Iterator[NextStep]:
+        if not outcome.applied:
+            return
+        yield remark(f"{self.node} is now a standalone node and can join a cluster")
+        keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login"
         if self.login_keys is None:
             keys = (
                 f"{self.node} still accepts the root SSH keys of the cluster members. "
-                "Remove them from /etc/pve/priv/authorized_keys on that node."
+                "Remove them from /etc/pve/priv/authorized_keys on that node"
             )
-        return (f"{self.node} is now a standalone node and can join a cluster.", keys)
-
-    def follow_up_notes(self, premise: ResetPremise) -> tuple[str, ...]:
-        """Return the general notes, plus a note on a nodelist entry or QDevice that could not be removed yet."""
-        if premise.isolated:
-            remove = f"{PROGRAM} cluster.remove {self.node}"
-            return (
-                *self.general_notes,
-                f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}",
-            )
-        return (*self.general_notes, *(deferred_qdevice_note(premise.removal) if premise.removal else ()))
+        yield remark(keys)
+        if outcome.premise.isolated:
+            condition = f"If {self.node} is still in the cluster's nodelist"
+            yield pvefleet_step("run on a member", f"{PROGRAM} cluster.remove {self.node}", condition=condition)
+        elif outcome.premise.removal:
+            yield from deferred_qdevice_note(outcome.premise.removal)
+        if outcome.done:
+            yield suggest(f"{PROGRAM} -H {self.node} cluster.join")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""

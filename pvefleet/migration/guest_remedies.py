@@ -12,7 +12,7 @@ from shlex import quote
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.core.advice import AdviceLine, Fix, NextStep, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, run_next
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM, with_program_name
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -147,11 +147,11 @@ def obstacle_fix(facts: ClusterFacts, guest: Guest, target: str, fit: Fit) -> Fi
     return _with_values(steps, guests=f"{TYPE_LABELS[guest.type]} {guest.vmid}")
 
 
-def migration_hint(facts: ClusterFacts, vmid: int, target: str) -> str:
+def migration_hint(facts: ClusterFacts, vmid: int, target: str) -> Fix:
     """Return the hint for a refused migration to *target*, which may be empty for any node."""
     guest = next((guest for guest in guest_inventory(facts).guests if guest.vmid == vmid), None)
     fix = obstacle_fix(facts, guest, target, can_migrate(facts, guest, target)) if guest and target else ()
-    return AdviceLine(*(step.map(with_program_name) for step in fix)) if fix else f"{PROGRAM} guest.list"
+    return tuple(step.map(with_program_name) for step in fix) or run_next(f"{PROGRAM} guest.list")
 
 
 def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[Fix]:

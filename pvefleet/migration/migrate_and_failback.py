@@ -15,16 +15,17 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import release_of
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import Details, GuestMove
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import expected_findings
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Confirmation, Lane, NothingToDo, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
@@ -126,10 +127,12 @@ class _MigrationProcedure(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS, *power_tasks.READS}
     )
-    stops_all: ClassVar[bool] = False
+    traits = Traits(
+        stops_all=False,
+        status_task="guest.list",
+        per_guest_codes=frozenset({UNREPLICATED_DATA, REPLICA_OF_UNKNOWN_GUEST}),
+    )
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset({UNREPLICATED_DATA, REPLICA_OF_UNKNOWN_GUEST})
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""
@@ -162,26 +165,28 @@ class _MigrationProcedure(Procedure[Premise]):
         yield from ssh_trust.target_host_key_findings(facts, {guest.target for guest in plan.migrations})
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
         plan, now = self._plan(facts), replication_view(facts, membership(facts)).clock
-        return (
-            *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
-            *(
-                replace(recovery_row(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
-                for recovery in plan.from_replicas
-            ),
-            *(GuestMove(guest.vmid, guest.name, "", "", None, None, False, guest.why, ()) for guest in plan.staying),
+        return Details(
+            guests=(
+                *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
+                *(
+                    replace(recovery_row(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
+                    for recovery in plan.from_replicas
+                ),
+                *(
+                    GuestMove(guest.vmid, guest.name, "", "", None, None, False, guest.why, ())
+                    for guest in plan.staying
+                ),
+            )
         )
 
-    def confirmation_text(self, premise: Premise | None) -> str:
-        """Return the text to type if guests are recovered from replicas, because later writes are lost."""
-        if premise is None:
-            return ""
-        return f"recover {_replica_ids(premise)} from replica" if premise.from_copies else ""
-
-    def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
-        """Return the text of release 0.2.0."""
-        return (f"run {_replica_ids(premise)} from copies",) if premise.from_copies else ()
+    def confirmation(self, premise: Premise | None) -> Confirmation:
+        """Return a text if guests are recovered from replicas, because later writes are lost."""
+        if premise is None or not premise.from_copies:
+            return Confirmation()
+        vmids = _replica_ids(premise)
+        return Confirmation(f"recover {vmids} from replica", older=(f"run {vmids} from copies",))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the downtime of the guests, and the data that is lost or overwritten."""
@@ -257,32 +262,26 @@ class _MigrationProcedure(Procedure[Premise]):
             )
             yield place.lane(steps, _LIMITS, ahead=_QUEUE_AHEAD)
 
-    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        return (*map(self._row, (*premise.trips, *premise.spread)), *map(recovery_row, premise.from_copies))
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
+        premise = outcome.premise
+        rows = (*map(self._row, (*premise.trips, *premise.spread)), *map(recovery_row, premise.from_copies))
+        return Details(guests=rows if outcome.done else ())
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        """Return what remains to be done for guests that were recovered from a replica."""
-        return tuple(
-            pvefleet_step(
-                f"replication job {job} stays disabled; when no data of guest {recovery.guest.vmid} on "
-                f"{recovery.source} is needed any more, enable the job",
-                f"{PROGRAM} replication.enable {job}",
-            ).line
-            for recovery in premise.from_copies
-            for job in recovery.stopped
-        )
-
-    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
-        moved: dict[str, list[str]] = {}
-        for guest in (guest for guest in (*premise.trips, *premise.spread) if f"move/{guest.vmid}" in acted):
-            moved.setdefault(guest.source, []).append(str(guest.vmid))
-        return tuple(
-            pvefleet_step(
-                f"migrated guests stay on their new nodes; to move them back to {source}",
-                f"{PROGRAM} guest.migrate {','.join(vmids)} {source}",
-            ).line
-            for source, vmids in moved.items()
-        )
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        premise = outcome.premise
+        for recovery in premise.from_copies if outcome.applied else ():
+            for job in recovery.stopped:
+                yield pvefleet_step(
+                    f"replication job {job} stays disabled; when no data of guest {recovery.guest.vmid} on "
+                    f"{recovery.source} is needed any more, enable the job",
+                    f"{PROGRAM} replication.enable {job}",
+                )
+        if outcome.undone:
+            moved = [guest for guest in (*premise.trips, *premise.spread) if f"move/{guest.vmid}" in outcome.acted]
+            for source in dict.fromkeys(guest.source for guest in moved):
+                vmids = ",".join(str(guest.vmid) for guest in moved if guest.source == source)
+                text = f"migrated guests stay on their new nodes; to move them back to {source}"
+                yield pvefleet_step(text, f"{PROGRAM} guest.migrate {vmids} {source}")
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted)
@@ -445,7 +444,7 @@ class Switchover(_MigrationProcedure):
     """Migrate guests to the node that has their replicas, after updating the replicas."""
 
     name: ClassVar[str] = "guest.switchover"
-    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
+    traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",))
     mode: ClassVar[MigrationMode] = MigrationMode.SWITCHOVER
     action: ClassVar[str] = "switch over {guests} to {to}"
 
@@ -455,7 +454,7 @@ class Failback(_MigrationProcedure):
     """Migrate guests back to a node that has returned."""
 
     name: ClassVar[str] = "guest.failback"
-    depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
+    traits = replace(_MigrationProcedure.traits, depends_on=("replication.states",), next_task="replication.status")
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
     nothing_to_move: ClassVar[str] = (
         "no guest needs to fail back to {to}: no guest on another node has a disabled replication job to {to}; select "
@@ -463,12 +462,10 @@ class Failback(_MigrationProcedure):
     )
     action: ClassVar[str] = "fail back {guests} to {to}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status"
-
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
         """Name the guests whose jobs this run has enabled, because the default selection no longer finds them."""
-        vmids = ",".join(str(guest.vmid) for guest in premise.trips if f"enable/{guest.job}" in acted)
-        repeat = f"{PROGRAM} guest.failback --to {self.to} --guests {vmids}"
-        return ((pvefleet_step("to repeat the failback, name its guests", repeat).line,) if vmids else ()), ""
+        yield from _MigrationProcedure.advice(self, outcome)
+        vmids = ",".join(str(guest.vmid) for guest in outcome.premise.trips if f"enable/{guest.job}" in outcome.acted)
+        if vmids and outcome.incomplete:
+            repeat = f"{PROGRAM} guest.failback --to {self.to} --guests {vmids}"
+            yield pvefleet_step("to repeat the failback, name its guests", repeat)

@@ -9,6 +9,7 @@ from functools import partial
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import first_unmet
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -61,7 +62,7 @@ class MigrationPlan:
             raise Refused(
                 f"cannot migrate guest {guest.vmid}: {guest.why}; "
                 f"to migrate only the other guests, pass --guests {','.join(map(str, sorted(going)))}",
-                hint=f"{PROGRAM} guest.list",
+                hint=suggest(f"{PROGRAM} guest.list"),
             )
 
 

@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from pvefleet.app.change import run_context_for
 from pvefleet.app.consent import parse_accepts, require_confirmation_text
 from pvefleet.app.registry import view_of
-from pvefleet.core.advice import AdviceLine
 from pvefleet.core.bmc import Bmc, Power, PowerReading
 from pvefleet.core.errors import LocalFailure, NodeError, Refused, UsageError
 from pvefleet.core.formatting import listed
@@ -120,7 +119,7 @@ def _refuse_if_blocked(report: PowerReport) -> None:
     """Raise Refused if a finding blocks the plan."""
     blockers = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
     if blockers:
-        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=AdviceLine(*blockers[0].advice))
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
 
 
 def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
@@ -165,7 +164,7 @@ def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: 
     present_plan(report, view_of)
     blockers = [finding for finding in report.findings if not finding.acceptable]
     if blockers:
-        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=AdviceLine(*blockers[0].advice))
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=blockers[0].advice)
     environment = fleet.environment
     require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
     log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")

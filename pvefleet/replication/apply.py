@@ -10,9 +10,8 @@ from typing import ClassVar
 from pvefleet.cluster.ssh_trust import target_host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.health import HOST_KEY
@@ -61,7 +60,7 @@ class ApplyJobs(Procedure[ApplyPremise]):
     name: ClassVar[str] = "replication.apply"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {GUESTS, HOST_KEY}
     premise_type: ClassVar[type[ApplyPremise]] = ApplyPremise
-    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+    traits = Traits(status_task="replication.status", next_task="replication.status")
 
     entries: tuple[Declaration, ...]
     prune: bool = False
@@ -75,19 +74,10 @@ class ApplyJobs(Procedure[ApplyPremise]):
     def nothing_to_do_reason(self) -> str:
         return "the replication jobs already match the file"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status"
-
-    def confirmation_text(self, premise: ApplyPremise | None) -> str:
-        """Return the text to type if replicas are deleted. It states their number."""
-        if premise is None:
-            return ""
-        return f"delete {count(len(premise.surplus), 'replica')}" if premise.surplus else ""
-
-    def alternative_confirmations(self, premise: ApplyPremise) -> tuple[str, ...]:
-        """Return the text that release 0.2.0 asked for."""
-        return (f"delete {len(premise.surplus)} copies",) if premise.surplus else ()
+    def confirmation(self, premise: ApplyPremise | None) -> Confirmation:
+        if premise is None or not (number := len(premise.surplus)):
+            return Confirmation()
+        return Confirmation(f"delete {count(number, 'replica')}", older=(f"delete {number} copies",))
 
     def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from pvefleet.cluster.ssh_trust import target_host_key_findings
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
@@ -39,7 +40,7 @@ class CreateJob(Procedure[CreateJobPremise]):
     name: ClassVar[str] = "replication.create"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY}
     premise_type: ClassVar[type[CreateJobPremise]] = CreateJobPremise
-    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+    traits = Traits(status_task="replication.status", next_task="replication.status --watch 10")
 
     guest: int
     target: str
@@ -49,15 +50,9 @@ class CreateJob(Procedure[CreateJobPremise]):
     def summary(self) -> str:
         return f"replicate guest {self.guest} to {self.target}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status --watch 10"
-
-    def follow_up_notes(self, premise: CreateJobPremise) -> tuple[str, ...]:  # noqa: ARG002
-        """Return a note that the scheduler starts the first run."""
-        if self.settings.disabled:
-            return ()
-        return ("The first replication starts within a minute and sends the guest's disks in full.",)
+    def advice(self, outcome: Outcome[CreateJobPremise]) -> Iterator[NextStep]:
+        if outcome.applied and not self.settings.disabled:
+            yield remark("The first replication starts within a minute and sends the guest's disks in full")
 
     def impact(self, premise: CreateJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the usage of the target's pools after the first run."""
@@ -90,7 +85,7 @@ class CreateJob(Procedure[CreateJobPremise]):
                     raise Refused(f"{message} and is being removed")
                 hint = pvefleet_step(
                     "replication.update changes the job. Show its state", f"{PROGRAM} replication.status {self.guest}"
-                ).line
+                )
                 raise Refused(message, hint=hint)
         pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
         job_id = self._free_job_id(view)

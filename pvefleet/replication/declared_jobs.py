@@ -81,7 +81,7 @@ def diff_declared_jobs(
             taken.add(place.job)
             continue
         if job.remove_job:
-            hint = pvefleet_step("wait until the job is gone", f"{PROGRAM} replication.status").line
+            hint = pvefleet_step("wait until the job is gone", f"{PROGRAM} replication.status")
             raise Refused(f"replication job {job.id} is being removed", hint=hint)
         before = settings_of(job)
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)

@@ -10,7 +10,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.procedure import Confirmation, Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
@@ -56,7 +56,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     name: ClassVar[str] = "replication.delete"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS
     premise_type: ClassVar[type[DeleteJobPremise]] = DeleteJobPremise
-    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+    traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
     how: RemovalMode = RemovalMode.DELETE
@@ -65,17 +65,10 @@ class DeleteJob(Procedure[DeleteJobPremise]):
     def summary(self) -> str:
         return f"remove replication job {self.job}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status"
-
-    def confirmation_text(self, premise: DeleteJobPremise | None) -> str:  # noqa: ARG002
-        """Return the text to type if the replica is deleted. It contains the job ID."""
-        return f"delete the replica of {self.job}" if self.how is RemovalMode.DELETE else ""
-
-    def alternative_confirmations(self, premise: DeleteJobPremise) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the text that release 0.2.0 asked for."""
-        return (f"delete the copy of {self.job}",) if self.how is RemovalMode.DELETE else ()
+    def confirmation(self, premise: DeleteJobPremise | None) -> Confirmation:  # noqa: ARG002
+        if self.how is not RemovalMode.DELETE:
+            return Confirmation()
+        return Confirmation(f"delete the replica of {self.job}", older=(f"delete the copy of {self.job}",))
 
     def impact(self, premise: DeleteJobPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the guest loses with this job."""

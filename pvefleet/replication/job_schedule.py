@@ -33,7 +33,7 @@ def validate_schedule(text: str, *, now: int) -> str:
     """Return the calendar event to store in a job. Raise UsageError if it is invalid or has no future runs."""
     schedule = read_schedule(text)
     if schedule.next_after(now, UTC) is None:
-        hint = pvefleet_step("test a schedule", f"{PROGRAM} replication.explain-schedule SCHEDULE").line
+        hint = pvefleet_step("test a schedule", f"{PROGRAM} replication.explain-schedule SCHEDULE")
         raise UsageError(f"the schedule {schedule.text!r} has no future runs", hint=hint)
     return schedule.text
 

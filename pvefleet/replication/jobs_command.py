@@ -41,9 +41,7 @@ _FORBIDDEN_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
 def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
     """Return the procedure that creates a job."""
     if not guest.isdecimal():
-        raise UsageError(
-            f"{guest!r} is not a VMID", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list").line
-        )
+        raise UsageError(f"{guest!r} is not a VMID", hint=pvefleet_step("list the guests", f"{PROGRAM} guest.list"))
     settings = JobSettings(
         _parse_schedule(fleet, schedule or DEFAULT_SCHEDULE), _parse_rate(rate or NO_RATE), _parse_comment(comment)
     )
@@ -107,7 +105,7 @@ def _parse_entry(fleet: Fleet, location: str, row: dict[str, Any]) -> Declaratio
         nodes = tuple(_parse_node(fleet, str(node)) for node in row["nodes"])
         return Declaration(guests, nodes, settings, "comment" in row)
     except UsageError as error:
-        raise UsageError(f"{location}: {error.message}", hint=error.hint) from error
+        raise UsageError(f"{location}: {error.message}", hint=error.advice) from error
 
 
 def _parse_node(fleet: Fleet, name: str) -> str:

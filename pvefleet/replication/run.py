@@ -11,9 +11,8 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ssh_trust import target_host_key_findings
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import job_targets
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
@@ -49,17 +48,13 @@ class RunJob(Procedure[RunJobPremise]):
     name: ClassVar[str] = "replication.run"
     reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY, GUESTS}
     premise_type: ClassVar[type[RunJobPremise]] = RunJobPremise
-    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+    traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
 
     @property
     def summary(self) -> str:
         return f"run replication job {self.job} now"
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""

@@ -7,11 +7,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
@@ -53,13 +54,9 @@ class _ChangeJob(Procedure[ChangeJobPremise]):
 
     reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
     premise_type: ClassVar[type[ChangeJobPremise]] = ChangeJobPremise
-    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+    traits = Traits(status_task="replication.status", next_task="replication.status")
 
     job: str
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} replication.status"
 
     def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
         """Return the job's current nodes and settings."""
@@ -114,7 +111,7 @@ class DisableJob(_ChangeJob):
     """Disable a job. Its replica is no longer updated."""
 
     name: ClassVar[str] = "replication.disable"
-    is_rescue: ClassVar[bool] = True
+    traits = replace(_ChangeJob.traits, is_rescue=True)
 
     @property
     def summary(self) -> str:
@@ -124,13 +121,11 @@ class DisableJob(_ChangeJob):
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} is already disabled"
 
-    def follow_up_notes(self, premise: ChangeJobPremise) -> tuple[str, ...]:  # noqa: ARG002
-        """Return a reminder to enable the job again. A disabled job causes a warning until then."""
-        return (
-            pvefleet_step(
+    def advice(self, outcome: Outcome[ChangeJobPremise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            yield pvefleet_step(
                 "The replica is not updated until you enable the job again", f"{PROGRAM} replication.enable {self.job}"
-            ).line,
-        )
+            )
 
     def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
         """Yield the disable step, unless the job is already disabled."""

@@ -95,7 +95,7 @@ def _require_standby(fleet: Fleet, site: str) -> None:
     if site == fleet.cluster:
         standby = next(iter((*_standbys(fleet), *fleet.other_cluster_names)), "")
         step = pvefleet_step("run it there", f"{PROGRAM} -H @{standby} runbook.drill --lost {site}")
-        hint = step.line if standby else "add the standby to hosts.toml as another cluster, and select it with -H @NAME"
+        hint = step if standby else "add the standby to hosts.toml as another cluster, and select it with -H @NAME"
         raise UsageError(f"the command acts on {site} itself, but the drill for its loss runs on a standby", hint=hint)
 
 

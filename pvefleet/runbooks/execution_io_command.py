@@ -8,7 +8,6 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.next_commands import resume_confirmation
 from pvefleet.app.stored_run import stored_procedure
 from pvefleet.cluster.run import RunEvent, RunState
 from pvefleet.core import failure_reason
@@ -214,7 +213,7 @@ class ClusterIO:
                 self._reconnect()
             return StepOutcome(Phase.DONE)
         if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
-            text = resume_confirmation(stored_procedure(open_run)) if open_run else ""
+            text = stored_procedure(open_run).special_hosts.off_confirmation if open_run else ""
             if "plan" in task_options:
                 plan = commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
                 text = str(plan.get("confirmation") or "") if plan.get("exit_code") == ExitCode.OK else ""

@@ -55,7 +55,7 @@ def model_lab(facts: ClusterFacts) -> LabModel:
     record, replication = newest_corosync_conf(facts), cached_replication_view(facts)
     if record is None or replication.storages is None:
         message = "cannot build the lab: corosync.conf or storage.cfg could not be read from any node"
-        raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status").line)
+        raise Refused(message, hint=pvefleet_step("check the cluster", f"{PROGRAM} cluster.status"))
     pve_names = {node.name: node.pve_name for node in facts.nodes}
     pve_names = {peer.name: pve_names.get(peer.name, peer.name) for peer in membership(facts).peers}
     first, links = (

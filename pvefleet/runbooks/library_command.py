@@ -73,7 +73,7 @@ def _refuse_planted(file: Path) -> None:
                     f"{file} is not trusted: {path} belongs to another user and is in a world-writable directory",
                     hint=pvefleet_step(
                         "remove the file, or review it and specify its path", f"{PROGRAM} runbook.show {file}"
-                    ).line,
+                    ),
                 )
 
 
@@ -106,9 +106,7 @@ def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     runbooks = library(environment)
     if name not in runbooks:
         near = [candidate for candidate in runbooks if name in candidate][:1] or get_close_matches(name, runbooks, 1)
-        hint = (
-            f"did you mean {near[0]}?" if near else pvefleet_step("list the runbooks", f"{PROGRAM} runbook.list").line
-        )
+        hint = f"did you mean {near[0]}?" if near else pvefleet_step("list the runbooks", f"{PROGRAM} runbook.list")
         raise UsageError(f"unknown runbook {name}", hint=hint)
     return runbooks[name]
 

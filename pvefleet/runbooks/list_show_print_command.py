@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 
 from pvefleet.app.consent import parse_accepts
 from pvefleet.cluster.report_fields import cluster_name, common_fields, sort_by_severity
-from pvefleet.core.advice import AdviceLine
 from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
@@ -76,7 +75,7 @@ class RunbookContext:
         more = " …" if blocking[_MAX_LISTED:] else ""
         reasons = "; ".join(finding.message for finding in blocking[:_MAX_LISTED]) + more
         message = f"runbook {self.runbook.name} would be incomplete ({blocking[0].code}): {reasons}"
-        return error(message, hint=AdviceLine(*blocking[0].advice))
+        return error(message, hint=blocking[0].advice)
 
     @property
     def notes(self) -> tuple[str, ...]:

@@ -134,12 +134,12 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
 def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
-        return UsageError(message, hint=pvefleet_step("check the storages", f"{PROGRAM} cluster.check --only STO").line)
+        return UsageError(message, hint=pvefleet_step("check the storages", f"{PROGRAM} cluster.check --only STO"))
     if parameter.kind is ParameterKind.RESTORABLE_GUEST:
         message = f"--set {parameter.name}={text}: found neither a guest with this VMID nor a backup of one"
         return UsageError(
             message,
-            hint=pvefleet_step("check that the backup storage is online", f"{PROGRAM} cluster.check --only STO").line,
+            hint=pvefleet_step("check that the backup storage is online", f"{PROGRAM} cluster.check --only STO"),
         )
     if parameter.kind is ParameterKind.SITE and text == values["cluster"]:
         message = f"--set {parameter.name}={text}: the runbook must run on the standby, not on {text} itself"

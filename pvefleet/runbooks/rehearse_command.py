@@ -64,7 +64,7 @@ def rehearse_runbook(fleet: Fleet, commands: ChildCommands, name: str, settings:
     file = in_language(named(fleet.environment, name), ENGLISH)
     if file.read().site_parameter:
         test = pvefleet_step("test the restores on the standby", f"{PROGRAM} guest.restore @all --from CLUSTER --test")
-        raise Refused(f"cannot rehearse {file.name}: it involves two clusters, but the lab models one", hint=test.line)
+        raise Refused(f"cannot rehearse {file.name}: it involves two clusters, but the lab models one", hint=test)
     if not sys.platform.startswith("linux"):
         raise Refused("a rehearsal requires Linux namespaces, which this system does not have. Run it in a Linux VM")
     context = load_runbook_context(fleet, name, settings, ENGLISH)

@@ -104,7 +104,7 @@ def start_run(
 
 
 def _refused(reason: str) -> Refused:
-    hint = pvefleet_step("list the runbooks that match the current faults", f"{PROGRAM} runbook.list").line
+    hint = pvefleet_step("list the runbooks that match the current faults", f"{PROGRAM} runbook.list")
     return Refused(f"refused, no changes were made: {reason}", hint=hint)
 
 
@@ -114,7 +114,7 @@ def resume(
     """Resume a run using only its journal. A ``--confirm`` text also counts as consent to resume."""
     if commands is None:
         text = "resume the run from a workstation, or with the agent on this node"
-        hint = pvefleet_step(text, f"pvefleet run.resume {run.header.id}").line
+        hint = pvefleet_step(text, f"pvefleet run.resume {run.header.id}")
         raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
     _ask_consent(fleet, run, "Resume", yes=options.yes or bool(options.confirm))
     return _execute(fleet, commands, _take_over(fleet, known, run), options, known.runs)
@@ -126,10 +126,10 @@ def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions)
     logbook = _take_over(fleet, known, run)
     logbook.note("", RunState.CLEANED, f"by {logbook.context.owner}")
     report = run_report(KnownRun(run.header, tuple(logbook.entries)))
-    note = pvefleet_step(
+    review = pvefleet_step(
         "Changes and settings of the completed steps remain in place. To review them", f"{PROGRAM} cluster.status"
-    ).line
-    return replace(report, notes=(note,))
+    )
+    return replace(report, advice=(*report.advice, review))
 
 
 def _ask_consent(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
@@ -162,7 +162,7 @@ def _execute(
     except KeyboardInterrupt as error:
         with suppress(PvefleetError, KeyboardInterrupt):
             logbook.note("", RunState.PAUSED, "interrupted")
-        hint = pvefleet_step("resume the run", f"{PROGRAM} run.resume {header.id}").line
+        hint = pvefleet_step("resume the run", f"{PROGRAM} run.resume {header.id}")
         raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
     report = run_report(KnownRun(header, tuple(logbook.entries)))
     if not fleet.environment.interactive:

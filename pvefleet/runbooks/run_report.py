@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 
 from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState, RunStep
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, hint_steps, pvefleet_step, remark, run_next, suggest
 from pvefleet.core.errors import NotUnderstood
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
@@ -44,11 +44,11 @@ def run_report(run: KnownRun) -> RunReport:
     current = next(
         ((step, shown) for step, shown in zip(filled.steps, steps, strict=True) if shown.phase not in PASSED), None
     )
-    next_steps: tuple[str, ...] = (filled.then,) if run_state is RunState.DONE and filled.then else ()
+    next_steps = run_next(filled.then) if run_state is RunState.DONE else ()
     if run_state not in CLOSED:
         abort = pvefleet_step(
             "", f"{PROGRAM} run.clean --run {header.id}", condition="To abort the run and keep its changes"
-        ).line
+        )
         next_steps = (abort, *_next_steps(header.id, current))
     return RunReport(
         id=header.id,
@@ -58,9 +58,9 @@ def run_report(run: KnownRun) -> RunReport:
         owner=header.owner,
         started=header.started,
         steps=steps,
-        next=next_steps,
+        advice=next_steps,
         summary=run_summary(filled),
-        next_command=next_steps[-1] if next_steps else "",
+        next_command=next_steps[-1].command if next_steps else "",
     )
 
 
@@ -75,24 +75,22 @@ def awaited_confirmation(step: RunStep) -> str:
     return step.awaits
 
 
-def _next_steps(run: str, current: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
+def _next_steps(run: str, current: tuple[FilledStep, RunStep] | None) -> Iterator[NextStep]:
     """Yield the options for continuing from the current step, with the most likely option last."""
 
     def resume(text: str = "") -> str:
         return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
 
     if current is None:
-        yield resume()
+        yield suggest(resume())
         return
     step, shown = current
     text = awaited_confirmation(shown)
     if text == f"{step.id} yes":
-        yield pvefleet_step("", resume(f"{step.id} no"), condition=f"{strip_markup(step.ask)} If not").line
+        yield pvefleet_step("", resume(f"{step.id} no"), condition=f"{strip_markup(step.ask)} If not")
     elif text == f"{step.id} done":
-        yield strip_markup(step.human)
+        yield remark(strip_markup(step.human))
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
-        yield from [strip_markup(step.otherwise)] if step.otherwise else ()
-        yield pvefleet_step(
-            "", resume(f"{step.id} done"), condition=f"If you have completed step {step.id} manually"
-        ).line
-    yield resume(text)
+        yield from hint_steps(strip_markup(step.otherwise))
+        yield pvefleet_step("", resume(f"{step.id} done"), condition=f"If you have completed step {step.id} manually")
+    yield suggest(resume(text))

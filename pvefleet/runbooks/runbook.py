@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import Hint, pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
@@ -16,10 +16,9 @@ DEFAULT_STEP_TIMEOUT = 120.0
 class RunbookError(UsageError):
     """A runbook violates the syntax in docs/runbooks.md. The message names the file and the line."""
 
-    def __init__(self, file: str, line: int, what: str, *, hint: str = "") -> None:
-        hint = (
-            hint
-            or pvefleet_step("", f"{PROGRAM} --help runbook.lint", condition="for a summary of the runbook syntax").line
+    def __init__(self, file: str, line: int, what: str, *, hint: Hint = ()) -> None:
+        hint = hint or pvefleet_step(
+            "", f"{PROGRAM} --help runbook.lint", condition="for a summary of the runbook syntax"
         )
         super().__init__(f"{file}: line {line}: {what}", hint=hint)
         self.file, self.line, self.what = file, line, what

@@ -8,9 +8,10 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.verdict import is_blocked
+from pvefleet.core.advice import NextStep
 from pvefleet.core.finding import Finding
-from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Traits
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
@@ -56,21 +57,24 @@ class ApplySnapshots(Procedure[Premise]):
 
     name: ClassVar[str] = "snapshot.apply"
     reads: ClassVar[frozenset[Section]] = CreateSnapshots.reads | PruneSnapshots.reads
-    stops_all: ClassVar[bool] = False
-    premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
-        {
-            STORAGE_NEARLY_FULL,
-            FREE_SPACE_UNKNOWN,
-            DISKS_LACK_SNAPSHOT,
-            SNAPSHOT_IN_USE,
-            REPLICA_SNAPSHOT_IN_USE,
-            DELETION_BLOCKERS_UNKNOWN,
-            SAVED_RAM_BREAKS_REPLICATION,
-            MEMBER_NOT_IN_INVENTORY,
-        }
+    traits = Traits(
+        stops_all=False,
+        status_task="guest.list",
+        per_guest_codes=frozenset(
+            {
+                STORAGE_NEARLY_FULL,
+                FREE_SPACE_UNKNOWN,
+                DISKS_LACK_SNAPSHOT,
+                SNAPSHOT_IN_USE,
+                REPLICA_SNAPSHOT_IN_USE,
+                DELETION_BLOCKERS_UNKNOWN,
+                SAVED_RAM_BREAKS_REPLICATION,
+                MEMBER_NOT_IN_INVENTORY,
+            }
+        ),
+        next_task="snapshot.list",
     )
+    premise_type: ClassVar[type[Premise]] = Premise
     """Findings that block individual guests, but never the other guests."""
 
     create: CreateSnapshots
@@ -80,10 +84,6 @@ class ApplySnapshots(Procedure[Premise]):
     @property
     def summary(self) -> str:
         return f"take the next {label_of(self.create.snapshot)} snapshots and prune the old ones"
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} snapshot.list"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings of both parts without duplicates."""
@@ -118,8 +118,8 @@ class ApplySnapshots(Procedure[Premise]):
             tuple((vmid, reason) for vmid, reason in blocked.items() if vmid not in unsupported),
         )
 
-    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
-        return self.create.after_undo(premise.taken, acted)
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        return create.undo_advice(outcome.premise.taken, outcome)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest: first the new snapshot, then the deletions."""

@@ -31,7 +31,7 @@ def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool
     if guest.conf is None or snapshot is None:
         reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
         raise UsageError(
-            f"guest {guest.vmid}: {reason}", hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list").line
+            f"guest {guest.vmid}: {reason}", hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list")
         )
     saved_settings = restored_options(snapshot.options)
     changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import is_blocked
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -76,9 +78,8 @@ class CreateSnapshots(Procedure[Premise]):
             *READS,
         }
     )
-    stops_all: ClassVar[bool] = False
+    traits = Traits(stops_all=False, status_task="guest.list")
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str
     snapshot: str
@@ -134,7 +135,7 @@ class CreateSnapshots(Procedure[Premise]):
         """Return the premise for the selected guests. Raise Refused if there are none."""
         guests = self.select_guests(facts).guests
         if not guests:
-            hint = pvefleet_step("list the guests", f"{PROGRAM} guest.list").line
+            hint = pvefleet_step("list the guests", f"{PROGRAM} guest.list")
             raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
         return self.premise_of(facts, guests)
 
@@ -159,21 +160,19 @@ class CreateSnapshots(Procedure[Premise]):
                 step = replace(step, gate=(partial(is_blocked, reason=reason),))
             yield place.lane((step,), limits)
 
-    def measure_result(
-        self, premise: Premise, observe: Callable[[frozenset[Section]], ClusterFacts]
-    ) -> tuple[str, ...]:
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
         """Report how far apart in time the snapshots of a group were taken."""
-        if not self.group:
-            return ()
+        if not (self.group and outcome.done and outcome.observe):
+            return Details()
+        premise = outcome.premise
         ram_sections = {ZFS, REPLICATION_CONFIG} if premise.with_ram else set[Section]()
-        facts = observe(frozenset({GUEST_CONFIGS, *ram_sections}))
+        facts = outcome.observe(frozenset({GUEST_CONFIGS, *ram_sections}))
         vmids = [place.vmid for place in premise.guests]
-        return (snapshot_guests.time_spread_note(facts, vmids, name=premise.name, with_ram=premise.with_ram),)
+        note = snapshot_guests.time_spread_note(facts, vmids, name=premise.name, with_ram=premise.with_ram)
+        return Details(notes=(note,))
 
-    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:
-        vmids = ",".join(str(place.vmid) for place in premise.guests if f"create/{place.vmid}" in acted)
-        delete = f"{PROGRAM} snapshot.delete {vmids} {premise.name}"
-        return (pvefleet_step("the snapshots that were taken remain; to remove them", delete).line,) if vmids else ()
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        return undo_advice(outcome.premise, outcome)
 
     def _limits(self, premise: Premise) -> Limits:
         return Limits(len(premise.guests), len(premise.guests)) if self.group else self.limits
@@ -208,3 +207,11 @@ class CreateSnapshots(Procedure[Premise]):
             watch=(watch_queue(node),),
             timeout=TASK_SECONDS,
         )
+
+
+def undo_advice(premise: Premise, outcome: Outcome[Any]) -> Iterator[NextStep]:
+    """Yield how to delete the snapshots that an undo has left."""
+    vmids = ",".join(str(place.vmid) for place in premise.guests if f"create/{place.vmid}" in outcome.acted)
+    if vmids and outcome.undone:
+        delete = f"{PROGRAM} snapshot.delete {vmids} {premise.name}"
+        yield pvefleet_step("the snapshots that were taken remain; to remove them", delete)

@@ -11,13 +11,13 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.detached import watch_queue
-from pvefleet.engine.procedure import Command, Lane, Procedure, Repair, Step
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -125,19 +125,14 @@ class _Deletion(Procedure[Premise]):
     reads: ClassVar[frozenset[Section]] = frozenset(
         {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, *READS}
     )
-    stops_all: ClassVar[bool] = False
+    traits = Traits(stops_all=False, status_task="guest.list", next_task="snapshot.list")
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str
     on: tuple[str, ...] = ()
     wait: float = 600.0
     limits: Limits = field(default_factory=Limits)
     accepted: tuple[str, ...] = ()
-
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} snapshot.list"
 
     def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
         """Return the names of the snapshots to delete from *guest*, in deletion order."""
@@ -225,10 +220,10 @@ class DeleteSnapshots(_Deletion):
         if not premise.going and (spared := [guest.vmid for guest in self._selection(facts).spared]):
             raise Refused(
                 f"snapshot {self.snapshot} is kept, because disks of guest {listed(spared)} are missing",
-                hint=self.status_command,
+                hint=suggest(self.traits.status_command),
             )
         if not premise.going:
-            hint = pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list").line
+            hint = pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list")
             raise Refused(f"none of the selected guests has a snapshot named {self.snapshot}", hint=hint)
         return premise
 
@@ -405,12 +400,12 @@ def deletion_step(
     )
 
 
-def _forced_deletion_repair(facts: ClusterFacts, *, place: PlacedGuest, name: str) -> Iterator[Repair]:
+def _forced_deletion_repair(facts: ClusterFacts, *, place: PlacedGuest, name: str) -> Iterator[NextStep]:
     """Yield a new deletion if a disk has already lost the snapshot. Only a new plan can accept a forced deletion."""
     task = detached.task_on(facts, node=place.node, task=place.task)
     if task is not None and _MISSING_ON_DISK in task.failure:
         note = f"Delete the rest of snapshot {name} of {place.label}"
-        yield Repair(note, f"{PROGRAM} snapshot.delete {place.vmid} {name}")
+        yield pvefleet_step(note, f"{PROGRAM} snapshot.delete {place.vmid} {name}")
 
 
 @lru_cache(maxsize=64)

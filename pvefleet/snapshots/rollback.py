@@ -19,13 +19,14 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
-from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Repair, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import REFUSED, Command, Confirmation, Lane, Procedure, Step, Traits
 from pvefleet.engine.targets import Access, Target
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -131,13 +132,11 @@ class RollbackGuest(Procedure[Premise]):
     """
 
     name: ClassVar[str] = "snapshot.rollback"
-    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
+    traits = Traits(depends_on=("guest_processes",), status_task="guest.list", next_task="guest.list")
     reads: ClassVar[frozenset[Section]] = frozenset(
         {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    resume_repairs: ClassVar[bool] = True
 
     guest: str
     snapshot: str
@@ -150,13 +149,9 @@ class RollbackGuest(Procedure[Premise]):
     def summary(self) -> str:
         return f"roll back guest {self.guest} to snapshot {self.snapshot}"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} guest.list"
-
-    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+    def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
         """Require the guest and the snapshot name, because all data written since the snapshot is lost."""
-        return f"{self.guest} {self.snapshot}"
+        return Confirmation(f"{self.guest} {self.snapshot}")
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the data that is lost and the guest's downtime."""
@@ -230,6 +225,10 @@ class RollbackGuest(Procedure[Premise]):
             first = _with_reference_gate(first, premise)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.is_open:
+            yield suggest(outcome.resume_command)
+
     def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
         return (premise.place.vmid,)
 
@@ -273,9 +272,11 @@ class RollbackGuest(Procedure[Premise]):
                 partial(current_parent_is, node=node, vmid=vmid, name=self.snapshot),
             ),
             timeout=TASK_SECONDS,
-            repair=Repair(
-                f"Do not start {place.label} until a rollback has succeeded, because its disks may be inconsistent.",
-                f"{PROGRAM} snapshot.rollback {vmid} {self.snapshot}{' --start' if self.start else ''}",
+            repair=(
+                remark(
+                    f"Do not start {place.label} until a rollback has succeeded, because its disks may be inconsistent"
+                ),
+                suggest(f"{PROGRAM} snapshot.rollback {vmid} {self.snapshot}{' --start' if self.start else ''}"),
             ),
         )
 
@@ -328,7 +329,7 @@ def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
         message = f"guest {guest.vmid} has no snapshot named {name}"
         if guest.conf is None:
             message = f"the configuration of guest {guest.vmid} could not be read"
-        raise UsageError(message, hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list").line)
+        raise UsageError(message, hint=pvefleet_step("list the snapshots", f"{PROGRAM} snapshot.list"))
     return found
 
 

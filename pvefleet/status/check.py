@@ -104,7 +104,7 @@ def check_report(
     """
     for wanted in only:
         if not wanted or not any(entry.code.startswith(wanted) for entry in CATALOGUE):
-            hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO").line
+            hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO")
             raise UsageError(f"--only {wanted!r} does not match any finding code", hint=hint)
     today = facts.taken_at[:10]
     expired = tuple(waiver for waiver in waivers if waiver.expires < today)

@@ -10,6 +10,7 @@ from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
 from pvefleet.cluster.status_report import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
@@ -64,7 +65,7 @@ def print_status(report: StatusReport, console: Console) -> None:
     if report.nodes_read:
         console.print(Text(ONLY_IN_CHECK, "unseen"))
     if report.exit_code is ExitCode.OK:
-        print_advice("Complete daily check: ", f"{PROGRAM} cluster.check", console)
+        print_advice("Complete daily check: ", suggest(f"{PROGRAM} cluster.check"), console)
 
 
 def print_nodes(report: NodesReport, console: Console) -> None:

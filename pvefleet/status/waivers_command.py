@@ -54,6 +54,6 @@ def _waiver(path: Path, number: int, row: Any) -> Waiver:
         if not isinstance(row.get(key, ""), str):
             raise UsageError(f"{where}: {key} must be a string")
     if row["code"] not in {entry.code for entry in CATALOGUE}:
-        hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO").line
+        hint = pvefleet_step("list the codes of an area, for example", f"{PROGRAM} explain QUO")
         raise UsageError(f"{where}: unknown finding code {row['code']}", hint=hint)
     return Waiver(row["code"], row.get("subject", ""), row["owner"], row["reason"], expires.isoformat())

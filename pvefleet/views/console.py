@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 from rich.theme import Theme
 
-from pvefleet.core.advice import Fix, command_of, fix_parts, fix_text, steps_of
+from pvefleet.core.advice import Fix, Hint, fix_parts, fix_text, hint_steps, hint_text
 from pvefleet.views.untrusted_text import sanitized
 
 _THEME = Theme(
@@ -150,12 +150,13 @@ def print_steps(lead: str, steps: Fix, console: Console, *, style: str = "hint",
             print_labeled(label, style, Text(part), console)
 
 
-def print_advice(lead: str, text: str, console: Console, *, style: str = "hint", own_line: bool = False) -> None:
-    """Print a hint or a note. See :func:`print_steps` for a line that was rendered from a step."""
-    if command_of(text):
-        print_steps(lead, steps_of(text), console, style=style, own_line=own_line)
+def print_advice(lead: str, hint: Hint, console: Console, *, style: str = "hint", own_line: bool = False) -> None:
+    """Print a hint or a note. See :func:`print_steps` for steps with a command."""
+    steps = hint_steps(hint)
+    if any(step.command for step in steps):
+        print_steps(lead, steps, console, style=style, own_line=own_line)
     else:
-        _print_message(lead, style, text, console)
+        _print_message(lead, style, hint_text(steps), console)
 
 
 def _print_message(lead: str, style: str, text: str, console: Console) -> None:
@@ -166,7 +167,7 @@ def _print_message(lead: str, style: str, text: str, console: Console) -> None:
         print_command(text, console, lead=lead, style=style)
 
 
-def print_error(message: str, hint: str = "") -> None:
+def print_error(message: str, hint: Hint = ()) -> None:
     """Print an error message and a hint to standard error. The label is red on a terminal."""
     target = console(sys.stderr)
     _print_message("error: ", "bad", sanitized(message), target)

@@ -23,7 +23,7 @@ from pvefleet.cluster.run import (
     TakenRisk,
 )
 from pvefleet.cluster.run_list import RunListReport, RunRow
-from pvefleet.core.advice import command_of, run_next
+from pvefleet.core.advice import run_next
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, in_parentheses, listed, span
 from pvefleet.core.program import PROGRAM
@@ -107,7 +107,8 @@ def print_plan(report: PlanReport, console: Console) -> None:
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
         print_command(report.confirmation, console, lead="confirmation text: ")
-    print_steps("next: ", report.advice or run_next(report.next_command), console)
+    if advice := report.advice or run_next(report.next_command):
+        print_advice("next: ", advice, console)
 
 
 def print_refused_plan(report: PlanReport, console: Console) -> None:
@@ -146,12 +147,6 @@ def _plan_status(report: PlanReport) -> Text:
     parts += [count(warnings - taken, "warning")] if warnings > taken else []
     status = (" and ".join(parts), "warn") if parts else ("all pre-checks passed", "good")
     return Text.assemble(f"{_summary(report)}, ", status)
-
-
-def _print_next(command: str, console: Console) -> None:
-    """Print the suggested next command, which is always the last line."""
-    if command:
-        print_advice("next: ", command, console)
 
 
 def _print_risks(risks: Sequence[TakenRisk], console: Console) -> None:
@@ -317,14 +312,23 @@ def print_run(report: RunReport, console: Console) -> None:
             print_labeled(f"{word}: ", style, Text(f"{step.title or step.id}: {step.why}"), console)
     for line in report.left:
         print_labeled("not reverted yet: ", "bad", Text(line), console)
-    for line in report.next:
-        if not report.next_command or report.next_command not in (line, command_of(line)):
-            print_advice("- ", line, console)
-    _print_next(report.next_command, console)
+    _print_advice(report, console)
     is_reverted = report.state is RunState.UNDONE and not (report.not_undone or report.notes)
     complete = report.state is RunState.DONE or is_reverted
     if complete and not (report.next or report.left):
         console.print(Text("Nothing is left to do.", "good"))
+
+
+def _print_advice(report: RunReport, console: Console) -> None:
+    """Print the advice. The next command is the last line, below the sentence that introduces it."""
+    introductions = [step for step in report.advice if step.command and step.command == report.next_command]
+    for step in report.advice:
+        if step not in introductions:
+            print_advice("- ", step, console)
+    for step in introductions:
+        if step.sentence and step.task != "run.resume":
+            print_advice("- ", step.sentence, console)
+    print_steps("next: ", run_next(report.next_command), console)
 
 
 def _print_step_counts(steps: Sequence[RunStep], console: Console) -> None:
@@ -385,7 +389,7 @@ def print_runs(report: RunListReport, console: Console) -> None:
     for line in report.asides:
         print_advice("note: ", line, console, style="warn")
     open_run = next((row.id for row in report.runs if row.state not in CLOSED), "")
-    _print_next(f"{PROGRAM} run.show {open_run}" if open_run else "", console)
+    print_steps("next: ", run_next(open_run and f"{PROGRAM} run.show {open_run}"), console)
 
 
 def print_note(report: RunNoteReport, console: Console) -> None:
@@ -395,6 +399,7 @@ def print_note(report: RunNoteReport, console: Console) -> None:
     print_labeled("", "", Text(f"{lead}{report.what} ({nodes})"), console)
     if report.missed:
         console.print(Text(f"unreachable: {', '.join(report.missed)}", "warn"))
+    print_steps("next: ", report.advice, console)
 
 
 def _style(state: RunState) -> str:

@@ -9,7 +9,7 @@ from rich.text import Text
 
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.timeline import QuorumPeriod, Span, TimelineReport
-from pvefleet.core.advice import fix_parts, steps_of
+from pvefleet.core.advice import fix_parts, remark
 from pvefleet.core.formatting import count, duration, in_parentheses
 from pvefleet.views.console import print_labeled
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -85,7 +85,7 @@ def timeline_page(report: TimelineReport) -> str:
         report=report,
         style=_RUN_STYLES.get(run.state, "warn"),
         accepted=[(risk.code, risk.subject, risk.reason) for risk in run.accepted],
-        advice=[fix_parts(steps_of(line)) for line in (*run.notes, *run.next)],
+        advice=[fix_parts((step,)) for step in (*map(remark, run.notes), *run.advice)],
         whole=total,
         steps=steps,
         quorum=quorum,

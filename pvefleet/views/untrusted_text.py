@@ -13,7 +13,6 @@ from functools import lru_cache
 from operator import is_
 from typing import Any, TypeVar, cast
 
-from pvefleet.core.advice import AdviceLine
 from pvefleet.core.formatting import one_line
 from pvefleet.views.local_time import with_local_times
 
@@ -40,8 +39,6 @@ def _sanitized(value: Any, *, verbatim: bool) -> Any:
     kind: Any = type(value)
     if kind is str:
         return one_line(value if verbatim else with_local_times(value))
-    if kind is AdviceLine:
-        return AdviceLine(*_sanitized(value.steps, verbatim=verbatim))
     if kind in (tuple, list):
         items = [_sanitized(item, verbatim=verbatim) for item in value]
         return value if all(map(is_, value, items)) else kind(items)

@@ -11,6 +11,7 @@ from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.runs import clean_run, resume_run, undo_run
 from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Refused
+from pvefleet.engine.procedure import Confirmation
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.manage_resources import SetGuests
 from tests.released.changes import CHANGES
@@ -62,7 +63,7 @@ def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> No
 def test_resume_of_a_failed_run_asks_for_the_confirmation_text_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(SetGuests, "confirmation_text", lambda _self, _premise: "vm:102")
+    monkeypatch.setattr(SetGuests, "confirmation", lambda _self, _premise: Confirmation("vm:102"))
     stage = make_ha_guests_stage(tmp_path)
     fleet, failed = make_failed_run(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
 

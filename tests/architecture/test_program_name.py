@@ -92,7 +92,7 @@ def test_templates_name_no_task_runner_and_no_file_of_the_checkout() -> None:
         'hint = "inv lab.up"',
         'hint = "see docs/evidence.md"',
         'hint = "pvefleet run.list"',
-        'hint = pvefleet_step("List the runs", "pvefleet run.list").line',
+        'hint = pvefleet_step("List the runs", "pvefleet run.list")',
         'hint = f"pvefleet -H {node} cluster.exec"',
         '@fleet()\ndef status(c):\n    """On a node: inv cluster.status."""',
         '@fleet()\ndef status(c):\n    raise UsageError("use pvefleet run.list")',

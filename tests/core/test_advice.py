@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import copy
 import json
 
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.advice import (
-    AdviceLine,
-    command_of,
     fix_text,
+    hint_steps,
+    hint_text,
     manual_step,
     native_step,
     next_steps,
     pvefleet_step,
     remark,
-    steps_of,
 )
 from pvefleet.findings.quorum import QUORUM_LOST
 from pvefleet.views.json_output import document
@@ -49,21 +47,18 @@ def test_advice_step_has_a_task_name_only_if_it_runs_pvefleet():
     assert [step.task for step in (STATUS, FAILOVER, PING, CABLE)] == ["cluster.status", "guest.failover", "", ""]
 
 
-def test_command_of_does_not_extract_a_command_from_plain_text():
-    assert command_of("check the cluster: fab cluster.status") == ""
-    assert command_of(STATUS.line) == command_of("fab cluster.status") == "fab cluster.status"
+def test_a_hint_that_is_plain_text_is_never_taken_for_a_command():
+    assert hint_steps("fab cluster.status") == (remark("fab cluster.status"),)
+    assert hint_text("create hosts.toml") == "create hosts.toml"
 
 
-def test_advice_line_keeps_its_steps_when_it_is_sanitized_or_copied():
-    line = AdviceLine(remark("A name\x1b[2J"), PING)
-
-    assert steps_of(sanitized(line)) == (remark("A name [2J"), PING)
-    assert steps_of(copy.deepcopy(line)) == line.steps
+def test_steps_are_sanitized():
+    assert sanitized((remark("A name\x1b[2J"), PING)) == (remark("A name [2J"), PING)
 
 
 def test_json_run_report_has_the_advice_steps_of_the_run_and_of_its_findings():
     finding = QUORUM_LOST.finding("lab", "no quorum", votes=1)
-    report = RunReport("r", "lab", "p", RunState.DONE, "", "", (), next=(PING.line,), findings=(finding,))
+    report = RunReport("r", "lab", "p", RunState.DONE, "", "", (), advice=(PING,), findings=(finding,))
 
     printed = json.loads("".join(document(report)))
 

@@ -18,7 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Traits, Use
 from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -103,7 +103,7 @@ class Pack(Procedure[Premise]):
 
     name: ClassVar[str] = "cluster.lanes"
     reads: ClassVar[frozenset[Section]] = frozenset()
-    stops_all: ClassVar[bool] = False
+    traits = Traits(stops_all=False)
     premise_type: ClassVar[type[Premise]] = Premise
     crates: ClassVar[Crates]
 
@@ -142,7 +142,7 @@ class Pack(Procedure[Premise]):
 class PackAll(Pack):
     """A variant of Pack in which a failed lane stops all other lanes."""
 
-    stops_all: ClassVar[bool] = True
+    traits = Traits(stops_all=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
+from pvefleet.core.advice import remark, suggest
 from pvefleet.core.errors import ExitCode, LocalFailure
 from pvefleet.core.finding import Finding
 from pvefleet.engine import journal_copies, planning, runs
@@ -72,11 +73,12 @@ def run_steps(directory: Path, *names: str, final: tuple[str, ...] = (), abort: 
                 yield Lane(tuple(map(build_step, final)), final=True)
             yield Lane(tuple(map(build_step, names)))
 
-        def follow_up_notes(self, premise: NoPremise) -> tuple[str, ...]:
-            return ("keep pve03 powered off",)
-
-        def recovery(self, premise: NoPremise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-            return (f"acted: {', '.join(sorted(acted))}",), "fab node.undrain pve01"
+        def advice(self, outcome):
+            if outcome.applied:
+                yield remark("keep pve03 powered off")
+            if outcome.incomplete:
+                yield remark(f"acted: {', '.join(sorted(outcome.acted))}")
+                yield suggest("fab node.undrain pve01")
 
     site = stage.process("first").run_context()
     report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
@@ -139,6 +141,7 @@ def test_open_run_prints_its_recovery_notes_and_no_follow_up_notes(tmp_path: Pat
 
     assert report.next[0] == "acted: change-fails"
     assert "keep pve03 powered off" not in report.next
+    assert "fab node.undrain pve01" not in report.next, "the lease of the open run would refuse that command"
 
 
 @pytest.mark.parametrize(("name", "phases"), [("change", ["stuck", "done"]), ("change-fails", ["waiting", "stuck"])])

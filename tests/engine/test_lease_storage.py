@@ -8,7 +8,6 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunNoteReport, RunState
-from pvefleet.core.advice import command_of
 from pvefleet.core.errors import NodeUnfit, Refused
 from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.lease import Lease, LeaseHeld
@@ -154,7 +153,7 @@ def test_a_disk_that_fills_up_after_the_plan_blocks_only_a_node_that_acts(file: 
         runs.start(plan_of(target, FAILOVER), target.process("one").run_context(), RUN)
 
     assert report.state is RunState.DONE
-    assert command_of(refused.value.hint).endswith(runbook_for("pve03"))
+    assert refused.value.advice[-1].command.endswith(runbook_for("pve03"))
     assert (target.commands_run, leases(target), leases(bystander)) == ([], set(), set())
 
 

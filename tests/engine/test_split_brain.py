@@ -9,7 +9,6 @@ import pytest
 from fabfile import ns
 from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
 from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown, plan_emergency
-from pvefleet.core.advice import steps_of
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
@@ -55,7 +54,7 @@ def leases(stage: Stage) -> set[str]:
 
 
 def advised(error: Refused) -> list[str]:
-    return [step.command.partition(" ")[2] for step in steps_of(error.hint) if step.command]
+    return [step.command.partition(" ")[2] for step in error.advice if step.command]
 
 
 @pytest.mark.slow

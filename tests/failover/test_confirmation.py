@@ -26,7 +26,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def is_confirmed_by(plan: Planned, text: str) -> bool:
-    alternatives = plan.procedure.alternative_confirmations(plan.premise)
+    alternatives = plan.procedure.confirmation(plan.premise).older
     try:
         confirm_plan(
             plan.report,

@@ -16,9 +16,7 @@ from typing import Any
 import pytest
 
 from pvefleet.app import runs as run_commands
-from pvefleet.app.next_commands import resume_confirmation
 from pvefleet.cluster.run import RunEvent, RunReport, RunState
-from pvefleet.core.advice import steps_of
 from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import run_state, step_history
@@ -301,7 +299,7 @@ class _Session:
     def _type_and_confirm(self, line: str) -> bool:
         """Type *line*, and return whether it needed a new confirmation."""
         # The statement that a node is still off says nothing about data.
-        statement = resume_confirmation(self.cluster.sweep.scenario.procedure)
+        statement = self.cluster.sweep.scenario.procedure.special_hosts.off_confirmation
         self._type(line, confirmed=False)
         if statement and _demanded_text(self.operator.last) == statement:
             self._type(f"{line} --confirm {shlex.quote(statement)}", confirmed=False)
@@ -350,7 +348,7 @@ def _demanded_text(result: Any) -> str:
     """Return the confirmation text that a refusal asks for; empty for any other result."""
     if not isinstance(result, Refused):
         return ""
-    commands = "\n".join(step.command for step in steps_of(result.hint))
+    commands = "\n".join(step.command for step in result.advice)
     if found := re.search(r"--confirm ('[^']*'|\S+)", f"{commands}\n{result.hint}"):
         return shlex.split(found[1])[0]
     found = re.search(r"does not match the confirmation text '([^']*)'", result.message)
@@ -359,9 +357,5 @@ def _demanded_text(result: Any) -> str:
 
 def _advised_commands(result: Any) -> list[str]:
     """Return the commands for a run that *result* prints, the suggested next command first."""
-    if isinstance(result, PvefleetError):
-        lines = [result.hint]
-    else:
-        lines = [result.next_command, *result.next] if isinstance(result, RunReport) else [getattr(result, "what", "")]
-    commands = (step.command for line in lines if line for step in steps_of(line))
+    commands = [getattr(result, "next_command", ""), *(step.command for step in getattr(result, "advice", ()))]
     return [re.sub(r" --(confirm|yes).*", "", command) for command in commands if command.startswith("fab run.")]

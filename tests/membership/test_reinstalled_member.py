@@ -25,6 +25,7 @@ from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.join_stage import make_join_stage
 from tests.support.joining import RUN, WORKSTATION_KEY, make_manual_join_stage, plan_join
+from tests.support.outcomes import advice_after_success
 from tests.support.reinstalled_node import reinstall, with_guests_on_pve02
 
 PVE02 = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
@@ -166,13 +167,11 @@ def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: 
     newcomer = replace(plan.premise.newcomers[0], guests=InheritedGuests(onboot=(104, 108), others=(101,)))
     report = runs.start(plan, process.run_context(), RUN)
 
-    amended = plan.procedure.amend_report(
-        report, replace(plan.premise, newcomers=(newcomer,)), process.run_context().observe
-    )
+    advice = advice_after_success(plan.procedure, replace(plan.premise, newcomers=(newcomer,)))
 
     assert report.next_command == f"{PROGRAM} cluster.status"
-    assert amended.next_command == f"{PROGRAM} guest.start 104,108"
-    assert amended.next[0].endswith(f"{PROGRAM} guest.start 101")
+    assert [step.command for step in advice if step.is_suggestion] == [f"{PROGRAM} guest.start 104,108"]
+    assert advice[0].command == f"{PROGRAM} guest.start 101"
 
 
 @pytest.mark.slow

@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.core.advice import fix_text
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
 from pvefleet.membership.membership_command import reset
+from pvefleet.membership.reset import ResetPremise
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World
+from tests.support.outcomes import advice_after_success
 
 
 @pytest.fixture
@@ -36,4 +39,5 @@ def test_reset_with_an_unreadable_key_says_that_the_members_keys_stay(fleet: Fle
     procedure = reset(fleet)
 
     assert procedure.login_keys is None
-    assert "pve03 still accepts the root SSH keys of the cluster members" in procedure.general_notes[-1]
+    advice = advice_after_success(procedure, ResetPremise((), None))
+    assert "pve03 still accepts the root SSH keys of the cluster members" in fix_text(advice)

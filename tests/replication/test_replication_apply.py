@@ -227,4 +227,4 @@ def test_the_planning_cost_of_replication_apply_grows_linearly_with_the_entries(
 def test_prune_still_accepts_the_confirmation_text_of_release_0_2_0(stage: Stage) -> None:
     planned = make_plan(stage.process("plan"), ApplyJobs((entry("100", *BOTH),), prune=True))
 
-    assert planned.procedure.alternative_confirmations(planned.premise) == ("delete 2 copies",)
+    assert planned.procedure.confirmation(planned.premise).older == ("delete 2 copies",)

@@ -39,7 +39,8 @@ def resume_open_run(
     (open_run,) = unfinished
     epoch = max([last_epoch(open_run.entries), *(lease.epoch for lease in known.leases)]) + 1
     stored_procedure = runs.procedure_of(open_run.header, procedure)
-    skipped_nodes = {name for name, _ in known.unread} & set(getattr(stored_procedure, "optional_for_undo", ()))
+    hosts = stored_procedure.special_hosts
+    skipped_nodes = {name for name, _ in known.unread} & {*hosts.optional_for_undo, *hosts.switched_off}
     holders = [context.nodes[name] for name in open_run.header.nodes if name not in skipped_nodes]
     SWEPT[f"{procedure.name} {sweep}"] += 1
     return how(open_run, stored_procedure, context, epoch, holders)

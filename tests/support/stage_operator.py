@@ -24,7 +24,7 @@ from pvefleet.app.context import FleetContext
 from pvefleet.app.task import dispatch_change
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.run import CLOSED, PASSED, PlanReport, RunNoteReport, RunReport
-from pvefleet.core.advice import Fix, fix_text, steps_of
+from pvefleet.core.advice import Fix, fix_text, run_next
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.run_context import RunContext
@@ -126,12 +126,12 @@ class StageOperator:
     def _read(self, result: Any) -> tuple[list[str], Fix]:
         """Return a summary of the output, and its advice."""
         if isinstance(result, PvefleetError):
-            return [result.message, *(self._plan.reasons if self._plan else ())], steps_of(result.hint)
+            return [result.message, *(self._plan.reasons if self._plan else ())], result.advice
         if isinstance(result, RunReport):
             failed = [f"{step.id} {step.phase}: {step.why}" for step in result.steps if step.phase not in PASSED]
-            return [result.state, *failed, *result.notes, *result.next], steps_of(result.next_command)
+            return [result.state, *failed, *result.notes, *result.next], run_next(result.next_command)
         if isinstance(result, PlanReport):
-            return [result.idle, *result.reasons], steps_of(result.next_command)
+            return [result.idle, *result.reasons], result.advice or run_next(result.next_command)
         if isinstance(result, ClusterReport):
             head = headline(result)
             return [f"{finding.code} {finding.message}" for finding in result.findings], head.next if head else ()

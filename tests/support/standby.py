@@ -222,7 +222,7 @@ def run_standby_command(process: Process, arguments: str) -> RunReport:
     with pasting.task_result(world, f"{PROGRAM} {arguments}") as (_, procedure, accept):
         # The key is the time of the command. The workstation's clock is fixed, so make the key unique.
         procedure = replace(procedure, key=f"{int(KEY) + number}") if hasattr(procedure, "key") else procedure
-    world.statements, context = procedure.operator_statements, process.run_context()
+    world.statements, context = procedure.special_hosts.statements, process.run_context()
     planned = planning.plan(procedure, context.observe(procedure.reads), parse_accepts(accept))
     assert planned.report.refusals == (), planned.report.reasons
     return runs.start(planned, context, f"20261121-032104-{number:04d}", confirmed=planned.report.confirmation)

@@ -129,7 +129,7 @@ def test_restore_resumed_after_a_node_crash_reports_the_incomplete_volume(
 
     assert code == 0, (report, error)
     assert shell(lab, "pve02", f"head -n 1 {disk(101)}").strip() == "good"
-    (note,) = [note for note in report["notes"] if "may be incomplete" in note]
+    (note,) = [note for note in report["next"] if "may be incomplete" in note]
     shell(lab, "pve02", note.rpartition(": ")[2])
     assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/*-vm-101-disk-0").strip() == "damaged"
 
@@ -153,4 +153,4 @@ def test_resumed_container_restore_suggests_freeing_only_the_incomplete_volume(
     code, report, error = resume(operator.hosts, tmp_path / "second", run_id)
 
     assert code == 0, (report, error)
-    assert re.findall(r"pvesm free containers:\S+-(disk-\d)", " ".join(report["notes"])) == ["disk-1"]
+    assert re.findall(r"pvesm free containers:\S+-(disk-\d)", " ".join(report["next"])) == ["disk-1"]

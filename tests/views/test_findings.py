@@ -137,13 +137,13 @@ def test_each_command_of_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
 @pytest.mark.parametrize(
     ("hint", "printed"),
     [
-        (pvefleet_step("resume the run", "fab run.resume r").line, "resume the run:\n        fab run.resume r"),
+        (pvefleet_step("resume the run", "fab run.resume r"), "resume the run:\n        fab run.resume r"),
         (
-            native_step("on pve02", "systemctl start corosync", node="pve02").line,
+            native_step("on pve02", "systemctl start corosync", node="pve02"),
             "on pve02:\n        systemctl start corosync",
         ),
         (
-            pvefleet_step("run", "fab ha.add 1 --accept 'X=no. why'").line,
+            pvefleet_step("run", "fab ha.add 1 --accept 'X=no. why'"),
             "run:\n        fab ha.add 1 --accept 'X=no. why'",
         ),
         ("fab cluster.status", "fab cluster.status"),

@@ -13,6 +13,7 @@ import pytest
 from pvefleet.app.run_timeline import quorum_periods
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timeline import NodeQuorum, QuorumPeriod, Span, TimelineReport
+from pvefleet.core.advice import remark
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.timeline import step_spans, unix_time
 from pvefleet.facts.cluster import assemble
@@ -61,7 +62,9 @@ def of_drill() -> str:
 
 
 def of_run() -> str:
-    run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.STUCK, HOSTILE, "", (), next=(HOSTILE,))
+    run = RunReport(
+        "20260101-000000-abcd", "lab", "node.reboot", RunState.STUCK, HOSTILE, "", (), advice=(remark(HOSTILE),)
+    )
     quorum = (NodeQuorum(HOSTILE, (QuorumPeriod(0, True, 3), QuorumPeriod(4, False, 1))),)
     steps = (Span("a", HOSTILE, 0, 1, 9, "done", HOSTILE),)
     return timeline_page(TimelineReport(cluster="lab", run=run, seconds=9, spans=steps, quorum=quorum))

@@ -14,7 +14,7 @@ import pytest
 
 from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, ShownRun, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar
@@ -150,9 +150,9 @@ FAILED_RUN = replace(
     accepted=(TakenRisk("CHG-W-0001", "pve01", "planned"),),
     left=("disarm HA",),
     notes=("a backup is there",),
-    next=(
-        pvefleet_step("undo the run", "fab run.undo r").line,
-        pvefleet_step("check the cluster", "fab cluster.status").line,
+    advice=(
+        pvefleet_step("undo the run", "fab run.undo r"),
+        suggest("fab cluster.status"),
     ),
     next_command="fab cluster.status",
     seconds=42,

@@ -43,7 +43,7 @@ def discover(
 ) -> DiscoveryReport:
     """Discover the cluster of the node at *address*, write hosts.toml after confirmation, and report the status."""
     if find_spec("paramiko") is None:
-        hint = pvefleet_step("on a node, no hosts.toml is needed", f"{PROGRAM} cluster.status").line
+        hint = pvefleet_step("on a node, no hosts.toml is needed", f"{PROGRAM} cluster.status")
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
     fleet = replace(fleet, passphrase=cache(_passphrase_prompt(fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))

@@ -14,6 +14,7 @@ from pvefleet.access.discovery import inventory_plan as rules
 from pvefleet.access.discovery import transport_choice as choice
 from pvefleet.access.trust.command import verify_and_pin
 from pvefleet.access.trust.report import TrustState
+from pvefleet.core.advice import hint_steps
 from pvefleet.core.errors import (
     NodeError,
     OutcomeUnknown,
@@ -264,7 +265,7 @@ class FirstLogin:
         if isinstance(error, OutcomeUnknown):
             raise Refused(f"{entry.name} could not be read as a Proxmox VE node: {error.message}") from error
         if isinstance(error, Unreachable) and error.reason is UnreachableReason.KEY_FILE and not entry.openssh:
-            error.hint = "specify a private key with --identity FILE, or load one with ssh-add"
+            error.advice = hint_steps("specify a private key with --identity FILE, or load one with ssh-add")
         raise error
 
     def read_view(self, node: Node) -> Neighbours:

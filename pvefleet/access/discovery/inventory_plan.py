@@ -106,7 +106,7 @@ def check_host_keys_agree(views: Sequence[tuple[str, Neighbours]]) -> None:
                         f"/etc/ssh/{_host_key_file(kind)}, then run on {node}",
                         "pvecm updatecerts",
                         node=node,
-                    ).line
+                    )
                     raise Refused(f"{other} and {witness} have different SSH host keys for {node} ({kind})", hint=hint)
 
 

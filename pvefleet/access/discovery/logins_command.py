@@ -49,7 +49,7 @@ class Logins(FirstLogin):
             hint = pvefleet_step(
                 f"add a line like {line} to hosts.toml for each node, then create a cluster",
                 f"{PROGRAM} cluster.wizard",
-            ).line
+            )
             raise Refused(f"{address} is the Proxmox VE node {view.name}, which is not in a cluster yet", hint=hint)
         existing = next((cluster for cluster in self.inventory.clusters if cluster.name == view.cluster), None)
         if existing:
@@ -257,9 +257,7 @@ def pin_host_keys(inventory: Inventory, keys: Sequence[HostKey]) -> None:
 
 def _login_error(error: NodeError | None) -> str:
     if isinstance(error, Unreachable) and error.reason is UnreachableReason.HOST_KEY_UNKNOWN:
-        return pvefleet_step(
-            "no reachable node knows this node's SSH host key; verify it with", f"{PROGRAM} cluster.trust {error.node}"
-        ).line
+        return f"no reachable node knows this node's SSH host key; verify it with: {PROGRAM} cluster.trust {error.node}"
     return error.message.removeprefix(f"{error.node} ") if error else ""
 
 

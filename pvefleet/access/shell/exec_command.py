@@ -16,7 +16,7 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
     if bool(command) == bool(fleet.remainder):
         raise UsageError(
             "cluster.exec requires exactly one command, either after -- or with --command",
-            hint=pvefleet_step("", f"{PROGRAM} -H pve01,pve02 cluster.exec -- uptime -p", condition="for example").line,
+            hint=pvefleet_step("", f"{PROGRAM} -H pve01,pve02 cluster.exec -- uptime -p", condition="for example"),
         )
     text = command or fleet.remainder
     try:
@@ -32,4 +32,4 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
     try:
         return exec_report(text, fleet.fan_out(work, nodes=fleet.target_nodes(), seconds=limit))
     except LocalFailure as error:
-        raise LocalFailure(f"{error.message}; the command may have run on some nodes", hint=error.hint) from error
+        raise LocalFailure(f"{error.message}; the command may have run on some nodes", hint=error.advice) from error

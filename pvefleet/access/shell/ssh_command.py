@@ -32,7 +32,7 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     """Replace this process with an ``ssh`` that opens a shell on the single target, or runs the text after ``--``."""
     inventory = fleet.inventory
     if inventory is None:
-        hint = native_step("use ssh directly", f"ssh root@{_address(fleet.nodes[0], node)}", node="").line
+        hint = native_step("use ssh directly", f"ssh root@{_address(fleet.nodes[0], node)}", node="")
         raise UsageError("node.ssh is not available when only the local node is used", hint=hint)
     from pvefleet.fleet.ssh.openssh import ssh_argv
 
@@ -73,7 +73,7 @@ def _replace_process(argv: Sequence[str]) -> NoReturn:
         os.execvp(argv[0], list(argv))
     except OSError as error:
         hint = (
-            native_step("install the OpenSSH client", "apt-get install openssh-client", node="").line
+            native_step("install the OpenSSH client", "apt-get install openssh-client", node="")
             if argv[0] == "ssh"
             else ""
         )
@@ -113,9 +113,7 @@ def open_console(fleet: Fleet, selector: str) -> NoReturn:
     if not fleet.environment.interactive:
         raise UsageError(
             "guest.console needs a terminal",
-            hint=native_step(
-                "over SSH, use", f"ssh -t HOST {PROGRAM} guest.console {shlex.quote(selector)}", node=""
-            ).line,
+            hint=native_step("over SSH, use", f"ssh -t HOST {PROGRAM} guest.console {shlex.quote(selector)}", node=""),
         )
     facts = fleet.facts(GUESTS, GUEST_CONFIGS)
     if not facts.responding_nodes and (error := facts.nodes[0].error):

@@ -87,7 +87,7 @@ def serialize_settings(settings: AlertSettings) -> bytes:
 
 def load_settings(path: Path = Path(SETTINGS_FILE)) -> AlertSettings | None:
     """Return the settings of the local node, or None if alerts are off. Raise UsageError if the file is unusable."""
-    hint = pvefleet_step("install the settings again from your workstation", f"{PROGRAM} node.install").line
+    hint = pvefleet_step("install the settings again from your workstation", f"{PROGRAM} node.install")
     try:
         stored = json.loads(path.read_bytes())
         if stored["format"] not in _FORMATS:

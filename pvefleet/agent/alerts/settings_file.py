@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pvefleet.agent.alerts.settings import DEFAULT_TIMEOUT, AlertSettings, Hook, HttpTarget, Mail, WebhookFormat
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import Hint, native_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import PasswordSource
 from pvefleet.evidence.bmc import fetch_secret
@@ -61,7 +61,7 @@ def read_settings_file(
         raise UsageError(f"refusing to use {path}: it belongs to another user and is in a world-writable directory")
     if stat.st_mode & 0o077:
         message = f"other users can access {path}, which holds secret URLs and tokens"
-        raise UsageError(message, hint=native_step("run", f"chmod 600 {shlex.quote(str(path))}", node="").line)
+        raise UsageError(message, hint=native_step("run", f"chmod 600 {shlex.quote(str(path))}", node=""))
     top = _Table(path, "", read_toml(path, secret=True), environment, plan).checked((*Channel, "enabled", "clusters"))
     own = top.table("clusters", clusters).table(cluster, (*Channel, "enabled"))
     enabled = (own if "enabled" in own.values else top).get("enabled", bool, "true or false")
@@ -106,7 +106,7 @@ class _Table:
     environment: Environment
     plan: bool
 
-    def error(self, key: str, reason: str, hint: str = "") -> UsageError:
+    def error(self, key: str, reason: str, hint: Hint = ()) -> UsageError:
         return UsageError(f"{self.path}: {self.prefix}{key} {reason}", hint=hint)
 
     def checked(self, known: tuple[str, ...]) -> _Table:

@@ -105,7 +105,7 @@ def explain_code(code: str) -> ExplainReport:
         hint = (
             f"did you mean {similar[0]}?"
             if similar
-            else pvefleet_step("a prefix lists all matching codes", f"{PROGRAM} explain QUO").line
+            else pvefleet_step("a prefix lists all matching codes", f"{PROGRAM} explain QUO")
         )
         raise UsageError(f"unknown finding code {code!r}", hint=hint)
     return ExplainReport(tuple(map(_describe_kind, kinds)))

@@ -24,7 +24,7 @@ from pvefleet.cluster_power.emergency.hand_over_command import Contact, Contacts
 from pvefleet.cluster_power.emergency.order import END_NUMBER, off_step
 from pvefleet.cluster_power.emergency.procedure import HAND_OVER_TIMEOUT, EmergencyShutdown, plan_emergency
 from pvefleet.cluster_power.emergency.record import NodeRecord, Stage
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, run_next, suggest
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
@@ -52,10 +52,10 @@ def emergency_request(fleet: Fleet, *, emergency: bool, deadline: str, auto_star
     if not deadline.isdecimal() or int(deadline) < MIN_DEADLINE:
         raise UsageError(
             f"--emergency requires --deadline with a whole number of seconds, at least {MIN_DEADLINE}",
-            hint=f"{PROGRAM} cluster.shutdown --emergency --deadline 300",
+            hint=suggest(f"{PROGRAM} cluster.shutdown --emergency --deadline 300"),
         )
     if set(fleet.targets) != set(fleet.entries):
-        hint = pvefleet_step("", f"{PROGRAM} node.shutdown {fleet.targets[0].name}", condition="for a single node").line
+        hint = pvefleet_step("", f"{PROGRAM} node.shutdown {fleet.targets[0].name}", condition="for a single node")
         raise UsageError("cluster.shutdown applies to the whole cluster", hint=hint)
     nodes = tuple(entry.name for entry in fleet.entries)
     procedure = EmergencyShutdown(nodes, int(deadline), auto_start, new_run_id(fleet))
@@ -93,7 +93,10 @@ class EmergencyRequest(RepeatedChange):
                 report if report.refusals or options.quiet else replace(report, next_command=f"{PROGRAM} {arguments}")
             )
         if report.refusals:
-            raise Refused(f"refused, no changes were made: {report.reasons[0]}", hint=report.next_command)
+            raise Refused(
+                f"refused, no changes were made: {report.reasons[0]}",
+                hint=report.advice or run_next(report.next_command),
+            )
         shows_plan = not (options.as_json or options.quiet)
         if shows_plan and not options.confirm:
             present_plan(report, view_of)
@@ -112,7 +115,7 @@ class EmergencyRequest(RepeatedChange):
         except KeyboardInterrupt as error:
             raise Interrupted(
                 "interrupted; the nodes that have received the shutdown continue with it",
-                hint=f"{PROGRAM} run.show {self.procedure.run}",
+                hint=suggest(f"{PROGRAM} run.show {self.procedure.run}"),
             ) from error
         finally:
             contacts.stop()

@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import without_unjoined_nodes
 from pvefleet.cluster.releases import lacks_disarm_command
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power import shutdown_marker
 from pvefleet.cluster_power.emergency.bundle import bundle_for
@@ -30,13 +31,15 @@ from pvefleet.cluster_power.emergency.order import (
     off_step,
 )
 from pvefleet.cluster_power.emergency.record import PROCEDURE, GuestRecord
-from pvefleet.core.advice import next_steps, pvefleet_step
+from pvefleet.core.advice import NextStep, next_steps, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.ceph import CEPH
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -92,7 +95,7 @@ class EmergencyShutdown(Procedure[Premise]):
     name: ClassVar[str] = PROCEDURE
     reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX})
     premise_type: ClassVar[type[Premise]] = Premise
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True, next_task="cluster.start")
 
     nodes: tuple[str, ...] = ()
     deadline: int = 0
@@ -107,8 +110,8 @@ class EmergencyShutdown(Procedure[Premise]):
     def allowed_in_split_brain(self) -> bool:
         return True
 
-    def confirmation_text(self, premise: Premise | None) -> str:
-        return premise.cluster if premise else ""
+    def confirmation(self, premise: Premise | None) -> Confirmation:
+        return Confirmation(premise.cluster if premise else "")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         leases = [node.held_run.value for node in facts.responding_nodes if node.held_run and node.held_run.value]
@@ -165,41 +168,28 @@ class EmergencyShutdown(Procedure[Premise]):
             "this cannot be canceled: the nodes continue without this command",
         )
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
-        if self.auto_start:
-            return (
-                pvefleet_step(
-                    "after power-on, the agent starts the cluster; to start it yourself, run", self.next_command
-                ).line,
-            )
-        return (pvefleet_step("to start the cluster again, power on the nodes and run", self.next_command).line,)
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.applied:
+            automatic = "after power-on, the agent starts the cluster; to start it yourself, run"
+            manual = "to start the cluster again, power on the nodes and run"
+            yield pvefleet_step(automatic if self.auto_start else manual, self.traits.next_command)
+        if outcome.incomplete:
+            # A resume does not repeat a finished hand-over for a job that has died.
+            options = f"--emergency --deadline {self.deadline}{' --auto-start' if self.auto_start else ''}"
+            condition = "If a node is still on after the deadline"
+            yield pvefleet_step("repeat the shutdown", f"{PROGRAM} cluster.shutdown {options}", condition=condition)
 
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
-        """Advise a new run, because a resume does not repeat a finished hand-over for a job that has died."""
-        options = f"--emergency --deadline {self.deadline}{' --auto-start' if self.auto_start else ''}"
-        condition = "If a node is still on after the deadline"
-        repeat = pvefleet_step("repeat the shutdown", f"{PROGRAM} cluster.shutdown {options}", condition=condition)
-        return (repeat.line,), ""
-
-    def notes_from_journal(self, premise: Premise, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
         notes = []
-        for node in sorted(premise.hostnames):
-            notes += [f"{node}: {text}" for text in results.get(guests_step(node), ())]
-            if node not in premise.boots and guests_step(node) not in results:
+        for node in sorted(outcome.premise.hostnames):
+            notes += [f"{node}: {text}" for text in outcome.output.get(guests_step(node), ())]
+            if node not in outcome.premise.boots and guests_step(node) not in outcome.output:
                 notes.append(f"{node}: left out, because it did not respond or failed the identity check")
-        return tuple(notes)
+        return Details(notes=tuple(notes))
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.start"
-
-    @property
-    def optional_for_undo(self) -> tuple[str, ...]:
-        return self.nodes
-
-    @property
-    def switched_off(self) -> tuple[str, ...]:
-        return self.nodes
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(switched_off=self.nodes)
 
     def order(self, premise: Premise) -> Order:
         """Return the instructions for the nodes, without the start of the run journal."""

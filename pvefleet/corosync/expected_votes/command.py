@@ -36,7 +36,7 @@ def build_expected_votes(
             raise UsageError("--restore cannot be combined with a number of votes, --off or --hold")
         return RestoreExpectedVotes()
     if not votes.isdecimal() or not 1 <= int(votes) <= 255:
-        hint = pvefleet_step("", f"{PROGRAM} cluster.expected 1 --plan", condition="for example").line
+        hint = pvefleet_step("", f"{PROGRAM} cluster.expected 1 --plan", condition="for example")
         raise UsageError("cluster.expected requires a number of votes from 1 to 255, or --restore", hint=hint)
     procedure = SetExpectedVotes(int(votes), parse_off_statements(fleet, off))
     return HoldExpectedVotes(procedure) if hold else procedure
@@ -63,7 +63,7 @@ def hold_expected_votes(fleet: Fleet, request: HoldExpectedVotes, options: Chang
     if options.plan or first.exit_code:
         return first
     return _hold_loop(
-        fleet, request.procedure, replace(options, yes=True, confirm=request.procedure.confirmation_text(None)), first
+        fleet, request.procedure, replace(options, yes=True, confirm=request.procedure.confirmation(None).text), first
     )
 
 
@@ -89,7 +89,7 @@ def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions
         for name, departure_time in offline_since.items():
             verdict = departure.is_still_offline(facts, lost=name, since=departure_time or 0)
             if not verdict.met:
-                hint = pvefleet_step("check the cluster before you continue", f"{PROGRAM} cluster.status").line
+                hint = pvefleet_step("check the cluster before you continue", f"{PROGRAM} cluster.status")
                 raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)
         try:
             report = run_change(fleet, procedure, options)

@@ -6,7 +6,7 @@ back.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
@@ -14,15 +14,15 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.timers import cluster_timers
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.corosync.expected_votes.pending_starts import describe_pending_starts
-from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.evidence.checks import off_statement
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Confirmation, Lane, Procedure, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import SETTINGS
 from pvefleet.facts.guests import GUESTS
@@ -75,10 +75,9 @@ class SetExpectedVotes(Procedure[Premise]):
     """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
-    is_rescue: ClassVar[bool] = True
+    traits = Traits(is_rescue=True, members_only=True, next_task="cluster.status")
     reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
     premise_type: ClassVar[type[Premise]] = Premise
-    members_only: ClassVar[bool] = True
 
     votes: int
     off: tuple[tuple[str, str], ...] = ()
@@ -88,16 +87,12 @@ class SetExpectedVotes(Procedure[Premise]):
         return f"set expected votes to {self.votes}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(stated_off=self.off)
 
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
-
-    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+    def confirmation(self, premise: Premise | None) -> Confirmation:  # noqa: ARG002
         """Return the statement that the nodes are off, or the number of votes if their BMCs confirm it."""
-        return ", ".join(off_statement(node) for node, _ in self.off) or f"expected {self.votes}"
+        return Confirmation(self.special_hosts.off_confirmation or f"expected {self.votes}")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield a finding for each doubt about an offline node, and for a number that corosync would reject."""
@@ -166,31 +161,28 @@ class SetExpectedVotes(Procedure[Premise]):
             note=f"{' '.join(native)}; also removes a stale corosync.conf lock left by pvecm delnode",
         )
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        qdevice_note = pvefleet_step(
-            "The QDevice has no votes until expected votes are restored, and corosync-qdevice may have "
-            "exited. When QNetd is back, check the QDevice",
-            f"{PROGRAM} cluster.qdevice-status",
-        ).line
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if not outcome.applied:
+            return
         away = ", ".join(node for node, _ in self.off) or "the offline nodes"
-        return (
+        yield remark(
             "Expected votes are reset when corosync is reloaded or restarted, which any change to corosync.conf "
-            "causes. Repeat this command afterwards, or use --hold to do so automatically.",
-            pvefleet_step(
-                "When the nodes reconnect, the copy of /etc/pve with more changes overwrites the other. Keep "
-                f"{away} powered off or disconnected until this check shows that nothing would be lost",
-                f"{PROGRAM} cluster.compare",
-            ).line,
-            pvefleet_step(
-                "remove it", f"{PROGRAM} cluster.remove NODE --dead", condition="If a node is permanently lost"
-            ).line,
-            pvefleet_step(
-                "restore expected votes",
-                f"{PROGRAM} cluster.expected --restore",
-                condition="When all nodes are back online",
-            ).line,
-            *([qdevice_note] if premise.idle_qdevice else []),
+            "causes. Repeat this command afterwards, or use --hold to do so automatically"
         )
+        yield pvefleet_step(
+            "When the nodes reconnect, the copy of /etc/pve with more changes overwrites the other. Keep "
+            f"{away} powered off or disconnected until this check shows that nothing would be lost",
+            f"{PROGRAM} cluster.compare",
+        )
+        remove, restore = f"{PROGRAM} cluster.remove NODE --dead", f"{PROGRAM} cluster.expected --restore"
+        yield pvefleet_step("remove it", remove, condition="If a node is permanently lost")
+        yield pvefleet_step("restore expected votes", restore, condition="When all nodes are back online")
+        if outcome.premise.idle_qdevice:
+            yield pvefleet_step(
+                "The QDevice has no votes until expected votes are restored, and corosync-qdevice may have "
+                "exited. When QNetd is back, check the QDevice",
+                f"{PROGRAM} cluster.qdevice-status",
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +201,7 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     name: ClassVar[str] = "cluster.expected-restore"
     reads: ClassVar[frozenset[Section]] = frozenset({SETTINGS})
     premise_type: ClassVar[type[RestorePremise]] = RestorePremise
-    members_only: ClassVar[bool] = True
+    traits = Traits(members_only=True, next_task="cluster.status")
 
     @property
     def summary(self) -> str:
@@ -219,16 +211,12 @@ class RestoreExpectedVotes(Procedure[RestorePremise]):
     def nothing_to_do_reason(self) -> str:
         return "expected votes already equal the total of all nodes"
 
-    @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
-
     def premise(self, facts: ClusterFacts) -> RestorePremise:
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")
         if not expected.online_nodes(facts):
-            hint = pvefleet_step("check the nodes", f"{PROGRAM} cluster.status").line
+            hint = pvefleet_step("check the nodes", f"{PROGRAM} cluster.status")
             raise Refused("could not read the corosync membership on any node", hint=hint)
         return RestorePremise(expected.online_nodes(facts), configured, timers.rejoin)
 

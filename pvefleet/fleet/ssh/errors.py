@@ -44,7 +44,7 @@ def login_failure(error: BaseException, stage: LoginStage) -> LoginFailure:
         case KeyFileError():
             return LoginFailure(Reason.KEY_FILE, str(error), error.hint)
         case Unreachable():
-            return LoginFailure(Reason.GATEWAY, f"SSH gateway {error.message}", error.hint)
+            return LoginFailure(Reason.GATEWAY, f"SSH gateway {error.message}", error.advice)
         case HostKeyUnknownError():
             return key_unknown(error.known)
         case HostKeyChangedError():
@@ -101,7 +101,7 @@ def _key_changed(error: HostKeyChangedError) -> LoginFailure:
         "another host may be using this address. If {node} was reinstalled, "
         f"remove line {pinned[0].line} of {known.path}, then run",
         f"{PROGRAM} -H {{node}} cluster.trust",
-    ).line
+    )
     return LoginFailure(Reason.HOST_KEY_CHANGED, f"{presented} does not match {expected} in {known.path}", hint)
 
 

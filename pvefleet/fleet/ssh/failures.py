@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 
-from pvefleet.core.advice import AdviceLine, native_step, pvefleet_step, remark
+from pvefleet.core.advice import Hint, hint_steps, native_step, pvefleet_step, remark
 from pvefleet.core.errors import OutcomeUnknown, TimedOut, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
 from pvefleet.core.program import PROGRAM
@@ -52,25 +52,23 @@ _BY_RELEVANCE = (
 """Reasons from most to least informative. If several addresses fail, the most informative failure is reported."""
 
 _PREPARE = f"{PROGRAM} -H {{node}} node.prepare"
-_HINTS: dict[Reason, str] = {
+_HINTS: dict[Reason, Hint] = {
     Reason.NAME: "check the address in hosts.toml, and name resolution on this workstation",
     Reason.REFUSED: native_step(
         "{node} is up, but sshd is not running. On its console, run", "systemctl start ssh", node="{node}"
-    ).line,
+    ),
     Reason.TIMEOUT: "{node} may be powered off or isolated from the network: check its console or BMC",
     Reason.NO_ROUTE: "check this workstation's network, or add other addresses to 'alternatives' in hosts.toml",
     Reason.NO_BANNER: "{node} may be frozen or overloaded: check its console or BMC",
     Reason.CLOSED: "sshd may be limiting logins (too many at once, or too many failures): retry in a minute. If the "
     "address is a forwarded port, {node} may be down: check its console or BMC",
-    Reason.HOST_KEY_UNKNOWN: pvefleet_step(
-        "review and trust the host key", f"{PROGRAM} -H {{node}} cluster.trust"
-    ).line,
+    Reason.HOST_KEY_UNKNOWN: pvefleet_step("review and trust the host key", f"{PROGRAM} -H {{node}} cluster.trust"),
     Reason.AUTH_REJECTED: pvefleet_step(
         "add your public key to authorized_keys on {node}. That file is unavailable while pmxcfs (/etc/pve) is "
         "stopped, unless this was run beforehand",
         _PREPARE,
-    ).line,
-    Reason.AUTH_TIMEOUT: AdviceLine(
+    ),
+    Reason.AUTH_TIMEOUT: (
         remark("pmxcfs (/etc/pve), which holds authorized_keys, probably hangs"),
         native_step("On the console of {node}, run", "systemctl restart pve-cluster", node="{node}"),
         pvefleet_step("store a key outside pmxcfs", _PREPARE, condition="To avoid this in the future"),
@@ -92,7 +90,7 @@ class LoginFailure:
 
     reason: Reason
     text: str
-    hint: str = ""
+    hint: Hint = ""
 
 
 CONNECTION_REFUSED = LoginFailure(Reason.REFUSED, "connection refused (sshd is not listening)")
@@ -122,7 +120,8 @@ def unreachable(node: str, failures: list[tuple[str, LoginFailure]]) -> Unreacha
     subject = (
         f"{worst_route}: " if worst_route and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
     )
-    hint = _with_node(worst.hint or _HINTS.get(worst.reason, ""), node)
+    steps = hint_steps(worst.hint or _HINTS.get(worst.reason, ""))
+    hint = tuple(step.map(lambda text: text.replace("{node}", node)) for step in steps)
     return Unreachable(
         node,
         f"{node} is unreachable: {subject}{worst.text}{also}",
@@ -160,7 +159,7 @@ class CommandErrors:
             f"the process is blocked on a disk or file system; if pmxcfs hangs, run on {self.node}",
             "systemctl restart pve-cluster",
             node=self.node,
-        ).line
+        )
         return TimedOut(self.node, text, seconds=self.seconds, hint=hint)
 
     def kept_open(self, status: int) -> TimedOut:
@@ -198,10 +197,3 @@ class CommandErrors:
             return OutcomeUnknown(self.node, text, hint=hint)
         text = f"{lost} while {self.program} was running; the outcome is unknown"
         return OutcomeUnknown(self.node, text, hint=f"{hint}; the node stops it {self.seconds:g} s after it started")
-
-
-def _with_node(hint: str, node: str) -> str:
-    def fill(text: str) -> str:
-        return text.replace("{node}", node)
-
-    return AdviceLine(*(step.map(fill) for step in hint.steps)) if isinstance(hint, AdviceLine) else fill(hint)

@@ -12,7 +12,7 @@ from pathlib import Path
 from paramiko import Agent, ECDSAKey, Ed25519Key, PKey, RSAKey
 from paramiko.ssh_exception import PasswordRequiredException, SSHException
 
-from pvefleet.core.advice import native_step
+from pvefleet.core.advice import Hint, native_step
 
 _MAGIC = b"openssh-key-v1\0"
 _CLASSES: tuple[type[PKey], ...] = (Ed25519Key, ECDSAKey, RSAKey)
@@ -25,7 +25,7 @@ _DEFAULT_KEY_FILES = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
 class KeyFileError(Exception):
     """A private key cannot be used."""
 
-    def __init__(self, message: str, hint: str = "") -> None:
+    def __init__(self, message: str, hint: Hint = ()) -> None:
         super().__init__(message)
         self.hint = hint
 
@@ -107,7 +107,7 @@ class Keyring:
         if secret is None:
             raise KeyFileError(
                 f"the private key {path} is encrypted, and no passphrase was given",
-                native_step("load the key into ssh-agent", f"ssh-add {path}", node="").line,
+                native_step("load the key into ssh-agent", f"ssh-add {path}", node=""),
             )
         try:
             return Identity(key=_load_key(path, secret))
@@ -225,7 +225,5 @@ def _load_key(path: Path, passphrase: str | None) -> PKey:
         if certificate.is_file():
             key.load_certificate(str(certificate))
         return key
-    hint = native_step(
-        "convert it", f"ssh-keygen -p -f {path}", node="", condition="if the key has an older format"
-    ).line
+    hint = native_step("convert it", f"ssh-keygen -p -f {path}", node="", condition="if the key has an older format")
     raise KeyFileError(f"the private key {path} is invalid or has an unsupported format", hint)

@@ -36,7 +36,7 @@ _BEFORE_AGENT = ("SSH2_MSG_NEWKEYS received", "Next authentication method: publi
 _BEFORE_SERVER = ("Will attempt key", "SSH2_MSG_SERVICE_ACCEPT", "Offering public key", "Trying private key")
 """After these lines, ssh waits for the server."""
 
-_TEST_HINT = native_step("test the login without prompts", "ssh -v -o BatchMode=yes {node}", node="").line
+_TEST_HINT = native_step("test the login without prompts", "ssh -v -o BatchMode=yes {node}", node="")
 _AGENT_TIMEOUT = LoginFailure(
     Reason.KEY_FILE,
     "the login timed out, probably because the SSH agent or hardware token on this workstation did not respond",
@@ -57,7 +57,7 @@ _ACCEPTS_PASSWORD = f'; to enter a password or code, set transport = "{INTERACTI
 _WRONG_PASSWORD = LoginFailure(
     Reason.AUTH_REJECTED,
     "password or one-time code rejected (permission denied)",
-    native_step("test the login", "ssh {node}", node="").line,
+    native_step("test the login", "ssh {node}", node=""),
 )
 _TOO_MANY_KEYS = LoginFailure(
     Reason.AUTH_REJECTED,
@@ -195,7 +195,7 @@ class LoginLog:
             pvefleet_step(
                 "another host may be using this address. If {node} was reinstalled",
                 f"{PROGRAM} -H {{node}} cluster.trust",
-            ).line,
+            ),
         )
 
     def _proxy_failure(self) -> LoginFailure:

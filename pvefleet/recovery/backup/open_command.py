@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from pvefleet.core.advice import hint_steps
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts import file_limits as limits
 from pvefleet.fleet.environment import expand_path
@@ -126,7 +127,7 @@ def _open_files(files: Sequence[Path], passphrase: Passphrase, node: str) -> lis
         return list(intact.values())
     if usable := [file for file, backup in intact.items() if not node or node in backup.hosts]:
         newest = max(usable, key=lambda file: intact[file].database_version)
-        errors[0].hint = f"name an intact file of the same backup instead of its directory: {newest}"
+        errors[0].advice = hint_steps(f"name an intact file of the same backup instead of its directory: {newest}")
     raise errors[0]
 
 

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import detached_tasks
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep, pvefleet_step, remark
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
-from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
-from pvefleet.evidence.checks import off_statement
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Command, Confirmation, Lane, NothingToDo, Procedure, Secrets, Step, Traits
+from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy
 from pvefleet.facts.database_check_program import REPAIRS
@@ -88,6 +89,7 @@ class RepairDatabase(Procedure[RepairPremise]):
     name: ClassVar[str] = "node.repair-db"
     reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA}
     premise_type: ClassVar[type[RepairPremise]] = RepairPremise
+    traits = Traits(next_task="cluster.status")
 
     node: str
     repair_id: str
@@ -100,15 +102,11 @@ class RepairDatabase(Procedure[RepairPremise]):
         return f"repair the pmxcfs database of {self.node}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(stated_off=self.off)
 
     @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
-
-    @property
-    def secret_readers(self) -> Mapping[str, Callable[[bool], bytes]]:
+    def secrets(self) -> Secrets:
         file = self.source.file
         return {_BACKUP_SECRET: partial(read_planned_database, file, self.passphrase_file, self.node)} if file else {}
 
@@ -116,11 +114,11 @@ class RepairDatabase(Procedure[RepairPremise]):
     def _directory(self) -> str:
         return f"/{REPAIRS}/{self.repair_id}"
 
-    def confirmation_text(self, premise: RepairPremise | None) -> str:
+    def confirmation(self, premise: RepairPremise | None) -> Confirmation:
         """Return no text if the other nodes supply the database, because the cluster's /etc/pve stays the same."""
         if premise is None or premise.method is Method.PEERS:
-            return ""
-        return ", ".join(off_statement(node) for node, _ in self.off) or f"repair {self.node}"
+            return Confirmation()
+        return Confirmation(self.special_hosts.off_confirmation or f"repair {self.node}")
 
     def _decide(self, facts: ClusterFacts) -> Decision:
         return decide(facts, facts.node(self.node), self.source)
@@ -154,8 +152,8 @@ class RepairDatabase(Procedure[RepairPremise]):
             decision.needs_memory,
         )
 
-    def diff(self, premise: RepairPremise) -> tuple[str, ...]:
-        return premise.changes
+    def plan_details(self, premise: RepairPremise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(diff=premise.changes if premise else ())
 
     def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
@@ -169,26 +167,22 @@ class RepairDatabase(Procedure[RepairPremise]):
             lines.append("HA and scheduled jobs act on the new database as soon as pmxcfs has started")
         return tuple(lines)
 
-    def follow_up_notes(self, premise: RepairPremise) -> tuple[str, ...]:
-        notes = [
+    def advice(self, outcome: Outcome[RepairPremise]) -> Iterator[NextStep]:
+        if not outcome.applied:
+            return
+        yield remark(
             f"{self._directory} on {self.node} has the old database (original), its readable content (files) and any "
-            "entries that were set aside (lost+found). It contains secrets; delete it when you no longer need it."
-        ]
-        if premise.method is not Method.PEERS and premise.is_clustered:
-            notes.append(
-                pvefleet_step(
-                    "When another node returns, the database with the higher version replaces the other one. "
-                    f"Before you change /etc/pve on {self.node} alone, read",
-                    f"{PROGRAM} runbook.show lost-quorum",
-                ).line
+            "entries that were set aside (lost+found). It contains secrets; delete it when you no longer need it"
+        )
+        if outcome.premise.method is not Method.PEERS and outcome.premise.is_clustered:
+            yield pvefleet_step(
+                "When another node returns, the database with the higher version replaces the other one. "
+                f"Before you change /etc/pve on {self.node} alone, read",
+                f"{PROGRAM} runbook.show lost-quorum",
             )
-        if not premise.was_running:
-            notes.append(
-                pvefleet_step(
-                    f"Check that the guests of {self.node} have started", f"{PROGRAM} -H {self.node} guest.list"
-                ).line
-            )
-        return tuple(notes)
+        if not outcome.premise.was_running:
+            text = f"Check that the guests of {self.node} have started"
+            yield pvefleet_step(text, f"{PROGRAM} -H {self.node} guest.list")
 
     def lanes(self, premise: RepairPremise) -> Iterator[Lane]:
         """Yield one step, because SSH logins may fail between stopping and starting pmxcfs."""

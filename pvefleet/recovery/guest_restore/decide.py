@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.run import GuestMove
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -105,16 +106,18 @@ class _Planner:
         self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str], kept: Collection[int]
     ) -> None:
         view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
-        hint = f"{PROGRAM} cluster.status"
+        hint = suggest(f"{PROGRAM} cluster.status")
         if why := checks.why_cluster_is_not_ready(facts):
             raise Refused(f"cannot restore guests: {why}", hint=hint)
         has_ha = any(node.guests and node.guests.ha.value is not None for node in nodes)
         if view.storages is None or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"
-            raise Refused(f"cannot restore guests: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+            raise Refused(
+                f"cannot restore guests: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check")
+            )
         if options.source and other_site.takeover_records(facts) is None:
             unread = f"the records in {takeovers.DIRECTORY} could not be read"
-            raise Refused(f"cannot restore guests: {unread}", hint=f"{PROGRAM} cluster.check")
+            raise Refused(f"cannot restore guests: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}

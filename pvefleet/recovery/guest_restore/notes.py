@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import count
 
 from pvefleet.cluster.detached_tasks import task_on
-from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.archive_configs import DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -17,25 +20,84 @@ from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.hold import KEEP_HA
 from pvefleet.guests.other_site import site_held_for
+from pvefleet.recovery.guest_restore.checks import has_damaged_archive
 from pvefleet.recovery.guest_restore.choice import ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, lacking_disk_note
 from pvefleet.recovery.guest_restore.options import RestoreOptions
-from pvefleet.recovery.guest_restore.premise import RestoredGuest
+from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.recovery.guest_restore.scripts import ASIDE, LEFTOVERS
 
+_BEFORE_START = ("verify", "hold", "aside", "restore")
 
-def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+
+@dataclass(frozen=True, slots=True)
+class _Progress:
+    """How far the steps of one guest have come. A step is given by its action, such as ``restore``."""
+
+    guest: RestoredGuest
+    outcome: Outcome[Premise]
+
+    def acted(self, *actions: str) -> bool:
+        return any(f"{action}/{self.guest.vmid}" in self.outcome.acted for action in actions)
+
+    def failed(self, *actions: str) -> bool:
+        phases = (self.outcome.phases.get(f"{action}/{self.guest.vmid}") for action in actions)
+        return any(phase in (Phase.STUCK, Phase.REFUSED) for phase in phases)
+
+    @property
+    def awaits_release(self) -> bool:
+        released = self.acted("release") or (self.guest.stays_held and self.acted("restore"))
+        return self.guest.needs_release and self.acted("hold", "aside", "restore") and not released
+
+    @property
+    def is_restored(self) -> bool:
+        return self.acted("restore") and not (self.failed("restore") or self.awaits_release)
+
+    def has_damaged_backup(self, facts: ClusterFacts) -> bool:
+        unreadable = self.failed("verify") or (self.guest.skips_verification and self.failed("restore"))
+        return unreadable and has_damaged_archive(facts, self.guest)
+
+
+def restore_advice(
+    outcome: Outcome[Premise], backups: Mapping[int, ChosenBackup], options: RestoreOptions, key: str
+) -> Iterator[NextStep]:
+    """Yield the advice of ``guest.restore``."""
+    guests, facts = outcome.premise.guests, outcome.observe(frozenset({TASKS})) if outcome.observe else None
+    lanes = [_Progress(guest, outcome) for guest in guests]
+    if facts:
+        yield from leftover_notes(facts, guests, key)
+    if outcome.undone:
+        text = "guests that were already restored are kept; check them, and their holds"
+        yield pvefleet_step(text, f"{PROGRAM} cluster.status")
+    if outcome.applied:
+        yield from kept_notes(guests, key)
+        yield from next_steps(guests, backups)
+    elif outcome.incomplete:
+        yield from kept_notes([lane.guest for lane in lanes if lane.acted("aside", "restore")], key)
+        yield from next_steps([lane.guest for lane in lanes if lane.is_restored], backups)
+        yield from held_notes([lane.guest.vmid for lane in lanes if lane.awaits_release])
+    if not (facts and outcome.failed):
+        return
+    damaged = [lane.guest for lane in lanes if lane.has_damaged_backup(facts)]
+    yield from (suggest(command_for_damaged_backup(backups[guest.original], options)) for guest in damaged)
+    if outcome.incomplete and any(lane.failed("restore") and lane.guest not in damaged for lane in lanes):
+        # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.
+        yield suggest(outcome.resume_command)
+    unstarted = (lane.guest for lane in lanes if lane.failed("start") and not lane.failed(*_BEFORE_START))
+    if vmids := [guest.vmid for guest in unstarted if guest.link]:
+        yield suggest(command_to_start_held(vmids, options))
+
+
+def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
     """Yield where the configurations and volumes of the originals are."""
     if any(guest.old for guest in guests):
-        yield f"the old configurations are in {ASIDE}/{key}"
+        yield remark(f"the old configurations are in {ASIDE}/{key}")
     if nodes := sorted({volume.node for guest in guests for volume in guest.volumes}):
-        yield (
-            native_step(
-                f"the old ZFS volumes and replicas on {listed(nodes)} are renamed, and keep using space until "
-                "you destroy them. List them",
-                f"zfs list | grep /old-{key}",
-                node=nodes[0],
-            ).line
+        yield native_step(
+            f"the old ZFS volumes and replicas on {listed(nodes)} are renamed, and keep using space until "
+            "you destroy them. List them",
+            f"zfs list | grep /old-{key}",
+            node=nodes[0],
         )
     for guest in guests:
         for option, volume in guest.unsaved:
@@ -45,56 +107,52 @@ def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
             moved = guest.old is not None and guest.old.node != guest.node
             place = listed(renamed) if renamed and (is_renamed or moved) else volume
             if guest.old or renamed:
-                yield f"do not destroy {place}: it holds {option} of {guest.label}, which is not in the backup"
+                yield remark(f"do not destroy {place}: it holds {option} of {guest.label}, which is not in the backup")
     if others := [guest.vmid for guest in guests if guest.old and guest.other_storages]:
         storages = sorted({name for guest in guests if guest.old for name in guest.other_storages})
-        yield (
-            native_step(
-                f"old volumes of {format_vmids(others)} on {listed(storages)}, if any, keep their names; a VM "
-                "lists them as unused disks. List them",
-                "pvesm list STORAGE --vmid VMID",
-                node="",
-            ).line
+        yield native_step(
+            f"old volumes of {format_vmids(others)} on {listed(storages)}, if any, keep their names; a VM "
+            "lists them as unused disks. List them",
+            "pvesm list STORAGE --vmid VMID",
+            node="",
         )
     for node in sorted({guest.old.node for guest in guests if guest.old and guest.old.offline}):
         yield pvefleet_step(
             f"the old volumes on {node} are unchanged; when it is back, save them", f"{PROGRAM} guest.salvage {node}"
-        ).line
+        )
 
 
-def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBackup]) -> Iterator[str]:
+def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBackup]) -> Iterator[NextStep]:
     """Yield what the operator must check or do for these restored guests."""
     for guest in guests:
         for disk in backups[guest.original].config.lacking:
-            yield f"{guest.label}: {lacking_disk_note(disk)}"
+            yield remark(f"{guest.label}: {lacking_disk_note(disk)}")
         if guest.vmid == guest.original and (guest.old or not guest.link):
             yield from _attach_notes(guest, backups[guest.original])
         if guest.vmid != guest.original:
-            yield f"{guest.label} has the IP addresses of guest {guest.original}; change them before both guests run"
+            yield remark(
+                f"{guest.label} has the IP addresses of guest {guest.original}; change them before both guests run"
+            )
     released = [guest for guest in guests if not guest.stays_held]
     if jobs := [job for guest in released for job in guest.keep_held if job != KEEP_HA]:
-        yield (
-            pvefleet_step(
-                f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once "
-                "they are saved",
-                f"{PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}",
-            ).line
+        yield pvefleet_step(
+            f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once "
+            "they are saved",
+            f"{PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}",
         )
     if ignored := [guest.vmid for guest in released if KEEP_HA in guest.keep_held]:
-        yield (
-            pvefleet_step(
-                f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
-                f"{PROGRAM} ha.set {_selector(ignored)} --state started",
-            ).line
+        yield pvefleet_step(
+            f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
+            f"{PROGRAM} ha.set {_selector(ignored)} --state started",
         )
     templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
     if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
         yield pvefleet_step(
             "", f"{PROGRAM} guest.start {_selector(stopped)}", condition="to start the guests that are stopped"
-        ).line
+        )
 
 
-def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[str]:
+def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[NextStep]:
     """Yield the commands that attach each old volume whose data is not in the backup."""
     values, node, program = dict(backup.options), guest.node, PROGRAMS[guest.type]
     own = {volume.dataset.rpartition("/")[2]: volume for volume in guest.volumes if volume.node == node}
@@ -113,27 +171,25 @@ def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[str]:
         value = values.get(disk.key, disk.volume).replace(disk.volume, volume, 1)
         attach = shlex.join((program, "set", str(guest.vmid), f"--{disk.key}", value))
         steps.append(native_step(f"attach the volume on {node}", attach, node=node, condition=condition))
-        yield from (step.line for step in steps)
+        yield from steps
 
 
-def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[NextStep]:
     """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS."""
     read = {node.name for node in facts.responding_nodes if node[TASKS].value is not None}
     if unread := sorted({guest.node for guest in guests} - read):
-        yield (
-            native_step(
-                f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "
-                "has left incomplete volumes; list them",
-                "pvesm list STORAGE --vmid VMID",
-                node=unread[0],
-            ).line
+        yield native_step(
+            f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "
+            "has left incomplete volumes; list them",
+            "pvesm list STORAGE --vmid VMID",
+            node=unread[0],
         )
     for guest in guests:
         record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
         for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):
             text, command = _describe_leftover(guest, volume)
             text = f"a failed restore of {guest.label} on {guest.node} {text}"
-            yield native_step(text, command, node=guest.node).line
+            yield native_step(text, command, node=guest.node)
 
 
 def _describe_leftover(guest: RestoredGuest, volume: str) -> tuple[str, str]:
@@ -170,10 +226,10 @@ def describe_taken_over(decision: Decision, facts: ClusterFacts) -> str:
     return "; ".join(parts)
 
 
-def held_notes(vmids: Sequence[int]) -> Iterator[str]:
+def held_notes(vmids: Sequence[int]) -> Iterator[NextStep]:
     """Yield a note on the guests that an unfinished run has left held."""
     if vmids:
-        yield (
+        yield remark(
             f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)}, including the whole backup "
             "job of a pool; "
             "run.resume continues with the missing steps, and run.undo puts back the guests that are not restored"

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.unread_sources import plan_timeout_findings
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import NextStep
 from pvefleet.core.errors import Refused
-from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.evidence import off_statement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named, span
-from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, Traits
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.engine.state_machine import Phase
-from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -38,10 +36,9 @@ from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guests import gates, hold
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.pending_imports import stale_import_findings
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.recovery.guest_restore import checks, notes, steps
+from pvefleet.recovery.guest_restore import notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
@@ -55,7 +52,6 @@ _READS = (
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
     | {VMID_RULES, TAKEOVERS}
 )
-_BEFORE_START = ("verify", "hold", "aside", "restore")
 _SOURCES = ("zfs.datasets", "zfs.snapshots")
 
 
@@ -71,15 +67,17 @@ class RestoreGuests(Procedure[Premise]):
 
     name: ClassVar[str] = NAME
     premise_type: ClassVar[type[Premise]] = Premise
-    stops_all: ClassVar[bool] = False
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
-        kind.code for kind in (*kinds_in(guest_restore), MAPPING_MISSING, VMID_COLLISION)
-    ) - {
-        BACKUP_STORAGE_UNLISTED,
-        MEMBER_NOT_CHECKED,
-        THIN_STORAGE_MAY_FILL,
-    }
-    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+    traits = Traits(
+        stops_all=False,
+        per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_restore), MAPPING_MISSING, VMID_COLLISION))
+        - {
+            BACKUP_STORAGE_UNLISTED,
+            MEMBER_NOT_CHECKED,
+            THIN_STORAGE_MAY_FILL,
+        },
+        status_task="guest.list",
+        next_task="guest.list",
+    )
 
     options: RestoreOptions
     choice: Choice
@@ -105,24 +103,16 @@ class RestoreGuests(Procedure[Premise]):
         return f"restore {named(labels, 'guest')} from {origin}"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} guest.list"
-
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(off_statement(node), how) for node, how in self.options.off}
-
-    @property
     def special_hosts(self) -> SpecialHosts:
-        return SpecialHosts(presumed_down=self.down)
+        return SpecialHosts(presumed_down=self.down, stated_off=self.options.off)
 
-    def confirmation_text(self, premise: Premise | None) -> str:
+    def confirmation(self, premise: Premise | None) -> Confirmation:
         """Return a text to type if the restore replaces anything, or rests on a statement that a node is off."""
         statements = [off_statement(node) for node, _ in self.options.off]
         replaces = premise is not None and any(map(_replaces, premise.guests))
         if not replaces and (self.options.source or not statements):
-            return ", ".join(statements)
-        return ", ".join((*statements, CONFIRMATION))
+            return Confirmation(", ".join(statements))
+        return Confirmation(", ".join((*statements, CONFIRMATION)))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from self.choice.remarks
@@ -138,8 +128,8 @@ class RestoreGuests(Procedure[Premise]):
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
 
-    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return () if self._is_empty else tuple(self._decide(facts).rows)
+    def plan_details(self, premise: Premise | None, facts: ClusterFacts) -> Details:  # noqa: ARG002
+        return Details(guests=() if self._is_empty else tuple(self._decide(facts).rows))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         if self._is_empty:
@@ -168,7 +158,8 @@ class RestoreGuests(Procedure[Premise]):
         started = [guest.vmid for guest in premise.guests if guest.start]
         lines = [f"newly created: {gates.format_vmids(created)}"] if created else []
         if replaced:
-            age = f"{'up to ' * (len(replaced) > 1)}{span(max(ages[vmid] for vmid in replaced))}"
+            oldest = span(max(ages[vmid] for vmid in replaced))
+            age = f"up to {oldest}" if len(replaced) > 1 else oldest
             lines.append(
                 f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
                 "old configurations and disks are kept"
@@ -184,57 +175,12 @@ class RestoreGuests(Procedure[Premise]):
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
         return (*lines, *unknown_rules_notes(facts))
 
-    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        backups = self._backups
-        return tuple(restore_row(guest, backups[guest.original]) for guest in premise.guests)
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
+        backups, restored = self._backups, outcome.premise.guests if outcome.done else ()
+        return Details(guests=tuple(restore_row(guest, backups[guest.original]) for guest in restored))
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
-        return (*notes.kept_notes(premise.guests, self.key), *notes.next_steps(premise.guests, self._backups))
-
-    def leftover_notes(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
-        return tuple(notes.leftover_notes(observe(frozenset({TASKS})), premise.guests, self.key))
-
-    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
-        """Lead to the previous backup if an archive is damaged, and to a retry if a restore has failed otherwise."""
-        if report.state not in CLOSED:
-            return report
-        failed = {step.id for step in report.steps if step.phase in (Phase.STUCK, Phase.REFUSED)}
-        unrestored = [guest for guest in premise.guests if f"restore/{guest.vmid}" in failed]
-        unchanged = [guest for guest in premise.guests if f"verify/{guest.vmid}" in failed]
-        unchanged += [guest for guest in unrestored if guest.skips_verification]
-        if unrestored and report.state is RunState.PARTLY:
-            report = self._without_notes_on(unrestored, report, premise)
-        facts = observe(frozenset({TASKS})) if unchanged else None
-        damaged = [guest for guest in unchanged if facts and checks.has_damaged_archive(facts, guest)]
-        unstarted = (guest.vmid for guest in premise.guests if guest.link and f"start/{guest.vmid}" in failed)
-        if vmids := [vmid for vmid in unstarted if failed.isdisjoint(f"{name}/{vmid}" for name in _BEFORE_START)]:
-            report = with_next_commands(report, [notes.command_to_start_held(vmids, self.options)])
-        if report.state is RunState.PARTLY and any(guest not in damaged for guest in unrestored):
-            # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.
-            report = with_next_commands(report, [f"{PROGRAM} run.resume {report.id}"])
-        commands = [notes.command_for_damaged_backup(self._backups[guest.original], self.options) for guest in damaged]
-        return with_next_commands(report, commands) if commands else report
-
-    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
-        def guests_with(*actions: str) -> Sequence[RestoredGuest]:
-            return [guest for guest in premise.guests if any(f"{name}/{guest.vmid}" in acted for name in actions)]
-
-        released = {guest.vmid for guest in guests_with("release")}
-        released |= {guest.vmid for guest in guests_with("restore") if guest.stays_held}
-        held = [guest.vmid for guest in premise.guests if guest.needs_release and guest.vmid not in released]
-        touched = {guest.vmid for guest in guests_with("hold", "aside", "restore")}
-        return (
-            *notes.kept_notes(guests_with("aside", "restore"), self.key),
-            *notes.next_steps(_attempted_and_not_held(premise, acted), self._backups),
-            *notes.held_notes([vmid for vmid in held if vmid in touched]),
-        ), ""
-
-    def after_undo(self, premise: Premise, acted: frozenset[str]) -> tuple[str, ...]:  # noqa: ARG002
-        return (
-            pvefleet_step(
-                "guests that were already restored are kept; check them, and their holds", f"{PROGRAM} cluster.status"
-            ).line,
-        )
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        return notes.restore_advice(outcome, self._backups, self.options, self.key)
 
     @property
     def _origin(self) -> str:
@@ -248,28 +194,12 @@ class RestoreGuests(Procedure[Premise]):
     def _backups(self) -> dict[int, ChosenBackup]:
         return {backup.vmid: backup for backup in self.choice.backups}
 
-    def _without_notes_on(self, unrestored: Sequence[RestoredGuest], report: RunReport, premise: Premise) -> RunReport:
-        """Remove the advice to start or complete guests whose restore has failed."""
-        acted = frozenset(step.id for step in report.steps if step.phase in (Phase.DONE, Phase.STUCK))
-        attempted = _attempted_and_not_held(premise, acted)
-        restored = [guest for guest in attempted if guest not in unrestored]
-        outdated = set(notes.next_steps(attempted, self._backups))
-        lines = (*notes.next_steps(restored, self._backups), *(line for line in report.next if line not in outdated))
-        return replace(report, next=tuple(dict.fromkeys(lines)))
-
     def _decide(self, facts: ClusterFacts) -> Decision:
         return decide_restore(facts, self.options, self.choice, key=self.key, accepted=self.accepted)
 
 
 def _replaces(guest: RestoredGuest) -> bool:
     return guest.old is not None or bool(guest.volumes)
-
-
-def _attempted_and_not_held(premise: Premise, acted: frozenset[str]) -> list[RestoredGuest]:
-    attempted = (guest for guest in premise.guests if f"restore/{guest.vmid}" in acted)
-    return [
-        guest for guest in attempted if guest.stays_held or not guest.needs_release or f"release/{guest.vmid}" in acted
-    ]
 
 
 def timeout_findings(facts: ClusterFacts, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -33,7 +34,7 @@ def selected_vmids(
     """
     inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts)
     if not inventory.known or (options.held and held is None):
-        raise Refused("no node returned the list of guests and their holds", hint=f"{PROGRAM} cluster.status")
+        raise Refused("no node returned the list of guests and their holds", hint=suggest(f"{PROGRAM} cluster.status"))
     ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
     backed_up = _backed_up(facts, options)
     named = {vmid for vmid in backed_up if any(term.first <= vmid <= term.last for term in ranges)}

@@ -46,7 +46,7 @@ def parse_source(
         standbys = fleet.inventory.standbys_of(name) if fleet.inventory else ()
         standby = next(iter((*standbys, *fleet.other_cluster_names)), "STANDBY")
         hint = pvefleet_step("select its standby", f"{PROGRAM} -H @{standby} guest.restore @all --from {name} --plan")
-        raise UsageError(f"the command acts on {name} itself, so it cannot restore from {name}", hint=hint.line)
+        raise UsageError(f"the command acts on {name} itself, so it cannot restore from {name}", hint=hint)
     if backups and not STORAGE_ID.fullmatch(backups):
         raise UsageError(f"--backups {backups} is not a valid storage ID")
     table = next((table for table in fleet.standby_tables if table.source == name), Standby(name))

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.run import Details
 from pvefleet.cluster.verdict import is_blocked
+from pvefleet.core.advice import NextStep, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import duration, listed, named, span
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Use
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Traits, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -52,13 +54,14 @@ class RunRestoreTests(Procedure[Premise]):
         | hold.READS
         | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, VMID_RULES}
     )
-    depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "room.machinery", "room.storages")
-    premise_type: ClassVar[type[Premise]] = Premise
-    stops_all: ClassVar[bool] = False
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
-        kind.code for kind in (*kinds_in(guest_restore), *kinds_in(restore_tests))
+    traits = Traits(
+        depends_on=("zfs.datasets", "room.machinery", "room.storages"),
+        stops_all=False,
+        per_guest_codes=frozenset(kind.code for kind in (*kinds_in(guest_restore), *kinds_in(restore_tests))),
+        status_task="guest.backups",
+        next_task="runbook.drill",
     )
-    status_command: ClassVar[str] = f"{PROGRAM} guest.backups"
+    premise_type: ClassVar[type[Premise]] = Premise
 
     request: TrialRequest
     accepted: tuple[str, ...] = ()
@@ -72,10 +75,9 @@ class RunRestoreTests(Procedure[Premise]):
         labels = [test.label for test in premise.tests] + [f"guest {vmid}" for vmid, _ in premise.blocked]
         return f"test the restore of {named(labels, 'guest')}"
 
-    @property
-    def next_command(self) -> str:
-        source = self.request.options.source
-        return f"{PROGRAM} runbook.drill{f' --lost {source.source}' if source else ''}"
+    def advice(self, outcome: Outcome[Premise]) -> Iterator[NextStep]:
+        if outcome.done and (source := self.request.options.source):
+            yield suggest(f"{PROGRAM} runbook.drill --lost {source.source}")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from (finding for finding in self.request.choice.remarks if finding.severity is not Severity.INFO)
@@ -117,10 +119,12 @@ class RunRestoreTests(Procedure[Premise]):
             )
         return (*lines, *unknown_rules_notes(facts))
 
-    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
-        facts = observe(frozenset({RESTORE_TESTS}))
-        results = ((test, trial_steps.result_of(facts, test)) for test in premise.tests)
-        return replace(report, notes=(*report.notes, *(_describe(test, result) for test, result in results if result)))
+    def run_details(self, outcome: Outcome[Premise]) -> Details:
+        if outcome.reverted or not outcome.observe:
+            return Details()
+        facts = outcome.observe(frozenset({RESTORE_TESTS}))
+        results = ((test, trial_steps.result_of(facts, test)) for test in outcome.premise.tests)
+        return Details(notes=tuple(_describe(test, result) for test, result in results if result))
 
     def _decide(self, facts: ClusterFacts) -> TrialDecision:
         return decide_tests(facts, self.request, self.accepted)

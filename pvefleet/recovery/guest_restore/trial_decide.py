@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from itertools import accumulate, islice, repeat
 
 from parsers.storage_cfg import Storage
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
@@ -115,7 +116,7 @@ def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[st
     has_ha = any(node.guests and node.guests.ha.value is not None for node in checks.cluster_nodes(facts))
     if view.storages is None or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"
-        raise Refused(f"cannot test a restore: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+        raise Refused(f"cannot test a restore: {unread} could not be read", hint=suggest(f"{PROGRAM} cluster.check"))
     for backup in request.choice.backups:
         if backup.vmid in records.newer_format:
             raise Refused(f"a newer pvefleet has recorded the tests of guest {backup.vmid}", hint="upgrade pvefleet")

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from parsers import storage_cfg
 from parsers.errors import ParseError
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
@@ -137,7 +137,9 @@ def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tup
         return ()
     jobs = source[REPLICATION_CONFIG].jobs.value
     if jobs is None:
-        raise Refused(f"the replication jobs could not be read on {source.name}", hint=f"{PROGRAM} cluster.check")
+        raise Refused(
+            f"the replication jobs could not be read on {source.name}", hint=suggest(f"{PROGRAM} cluster.check")
+        )
     return tuple(
         job.id
         for job in jobs.jobs
@@ -199,9 +201,7 @@ def _notes(situation: Situation) -> Iterator[str]:
     if _has_qdevice(situation) and (reason := _why_no_qdevice(situation)):
         yield f"The QDevice client of {name} was not started, because {reason}"
     if situation.backup and "ceph.conf" in situation.backup.pve_files:
-        yield pvefleet_step(
-            f"Ceph was not restored on {name}. For the steps", f"{PROGRAM} runbook.show restore-node --set node={name}"
-        ).line
+        yield f"Ceph was not restored on {name}. For the steps: {PROGRAM} runbook.show restore-node --set node={name}"
     if situation.unreachable_peers:
         names = ", ".join(peer.name for peer in situation.unreachable_peers)
         yield f"Do not boot the old system of {names}: its /etc/pve could replace the restored one. Reinstall it first."

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import ClassVar
 
-from pvefleet.cluster.run import CLOSED, RunReport
-from pvefleet.core.advice import AdviceLine, manual_step, native_step, pvefleet_step, remark
+from pvefleet.cluster.run import Details
+from pvefleet.core.advice import NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical
+from pvefleet.engine.outcome import Outcome
+from pvefleet.engine.procedure import Confirmation, Lane, NothingToDo, Procedure, SafetyCritical, Traits
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.engine.state_machine import Phase
-from pvefleet.evidence.checks import off_statement
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
@@ -45,6 +44,8 @@ _MOVE_TO_NEWER_COPY = (
     pvefleet_step("Then verify it there", "pvefleet node.restore {node}"),
 )
 
+_RESULT_READS: Reads = frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG})
+
 
 @dataclass(frozen=True, slots=True)
 class RestoreNode(Procedure[RestorePremise]):
@@ -65,11 +66,16 @@ class RestoreNode(Procedure[RestorePremise]):
     name: ClassVar[str] = disks.HOLDER
     reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA, GUESTS}
     premise_type: ClassVar[type[RestorePremise]] = RestorePremise
-    depends_on: ClassVar[tuple[str, ...]] = tuple(
-        map(SafetyCritical, ("quorum", "links", "members", "pmxcfs", "conf_cluster_file", "guests_owned", "folders"))
+    traits = Traits(
+        depends_on=tuple(
+            map(
+                SafetyCritical, ("quorum", "links", "members", "pmxcfs", "conf_cluster_file", "guests_owned", "folders")
+            )
+        ),
+        keeps_backup=True,
+        per_guest_codes=frozenset({DISKS_NOT_VERIFIED}),
+        next_task="cluster.status",
     )
-    keeps_backup: ClassVar[bool] = True
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset({DISKS_NOT_VERIFIED})
 
     node: str
     backup: str = ""
@@ -91,21 +97,14 @@ class RestoreNode(Procedure[RestorePremise]):
         return f"release the guests of {self.node} whose disks are verified"
 
     @property
-    def next_command(self) -> str:
-        return f"{PROGRAM} cluster.status"
-
-    @property
     def special_hosts(self) -> SpecialHosts:
-        return SpecialHosts(reinstalled=ReinstalledHost(self.node, self.authorities) if self.backup else None)
+        return SpecialHosts(
+            reinstalled=ReinstalledHost(self.node, self.authorities) if self.backup else None,
+            stated_off=tuple((name, how) for name, how in self.off.items() if name != self.node),
+        )
 
-    @property
-    def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {
-            name: OperatorStatement(off_statement(name), how) for name, how in self.off.items() if name != self.node
-        }
-
-    def confirmation_text(self, premise: RestorePremise | None) -> str:  # noqa: ARG002
-        return f"restore {self.node}" if self.backup else ""
+    def confirmation(self, premise: RestorePremise | None) -> Confirmation:  # noqa: ARG002
+        return Confirmation(f"restore {self.node}" if self.backup else "")
 
     def situation(self, facts: ClusterFacts) -> Situation:
         """Return what *facts* mean for this restore."""
@@ -113,10 +112,10 @@ class RestoreNode(Procedure[RestorePremise]):
         if situation.is_fresh and not self.backup:
             raise UsageError(
                 f"{self.node} is a fresh installation, so a backup is required",
-                hint=f"{PROGRAM} node.restore {self.node} BACKUP",
+                hint=suggest(f"{PROGRAM} node.restore {self.node} BACKUP"),
             )
         if unread := next(situation.unread_sources(), ""):
-            raise Refused(f"cannot restore {self.node}: {unread}", hint=f"{PROGRAM} cluster.check")
+            raise Refused(f"cannot restore {self.node}: {unread}", hint=suggest(f"{PROGRAM} cluster.check"))
         return situation
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -160,7 +159,7 @@ class RestoreNode(Procedure[RestorePremise]):
                 f"/etc/pve on {self.node} is not writable, so its guests cannot be released",
                 hint=pvefleet_step(
                     "restore more nodes until the cluster has quorum, or see", f"{PROGRAM} cluster.status"
-                ).line,
+                ),
             )
         raise NothingToDo(f"{self.node} has no held guest that can be released")
 
@@ -191,75 +190,57 @@ class RestoreNode(Procedure[RestorePremise]):
             lines.append("HA starts its resources among the guests that are released")
         return tuple(lines)
 
-    def follow_up_notes(self, premise: RestorePremise) -> tuple[str, ...]:
-        notes, again = list(premise.notes), f"{PROGRAM} node.restore {self.node}"
+    def advice(self, outcome: Outcome[RestorePremise]) -> Iterator[NextStep]:
+        if outcome.is_open and outcome.phases.get(STAGE_STEP) == Phase.REFUSED:
+            # A resume does not have the backup, and cannot succeed.
+            yield pvefleet_step("abort the run, and then repeat node.restore", outcome.abort_command)
+            yield suggest(outcome.abort_command)
+        if outcome.done and outcome.observe:
+            yield from _guest_advice(outcome.premise, outcome.observe(_RESULT_READS).node(self.node))
+        if outcome.applied:
+            yield from self._host_advice(outcome.premise)
+
+    def run_details(self, outcome: Outcome[RestorePremise]) -> Details:
+        state = state_of(outcome.observe(_RESULT_READS).node(self.node)) if outcome.done and outcome.observe else None
+        return Details(notes=tuple(state.notes) if state and state.attempt == self.attempt else ())
+
+    def _host_advice(self, premise: RestorePremise) -> Iterator[NextStep]:
+        yield from map(remark, premise.notes)
         if premise.routing:
             text = (
                 f"Guests and Ceph may depend on routes or DHCP that were not restored. On {self.node}, install "
                 f"{listed(premise.routing)}, and copy your own FRR files from {DIRECTORY}/review/etc/frr. Then "
                 "generate the SDN configuration"
             )
-            notes.append(native_step(text, f"pvesh set /nodes/{premise.pve_name}/network", node=self.node).line)
+            yield native_step(text, f"pvesh set /nodes/{premise.pve_name}/network", node=self.node)
         if premise.mode is not Mode.FINISH:
-            notes.append(f"The replaced files are in {DIRECTORY}/replaced on {self.node}.")
+            yield remark(f"The replaced files are in {DIRECTORY}/replaced on {self.node}")
         if premise.mode is Mode.HOST_ONLY:
-            notes.append(
-                pvefleet_step(f"{self.node} is standalone. To join it", f"{PROGRAM} cluster.join {self.node}").line
-            )
+            yield pvefleet_step(f"{self.node} is standalone. To join it", f"{PROGRAM} cluster.join {self.node}")
         elif not premise.will_have_quorum:
-            notes.append(
-                AdviceLine(
-                    remark(f"{self.node} has no quorum yet, so its guest services stay off"),
-                    manual_step("Restore the next node"),
-                    pvefleet_step("run", again, condition="If quorum returns in another way"),
-                )
-            )
-        return tuple(notes)
+            yield manual_step(f"{self.node} has no quorum yet, so its guest services stay off. Restore the next node")
+            again = f"{PROGRAM} node.restore {self.node}"
+            yield pvefleet_step("run", again, condition="If quorum returns in another way")
 
-    def amend_report(
-        self,
-        report: RunReport,
-        premise: RestorePremise,  # noqa: ARG002
-        observe: Callable[[Reads], ClusterFacts],  # noqa: ARG002
-    ) -> RunReport:
-        """Advise the abort if the backup is not on the node. A resume does not have the backup, and cannot succeed."""
-        lacks_backup = any((step.id, step.phase) == (STAGE_STEP, Phase.REFUSED) for step in report.steps)
-        if report.state in CLOSED or not lacks_backup:
-            return report
-        abort = pvefleet_step("abort the run, and then repeat node.restore", f"{PROGRAM} run.clean --run {report.id}")
-        return replace(report, next=(abort.line,), next_command=abort.command)
 
-    def measure_result(self, premise: RestorePremise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
-        facts = observe(frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG}))
-        node = facts.node(self.node)
-        state, held = state_of(node), node[HELD_GUESTS].value
-        notes = list(state.notes if state and state.attempt == self.attempt else ())
-        config = node[REPLICATION_CONFIG].jobs.value
-        enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
-        if disabled := [job for job in premise.jobs if job not in enabled]:
-            target = premise.finishing[0] if len(premise.finishing) == 1 else "NODE"
-            notes.append(
-                pvefleet_step(
-                    f"Replication {'stays' if config else 'may still be'} disabled for {listed(disabled)}, "
-                    "because the old disks on the target may have unreplicated data. Save it before you enable "
-                    "these jobs",
-                    f"{PROGRAM} guest.salvage {target}",
-                ).line
-            )
-        if held is None or not premise.guests:
-            return tuple(notes)
-        if released := [guest.vmid for guest in premise.guests if guest.vmid not in held]:
-            notes.append(
-                pvefleet_step(
-                    f"Released {format_vmids(released)}. Start non-HA guests with", f"{PROGRAM} guest.start GUESTS"
-                ).line
-            )
-        if kept := [guest.vmid for guest in premise.guests if guest.vmid in held]:
-            notes.append(
-                pvefleet_step(
-                    f"Still held: {format_vmids(kept)}. To verify the disks again: {PROGRAM} node.restore NODE. "
-                    "To restore the guests from backups",
-                    f"{PROGRAM} guest.restore {','.join(map(str, kept))}",
-                ).line
-            )
-        return tuple(notes)
+def _guest_advice(premise: RestorePremise, node: NodeFacts) -> Iterator[NextStep]:
+    """Yield what to do about the replication jobs and the guests that the restore has disabled or held."""
+    config, held = node[REPLICATION_CONFIG].jobs.value, node[HELD_GUESTS].value
+    enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
+    if disabled := [job for job in premise.jobs if job not in enabled]:
+        yield pvefleet_step(
+            f"Replication {'stays' if config else 'may still be'} disabled for {listed(disabled)}, because the old "
+            "disks on the target may have unreplicated data. Save it before you enable these jobs",
+            f"{PROGRAM} guest.salvage {premise.finishing[0] if len(premise.finishing) == 1 else 'NODE'}",
+        )
+    if held is None:
+        return
+    if released := [guest.vmid for guest in premise.guests if guest.vmid not in held]:
+        text = f"Released {format_vmids(released)}. Start non-HA guests with"
+        yield pvefleet_step(text, f"{PROGRAM} guest.start GUESTS")
+    if kept := [guest.vmid for guest in premise.guests if guest.vmid in held]:
+        yield pvefleet_step(
+            f"Still held: {format_vmids(kept)}. To verify the disks again: {PROGRAM} node.restore NODE. "
+            "To restore the guests from backups",
+            f"{PROGRAM} guest.restore {','.join(map(str, kept))}",
+        )

@@ -13,7 +13,7 @@ from parsers.corosync_conf import CorosyncConf
 from parsers.errors import ParseError
 from parsers.ip_addr import Interface
 from pvefleet.cluster.membership import in_no_cluster, own_conf
-from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
@@ -115,11 +115,13 @@ class Situation:
                     "if the new installation has another address, add it to the node's alternatives in "
                     "hosts.toml. To trust its new host key",
                     f"{PROGRAM} cluster.trust {name} --reinstalled",
-                ).line,
+                ),
             )
         state = state_of(self.node)
         if state is None or self.node[NETWORK].interfaces.value is None:
-            raise Refused(f"cannot restore {name}: its state could not be read", hint=f"{PROGRAM} cluster.check")
+            raise Refused(
+                f"cannot restore {name}: its state could not be read", hint=suggest(f"{PROGRAM} cluster.check")
+            )
         self.state = state
         self.host: HostFiles | None = self.backup.hosts.get(self.node.pve_name) if self.backup else None
 
@@ -256,7 +258,7 @@ class Situation:
         owned = self.source.guests_owned.value
         if owned is None:
             raise Refused(
-                f"the list of guests could not be read on {self.source.name}", hint=f"{PROGRAM} cluster.status"
+                f"the list of guests could not be read on {self.source.name}", hint=suggest(f"{PROGRAM} cluster.status")
             )
         return {guest.vmid: (guest.node, guest.type) for guest in owned.guests}
 

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from pvefleet.core.advice import command_of
 from pvefleet.engine.acceptance import Accept
 from pvefleet.recovery.guest_restore.options import Start
 from tests.support.drain_stage import make_empty_world
@@ -14,6 +13,7 @@ from tests.support.fixes import fix_problem
 from tests.support.in_memory.state.backups import BackupStorage, vm_config
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World
+from tests.support.outcomes import advice_after_success
 from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
 from tests.support.restore_stage import KEY, damaged_world
 
@@ -31,8 +31,8 @@ def findings(planned) -> dict[str, Any]:
     return {finding.code: finding for finding in planned.report.findings}
 
 
-def notes(planned) -> tuple[str, ...]:
-    return planned.procedure.follow_up_notes(planned.premise)
+def advised_commands(planned) -> list[str]:
+    return [step.command for step in advice_after_success(planned.procedure, planned.premise) if step.command]
 
 
 @pytest.mark.parametrize("storage", ["local-lvm", "nas", "san"])
@@ -182,7 +182,7 @@ def test_restore_plan_keeps_a_vm_stopped_if_the_backup_lacks_a_disk_and_shows_ho
 
     assert not rows(planned)[101].starts
     assert "would run without the data of scsi1" in rows(planned)[101].why
-    assert list(filter(None, map(command_of, notes(planned))))[-2:] == [
+    assert advised_commands(planned)[-2:] == [
         f"qm set 101 --scsi1 {disk}",
         "fab guest.start 101",
     ]
@@ -201,7 +201,7 @@ def test_restore_plan_shows_how_to_reattach_a_container_mount_point_that_is_not_
     planned = plan(world, "105")
 
     assert not rows(planned)[105].starts
-    assert list(filter(None, map(command_of, notes(planned))))[-3:-1] == [
+    assert advised_commands(planned)[-3:-1] == [
         f"zfs rename rpool/data/old-{KEY}-subvol-105-disk-1 rpool/data/subvol-105-disk-4",
         "pct set 105 --mp0 local-zfs:subvol-105-disk-4,mp=/data,size=1G",
     ]

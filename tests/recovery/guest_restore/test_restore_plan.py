@@ -22,6 +22,7 @@ from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.backups import HOUR, vm_config
 from tests.support.in_memory.world import World
+from tests.support.outcomes import advice_lines
 from tests.support.restore_plans import GIB, commands, free_space, held_by_node_restore, plan, rows
 from tests.support.restore_stage import KEY, damaged_world, make_restore
 
@@ -229,7 +230,7 @@ def test_restore_plan_warns_not_to_destroy_a_disk_that_was_added_after_the_backu
 
     assert "does not have scsi1" in rows(planned)[101].why
     warning = f"do not destroy rpool/data/old-{KEY}-vm-101-disk-1 on pve02"
-    assert any(note.startswith(warning) for note in planned.procedure.follow_up_notes(planned.premise))
+    assert any(note.startswith(warning) for note in advice_lines(planned))
 
 
 def test_restore_plan_warns_that_the_backup_job_of_the_guests_resource_pool_will_be_disabled() -> None:

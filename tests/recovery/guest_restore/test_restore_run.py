@@ -24,6 +24,7 @@ from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.pools import DATA
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
+from tests.support.outcomes import advice_after_success
 from tests.support.restore_stage import KEY, damaged_world, make_restore, make_restore_stage
 from tests.support.script_kills import kill_script
 from tests.support.sweep_sampling import sample_kill_points
@@ -287,12 +288,12 @@ def test_guest_restore_reports_leftover_volumes_as_unknown_if_the_last_poll_time
     world = damaged_world()
     procedure = make_restore(world, "100")
     premise = procedure.premise(world.facts(*procedure.reads))
-    assert procedure.leftover_notes(premise, lambda reads: world.facts(*reads)) == ()
+    usual = advice_after_success(procedure, premise, lambda reads: world.facts(*reads))
 
     world["pve01"].overrides["detached-tasks"] = (124, "", "")
 
-    (note,) = procedure.leftover_notes(premise, lambda reads: world.facts(*reads))
-    assert "pve01 could not be read, so it is unknown" in note
+    (step,) = set(advice_after_success(procedure, premise, lambda reads: world.facts(*reads))) - set(usual)
+    assert "pve01 could not be read, so it is unknown" in step.text
 
 
 @pytest.mark.sweep

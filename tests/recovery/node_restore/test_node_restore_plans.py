@@ -27,6 +27,7 @@ from tests.support.node_restore_stage import (
     make_backup,
     make_node_restore,
 )
+from tests.support.outcomes import advice_lines
 from tests.support.pending_imports import add_import
 
 OTHERS = ("pve01", "pve03")
@@ -437,5 +438,5 @@ def test_node_restore_plan_names_the_frr_and_dnsmasq_packages_that_must_be_insta
     plan = planned(world, make_node_restore(make_backup(world, cluster_files, hosts={NODE: host_files(own_files)})))
 
     assert any(f"install {packages} and reload" in line for line in plan.report.impact) is bool(packages)
-    notes = plan.procedure.follow_up_notes(plan.premise)
+    notes = advice_lines(plan)
     assert any(note.endswith(f"pvesh set /nodes/{NODE}/network") for note in notes) is bool(packages)
