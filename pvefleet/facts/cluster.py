@@ -25,7 +25,6 @@ from pvefleet.facts import (
     pmxcfs,
     stalls,
 )
-from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST
 from pvefleet.facts.base import BASE, QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import TASKS
@@ -90,8 +89,6 @@ def script_for_sections(*sections: Section) -> FactsScript:
     candidates = [source for section in ordered for source in section.sources]
     if GUEST_CONFIGS in wanted:
         candidates = [source for source in candidates if source.name not in _REDUNDANT_WITH_CONFIGS]
-    if CACHED_BACKUP_LIST in wanted:
-        candidates = [source for source in candidates if source not in BACKUP_LIST.sources]
     if {GUEST_CONFIGS, QUORUM} <= wanted:
         # Callers that request QUORUM change guests, and do not compare the nodes' copies of the configurations.
         candidates.append(guest_configs.NO_DUPLICATES_SOURCE)

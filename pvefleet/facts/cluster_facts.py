@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pvefleet.core.errors import NodeError
     from pvefleet.core.evidence import Proof
     from pvefleet.facts.acme import AcmeFacts
-    from pvefleet.facts.backups import Backups
+    from pvefleet.facts.backups import BackupStorages
     from pvefleet.facts.black_box import Agent, LastSeen
     from pvefleet.facts.ceph import CephFacts, CephStop
     from pvefleet.facts.certificates import CertificateFacts
@@ -194,7 +194,7 @@ class NodeFacts(Composite):
     ceph_stop: ClassVar[_Shorthand[CephStop]] = _Shorthand("ceph-stop")
     zfs: ClassVar[_Shorthand[ZfsFacts]] = _Shorthand("zfs")
     volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
-    backups: ClassVar[_Shorthand[Seen[Backups]]] = _Shorthand("backups")
+    backups: ClassVar[_Shorthand[Seen[BackupStorages]]] = _Shorthand("backups")
     room: ClassVar[_Shorthand[CapacityFacts]] = _Shorthand("room", "storages")
     machine_states: ClassVar[_Shorthand[Seen[MachineStates]]] = _Shorthand("machine-states")
     formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")

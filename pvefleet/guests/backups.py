@@ -11,11 +11,11 @@ from enum import StrEnum
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupAttempt, BackupJob
-from pvefleet.facts.backups import BACKUP_LIST, BACKUPS, Backup, BackupList, Backups
+from pvefleet.facts.backups import BACKUP_LIST, BACKUPS, BackupScope, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.restore_points import ListingGap, RestorePoints, cluster_nodes, restore_points
 
 _ONE_OFF_FAILURE_SECONDS = 7 * 86400
 """How long the failure of a backup is reported if no job will repeat that backup."""
@@ -30,14 +30,6 @@ class BackupState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
-    """A place that may hold backups and was not read. *node* is where to investigate; empty for any node."""
-
-    node: str
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
 class BackupTime:
     """The time of a guest's newest backup.
 
@@ -49,7 +41,7 @@ class BackupTime:
 
     state: BackupState
     taken: int | None = None
-    gaps: tuple[Gap, ...] = ()
+    gaps: tuple[ListingGap, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,53 +66,45 @@ class Coverage:
 
 def newest_backups(
     facts: ClusterFacts, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
-) -> dict[int, tuple[str, Backup]]:
-    """Return the node and the newest backup by VMID. Backups that only the node *excluded_node* lists are ignored.
+) -> dict[int, tuple[str, RestorePoint]]:
+    """Return a node and the newest backup by VMID, from BACKUPS or else from BACKUP_LIST.
 
-    So are those on *excluded_storages*, and the backup of a container with the ID of a VM, or the reverse: they belong
-    to other guests.
+    Backups that only *excluded_node* lists are ignored, and so are those on *excluded_storages*.
     """
-    newest: dict[int, tuple[str, Backup]] = {}
-    types = {guest.vmid: guest.type for guest in guest_inventory(facts).guests}
-    for node in _cluster_nodes(facts):
-        listing = _backups_on(node) if node.name != excluded_node else None
-        for backup in listing.found if listing else ():
-            if (
-                types.get(backup.vmid, backup.type) != backup.type
-                or backup.volid.partition(":")[0] in excluded_storages
-            ):
-                continue
-            if backup.vmid not in newest or backup.taken > newest[backup.vmid][1].taken:
-                newest[backup.vmid] = node.name, backup
+    scope = BACKUPS if any(BACKUPS in node.sections for node in facts.nodes) else BACKUP_LIST
+    newest: dict[int, tuple[str, RestorePoint]] = {}
+    for point in _own_points(facts, scope):
+        readers = [node for node in point.nodes if node != excluded_node]
+        if readers and point.storage not in excluded_storages:
+            newest.setdefault(point.vmid, (readers[0], point))
     return newest
 
 
 def backup_times(facts: ClusterFacts) -> dict[int, BackupTime]:
     """Return the time of each guest's newest backup by VMID. Without BACKUP_LIST in *facts*, all are unknown."""
-    lists = _backup_lists(facts).values()
-    newest, common_gaps = newest_backups(facts), tuple(dict.fromkeys(_listing_gaps(facts)))
-    disabled = {storage for listing in lists for storage in listing.disabled}
-    undated = {vmid for listing in lists for vmid in listing.backups.undated}
+    found = _listed(facts, BACKUP_LIST)
+    newest = {point.vmid: point.taken for point in reversed(_undamaged_points(facts))}
+    undated = {vmid for _, vmid, _ in found.undated}
     times = {}
     for vmid, coverage in job_coverage(facts).items():
-        gaps = [*common_gaps]
+        reasons = []
         for job in coverage.active:
             # A hook script may enable the storage only while the job runs.
-            if job.storage in disabled:
-                gaps.append(Gap("", f"storage {job.storage} of job {job.id} is disabled and could not be listed"))
+            if job.storage in found.disabled:
+                reasons.append(f"storage {job.storage} of job {job.id} is disabled and could not be listed")
             elif job.dumpdir and not job.storage:
-                gaps.append(Gap("", f"job {job.id} writes to {job.dumpdir}, which is not a storage"))
+                reasons.append(f"job {job.id} writes to {job.dumpdir}, which is not a storage")
         if vmid in undated:
-            gaps.append(Gap("", "a storage lists backups whose names contain no time"))
-        taken = newest[vmid][1].taken if vmid in newest else None
-        state = BackupState.UNKNOWN if gaps else BackupState.NONE if taken is None else BackupState.KNOWN
-        times[vmid] = BackupTime(state, taken, tuple(gaps))
+            reasons.append("a storage lists backups whose names contain no time")
+        gaps = (*found.gaps, *(ListingGap("", "", reason) for reason in reasons))
+        state = BackupState.KNOWN if vmid in newest else BackupState.NONE
+        times[vmid] = BackupTime(BackupState.UNKNOWN if gaps else state, newest.get(vmid), gaps)
     return times
 
 
 def oldest_listing_time(facts: ClusterFacts) -> int | None:
-    """Return the time up to which all listings are complete. A cached listing lacks the backups since then."""
-    return min((time for listing in _backup_lists(facts).values() for time in listing.listed_at.values()), default=None)
+    """Return the time up to which the listings of BACKUP_LIST are complete."""
+    return _listed(facts, BACKUP_LIST).listed_at
 
 
 @cached_per_facts
@@ -132,7 +116,7 @@ def job_coverage(facts: ClusterFacts) -> Mapping[int, Coverage]:
     members, guests = membership(facts), guest_inventory(facts).guests
     if members.peers:
         main = members.main.viewers if members.main else ()
-        return _coverage(facts, sorted(_cluster_nodes(facts), key=lambda node: node.name not in main), guests)
+        return _coverage(facts, sorted(cluster_nodes(facts), key=lambda node: node.name not in main), guests)
     # Each standalone node has its own jobs.
     coverage = dict.fromkeys((guest.vmid for guest in guests), Coverage((), (), certain=False))
     for node in facts.responding_nodes:
@@ -189,13 +173,12 @@ def failed_backups(facts: ClusterFacts, now: float) -> dict[int, tuple[str, Back
 
 def _successes(facts: ClusterFacts) -> Iterator[tuple[int, str, int]]:
     """Yield the VMID, storage and time of each backup that a task log or a listing shows."""
-    for node in _cluster_nodes(facts):
+    for node in cluster_nodes(facts):
         for attempt in _attempts_on(node):
             if attempt.vmid is not None and not attempt.error:
                 yield attempt.vmid, attempt.storage, attempt.ended
-        listing = _backups_on(node)
-        for backup in listing.found if listing else ():
-            yield backup.vmid, backup.volid.partition(":")[0], backup.taken
+    for point in _undamaged_points(facts):
+        yield point.vmid, point.storage, point.taken
 
 
 def _failures(facts: ClusterFacts) -> Iterator[tuple[int, str, BackupAttempt]]:
@@ -204,7 +187,7 @@ def _failures(facts: ClusterFacts) -> Iterator[tuple[int, str, BackupAttempt]]:
     owned: dict[str, list[int]] = {}
     for guest in guest_inventory(facts).guests:
         owned.setdefault(guest.node, []).append(guest.vmid)
-    for node in _cluster_nodes(facts):
+    for node in cluster_nodes(facts):
         attempts = _attempts_on(node)
         for attempt in attempts:
             if attempt.vmid is None:
@@ -224,41 +207,21 @@ def _is_job_target(coverage: Coverage, storage: str) -> bool:
     return any(storage in ("", job.storage) for job in coverage.active)
 
 
-def _listing_gaps(facts: ClusterFacts) -> Iterator[Gap]:
-    lists = _backup_lists(facts)
-    outside = _outside_hosts(facts)
-    for name in (*(node.name for node in facts.nodes), *(peer.name for peer in membership(facts).peers)):
-        if name not in lists and name not in outside:
-            yield Gap(name, f"the backup storages of {name} could not be read")
-    attempted = {storage for listing in lists.values() for storage in (*listing.listed_at, *listing.backups.unread)}
-    for name, listing in lists.items():
-        for storage in listing.backups.unread:
-            error = listing.errors.get(storage) or "pvesm list failed"
-            yield Gap(name, f"storage {storage} could not be listed on {name}: {error}")
-        for storage in listing.delegated:
-            if storage not in attempted:
-                yield Gap("", f"shared storage {storage} could not be listed: the node that lists it was not read")
+def _listed(facts: ClusterFacts, scope: BackupScope) -> RestorePoints:
+    if all(scope in node.sections for node in facts.nodes):
+        return restore_points(facts, scope)
+    return RestorePoints({}, (ListingGap("", "", "the backup storages were not listed"),))
 
 
-def _outside_hosts(facts: ClusterFacts) -> set[str]:
-    """Return the hosts outside the cluster, where a VMID denotes another guest. Without a cluster there are none."""
-    return set(hosts_outside_cluster(facts)) if membership(facts).peers else set()
+def _own_points(facts: ClusterFacts, scope: BackupScope) -> Iterator[RestorePoint]:
+    """Yield each guest's backups, newest first. A container's backup does not count for a VM, or the reverse."""
+    types = {guest.vmid: guest.type for guest in guest_inventory(facts).guests}
+    for vmid, points in _listed(facts, scope).by_vmid.items():
+        yield from (point for point in points if types.get(vmid, point.type) == point.type)
 
 
-def _cluster_nodes(facts: ClusterFacts) -> list[NodeFacts]:
-    outside = _outside_hosts(facts)
-    return [node for node in facts.responding_nodes if node.name not in outside]
-
-
-def _backup_lists(facts: ClusterFacts) -> dict[str, BackupList]:
-    return {node.name: seen.value for node in _cluster_nodes(facts) if (seen := node.get(BACKUP_LIST)) and seen.value}
-
-
-def _backups_on(node: NodeFacts) -> Backups | None:
-    if (everything := node.get(BACKUPS)) is not None:
-        return everything.value
-    newest = node.get(BACKUP_LIST)
-    return newest.value.backups if newest and newest.value else None
+def _undamaged_points(facts: ClusterFacts) -> list[RestorePoint]:
+    return [point for point in _own_points(facts, BACKUP_LIST) if point.verification is not Verification.FAILED]
 
 
 def _attempts_on(node: NodeFacts) -> tuple[BackupAttempt, ...]:

@@ -16,8 +16,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.backups import RESTORE_POINTS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.restore_points import RESTORE_POINTS
 from pvefleet.findings import drill as kinds
 from pvefleet.findings import guest_restore, standby
 from pvefleet.findings.backups import BACKUP_EXEMPTION_IGNORED

@@ -7,13 +7,13 @@ from collections.abc import Collection, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.facts.backups import BACKUPS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.backups import newest_backups
 from pvefleet.guests.inventory import guest_inventory
 
 _DISK_KEY = re.compile(r"(?:ide|sata|scsi|virtio)[0-9]+|rootfs")
 _GUEST_VOLUME = re.compile(r"(?P<parent>.+)/(?P<name>(?:vm|subvol)-(?P<vmid>[0-9]+)-[^/]+)")
+_newest_backups = cached_per_facts(newest_backups)
 
 
 def disk_storage(conf: GuestConf, storages: Collection[str]) -> str:
@@ -35,21 +35,12 @@ def zfs_volumes(facts: ClusterFacts) -> Mapping[int, Sequence[tuple[str, str, st
 
 def backup_to_restore(facts: ClusterFacts, vmid: int, preferred_node: str) -> tuple[str, str]:
     """Return a node that can read the guest's newest backup, and that backup's volume ID; empty without a backup."""
-    node, volid = _newest_backups(facts).get(vmid, ("", ""))
-    return (preferred_node if volid in _readable_backups(facts).get(preferred_node, ()) else node), volid
+    if vmid not in _newest_backups(facts):
+        return "", ""
+    node, point = _newest_backups(facts)[vmid]
+    return (preferred_node if preferred_node in point.nodes else node), point.volid
 
 
 def deleted_vmids(facts: ClusterFacts) -> list[int]:
     """Return the VMIDs that have a backup, but no configuration on any node."""
     return sorted(_newest_backups(facts).keys() - {guest.vmid for guest in guest_inventory(facts).guests})
-
-
-@cached_per_facts
-def _newest_backups(facts: ClusterFacts) -> Mapping[int, tuple[str, str]]:
-    return {vmid: (node, backup.volid) for vmid, (node, backup) in newest_backups(facts).items()}
-
-
-@cached_per_facts
-def _readable_backups(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
-    listings = {node.name: seen.value for node in facts.responding_nodes if (seen := node.get(BACKUPS)) and seen.value}
-    return {name: frozenset(backup.volid for backup in listing.found) for name, listing in listings.items()}

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
-from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST, BackupList
+from pvefleet.facts.backups import BACKUP_LIST, BACKUPS, CACHED_BACKUP_LIST, BackupScope, BackupStorages
 from pvefleet.facts.section import PollAnswers, Section
-from pvefleet.facts.sources import ParseCache
+from pvefleet.facts.sources import Answer, ParseCache
 from tests.support.local_sources import run_sources
 
 pytestmark = pytest.mark.clocked
@@ -74,7 +74,9 @@ dir: elsewhere
 \tnodes pve03
 """
 PBS_SNAPSHOTS = [
-    {"volid": f"pbs:backup/{kind}/{vmid}/2026-11-{time}Z", "format": f"pbs-{kind}", "vmid": vmid, "size": 99} | more
+    {"volid": f"pbs:backup/{kind}/{vmid}/2026-11-{time}Z", "format": f"pbs-{kind}", "vmid": vmid, "size": 99}
+    | {"subtype": "lxc" if kind == "ct" else "qemu", "ctime": 5, "notes": "SECRET"}
+    | more
     for kind, vmid, time, more in (
         ("ct", 101, "19T21:00:02", {"verification": {"state": "ok"}}),
         ("ct", 101, "20T21:00:02", {"verification": {"state": "failed"}}),
@@ -83,6 +85,23 @@ PBS_SNAPSHOTS = [
         ("vm", 100, "19T21:00:01", {}),
     )
 ]
+PVESM_RECORDING = b"""\
+zone +0100
+disabled usb
+delegated nas
+Volid Format Type Size VMID
+local:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma.zst vma.zst backup    4510 100
+local:backup/vzdump-qemu-100-keep.vma vma backup 5 100
+local:backup/renamed.vma vma backup 5
+listed local 1767400000
+pbs:backup/ct/101/2026-01-02T00:30:00Z pbs-ct backup 99 101
+pbs:backup/ct/101/2026-01-03T00:30:00Z pbs-ct backup 1 101
+provider:backup/a raw backup - 101
+provider:b raw backup ~5 102
+unread inactive
+unread down
+error down connection refused
+"""
 
 
 @pytest.fixture
@@ -93,11 +112,10 @@ def node(tmp_path: Path) -> Path:
     (tmp_path / "pve/.members").write_text(members)
     (tmp_path / "pve/storage.cfg").write_text(STORAGE_CFG)
     (tmp_path / "pve/local").symlink_to("nodes/pve01")
-    (tmp_path / "bin/pvesm").write_text(f'#!/bin/sh\necho "$2" >>{tmp_path}/calls\n. {tmp_path}/list-"$2"\n')
-    (tmp_path / "bin/pvesm").chmod(0o755)
-    (tmp_path / "bin/pvesh").write_text('#!/bin/sh\nexec pvesm list "$(echo "$2" | cut -d / -f 5)"\n')
+    pvesh = 'storage=$(echo "$2" | cut -d / -f 5)\necho "$storage" >>calls\n. "./list-$storage"'
+    (tmp_path / "bin/pvesh").write_text(f"#!/bin/sh\ncd {tmp_path}\n{pvesh}\n")
     (tmp_path / "bin/pvesh").chmod(0o755)
-    for storage, rows in {"pbs": json.dumps(PBS_SNAPSHOTS), "local": "", "nas": ""}.items():
+    for storage, rows in {"pbs": json.dumps(PBS_SNAPSHOTS), "local": "[]", "nas": "[]"}.items():
         (tmp_path / f"list-{storage}").write_text(f"printf %s '{rows}'")
     return tmp_path
 
@@ -111,10 +129,18 @@ def answers(node: Path, section: Section, list_seconds: int = 20) -> PollAnswers
     return PollAnswers.from_answers(result, frozenset(), ParseCache())
 
 
-def listing(node: Path, section: Section = BACKUP_LIST, list_seconds: int = 20) -> BackupList:
-    parsed = BACKUP_LIST.parse(answers(node, section, list_seconds))
+def listing(node: Path, section: Section = BACKUP_LIST, list_seconds: int = 20) -> BackupStorages:
+    parsed = (BACKUPS if section is BACKUPS else BACKUP_LIST).parse(answers(node, section, list_seconds))
     assert parsed.value is not None, parsed
     return parsed.value
+
+
+def listed_storages(found: BackupStorages) -> set[str]:
+    return {storage.storage for storage in found.listings if storage.backups is not None and storage.listed_at}
+
+
+def volids(found: BackupStorages) -> set[str]:
+    return {backup.volid for storage in found.listings for backup in storage.backups or ()}
 
 
 def add_task(node: Path, number: int, status: str, *log: str, vmid: str = "") -> None:
@@ -177,15 +203,44 @@ def test_each_shared_backup_storage_is_listed_by_only_one_node(
 
     found = listing(node)
 
-    assert (set(found.listed_at), found.delegated, found.disabled) == (listed, delegated, ("usb",))
+    assert (listed_storages(found), found.delegated, found.disabled) == (listed, delegated, ("usb",))
     assert set((node / "calls").read_text().split()) == listed
 
 
-def test_a_listing_has_only_the_newest_finished_and_undamaged_backup_of_each_guest(node: Path) -> None:
-    assert {backup.volid for backup in listing(node).backups.found} == {
+def test_for_a_drill_a_node_lists_every_shared_storage_that_it_may_use(node: Path) -> None:
+    (node / "pve/local").unlink()
+    (node / "pve/local").symlink_to("nodes/pve02")
+
+    assert listed_storages(listing(node, BACKUPS)) == {"local", "nas", "pbs"}
+
+
+def test_a_listing_has_only_the_newest_finished_and_the_newest_undamaged_backup_of_each_guest(node: Path) -> None:
+    found = listing(node)
+
+    assert volids(found) == {
         "pbs:backup/ct/101/2026-11-19T21:00:02Z",
+        "pbs:backup/ct/101/2026-11-20T21:00:02Z",
         "pbs:backup/vm/100/2026-11-20T21:00:01Z",
     }
+    assert "SECRET" not in repr(answers(node, BACKUP_LIST))
+
+
+def test_a_renamed_archive_does_not_hide_the_previous_backup(node: Path) -> None:
+    names = [f"local:backup/vzdump-qemu-100-2026_11_{end}.vma" for end in ("19-21_00_00", "20-21_00_00-keep")]
+    items = [{"volid": name, "format": "vma", "subtype": "qemu", "vmid": 100, "ctime": 5} for name in names]
+    (node / "list-local").write_text(f"echo '{json.dumps(items)}'")
+
+    found = listing(node)
+
+    assert names[0] in volids(found)
+    assert found.listings[0].undated == {names[1]: 100}
+
+
+@pytest.mark.parametrize("output", ["", "{}", "[{}]"])
+def test_a_storage_with_an_unparsable_listing_is_unread(node: Path, output: str) -> None:
+    (node / "list-pbs").write_text(f"printf %s '{output}'")
+
+    assert listing(node).unread == ("pbs",)
 
 
 def test_hung_or_failing_backup_storage_does_not_prevent_listing_the_others(node: Path) -> None:
@@ -195,14 +250,32 @@ def test_hung_or_failing_backup_storage_does_not_prevent_listing_the_others(node
 
     found = listing(node, list_seconds=2)
 
-    assert found.errors == {"hung": "pvesm list timed out", "down": "connection refused"}
-    assert (found.backups.unread, set(found.listed_at)) == (("hung", "down"), {"pbs", "local"})
+    errors = {storage.storage: storage.error for storage in found.listings if storage.error}
+    assert errors == {"hung": "the listing timed out", "down": "connection refused"}
+    assert (found.unread, listed_storages(found)) == (("hung", "down"), {"pbs", "local"})
 
 
 def test_periodic_polls_list_a_backup_storage_once_an_hour(node: Path) -> None:
     first, second = listing(node, CACHED_BACKUP_LIST), listing(node, CACHED_BACKUP_LIST)
-    os.utime(node / "pvefleet-backups/pbs", (time.time() - 3700,) * 2)
+    os.utime(node / "pvefleet-backups/pbs.out", (time.time() - 3700,) * 2)
     listing(node, CACHED_BACKUP_LIST)
 
     assert first == second
     assert sorted((node / "calls").read_text().split()) == ["local", "pbs", "pbs"]
+
+
+@pytest.mark.parametrize("scope", [BACKUPS, BACKUP_LIST], ids=str)
+def test_a_recording_of_pvesm_list_keeps_its_backups_and_its_unread_storages(scope: BackupScope) -> None:
+    found = scope.parse(PollAnswers({scope.name: Answer(0, PVESM_RECORDING, b"")}, 0, 0)).value
+
+    assert found is not None
+    by_name = {storage.storage: storage for storage in found.listings}
+    backups = [backup for storage in found.listings for backup in storage.backups or ()]
+    assert [(backup.storage, backup.vmid, backup.type, backup.taken, backup.size) for backup in backups] == [
+        ("local", 100, "qemu", 1767312000, 4510),
+        ("pbs", 101, "lxc", 1767313800, 99),
+    ]
+    assert [vmid for storage in found.listings for vmid in storage.undated.values()] == [100, 101, 102]
+    assert (found.disabled, found.delegated, found.unread) == (("usb",), ("nas",), ("inactive", "down"))
+    assert by_name["down"].error == "connection refused"
+    assert by_name["local"].listed_at == 1767400000

@@ -15,16 +15,16 @@ from pvefleet.facts.archive_configs import (
     parse_archive_config,
     parse_archive_configs,
 )
-from pvefleet.facts.backups import SERVER_LIST_SECONDS
-from pvefleet.facts.cluster import script_for_sections
-from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.restore_points import (
+from pvefleet.facts.backups import (
     RESTORE_POINTS,
+    SERVER_LIST_SECONDS,
     SERVERS_LISTED_ONCE,
     StorageListing,
     Verification,
     server_snapshots_of,
 )
+from pvefleet.facts.cluster import script_for_sections
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.section import PollAnswers, Section
 from pvefleet.facts.sources import ParseCache, Source, scaled_timeout
 from tests.support.local_sources import run_sources
@@ -87,6 +87,7 @@ def listings(node: Path, seconds: int = 40, section: Section = RESTORE_POINTS) -
     parsed = RESTORE_POINTS.parse(answers(node, section.sources[0], {40: seconds, SERVER_LIST_SECONDS: seconds}))
     assert parsed.value is not None, parsed
     assert parsed.value.disabled == ("usb",)
+    assert parsed.value.delegated == ()
     return {listing.storage: listing for listing in parsed.value.listings}
 
 
@@ -103,10 +104,10 @@ def test_real_pvesh_backup_listing_gives_times_notes_and_protection(node: Path) 
     assert [(backup.vmid, backup.taken, backup.notes, backup.protected) for backup in found["local"].backups or ()] == [
         (100, 1798370003, "", True),
         (110, 1798369986, "shop", False),
-        (110, None, "", False),
         (111, 1767225600, "", False),
         (112, 1767225600, "", False),
     ]
+    assert found["local"].undated == {"local:backup/vzdump-qemu-110-keep.vma.zst": 110}
 
 
 def test_a_backup_server_gives_verification_and_keys_but_no_secret(node: Path) -> None:
@@ -151,7 +152,7 @@ def test_a_backup_server_lists_only_the_named_guests(node: Path) -> None:
     found = listings(node, section=section)
 
     assert [backup.vmid for backup in found["vault"].backups or ()] == [100, 102]
-    assert len(found["local"].backups or ()) == 5
+    assert len(found["local"].backups or ()) + len(found["local"].undated) == 5
     assert section.sources[0] in script_for_sections(RESTORE_POINTS, section).sources
 
 

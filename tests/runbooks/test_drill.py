@@ -14,11 +14,11 @@ from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, PastRecovery, pr
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from tests.support.failover_world import SECONDS_SINCE_FAILURE, failover_facts, make_failover_world
 from tests.support.fixes import fix_problem
+from tests.support.in_memory.state.backups import listing_with
 from tests.support.in_memory.world import World
 from tests.support.runbooks import with_a_dead_node
 
 AGE = SECONDS_SINCE_FAILURE + 60
-BACKUP_LIST_HEADER = "Volid Format Type Size VMID\n"
 
 
 def drill_report(
@@ -33,11 +33,6 @@ def drill_report(
 
 def drill_findings(report: DrillReport) -> set[tuple[str, str]]:
     return {(finding.code, finding.subject) for finding in report.findings if finding.code.startswith("DRL")}
-
-
-def set_backup_listing(world: World, node: str, text: str) -> World:
-    world[node].overrides["backups"] = (0, f"zone +0100\n{BACKUP_LIST_HEADER}{text}", "")
-    return world
 
 
 def test_drill_predicts_the_same_target_and_replica_as_a_real_failover() -> None:
@@ -69,13 +64,15 @@ def test_drill_reports_a_guest_that_misses_its_rpo_or_rto(
 
 
 def test_drill_uses_the_newest_backup_from_either_vzdump_or_proxmox_backup_server() -> None:
-    by_vzdump = "nas:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma.zst vma.zst backup 1000000000 201\n"
-    renamed = "nas:backup/mine.vma vma backup 5 201\n"
-    by_server = "pbs:backup/vm/201/2026-01-02T00:30:00Z pbs-vm backup 2000000000 201\n"
-    world = set_backup_listing(with_a_dead_node(), "pve01", by_vzdump + renamed)
+    by_vzdump = "nas:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma.zst"
+    by_server = "pbs:backup/vm/201/2026-01-02T00:30:00Z"
+    world = with_a_dead_node()
+    world["pve01"].overrides["backups"] = listing_with(by_vzdump, 201, taken=1767312000)
+    world["pve03"].overrides["backups"] = listing_with("nas:backup/renamed.vma", 201, taken=1767312000 + 900)
     older = drill_report(world).guests[1]
 
-    newer = drill_report(set_backup_listing(world, "pve03", by_server)).guests[1]
+    world["pve03"].overrides["backups"] = listing_with(by_server, 201, taken=1767312000 + 1800)
+    newer = drill_report(world).guests[1]
 
     assert (older.way, older.target, older.moment, older.recovery_seconds) == (
         DrillMethod.BACKUP,
@@ -83,13 +80,13 @@ def test_drill_uses_the_newest_backup_from_either_vzdump_or_proxmox_backup_serve
         1767312000,
         70,
     )
-    assert (newer.target, newer.backup, newer.moment) == ("pve03", by_server.split()[0], 1767312000 + 1800)
+    assert (newer.target, newer.backup, newer.moment) == ("pve03", by_server, 1767312000 + 1800)
 
 
 def test_drill_ignores_a_backup_on_the_local_storage_of_the_lost_node() -> None:
     world = make_failover_world()
     world.guest(201, {}, node="pve03")
-    set_backup_listing(world, "pve03", "local:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma vma backup 10 201\n")
+    world["pve03"].overrides["backups"] = listing_with("local:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma", 201)
 
     (guest,) = predict_recovery(world.facts(*DRILL_SECTIONS), "pve03", Objectives(), {}).guests
 
@@ -97,9 +94,10 @@ def test_drill_ignores_a_backup_on_the_local_storage_of_the_lost_node() -> None:
 
 
 def test_drill_warns_about_a_backup_storage_that_cannot_be_listed() -> None:
-    assert ("DRL-W-0006", "pve01") in drill_findings(
-        drill_report(set_backup_listing(with_a_dead_node(), "pve01", "unread pbs\n"))
-    )
+    world = with_a_dead_node()
+    world["pve01"].overrides["backups"] = (0, "storage pbs pbs 1\nerror connection refused\n", "")
+
+    assert ("DRL-W-0006", "pve01") in drill_findings(drill_report(world))
 
 
 @pytest.mark.parametrize("source", ["backups", "zfs-snapshots"])

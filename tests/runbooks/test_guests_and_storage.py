@@ -14,6 +14,7 @@ from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.drain_stage import make_ceph_world, make_drain_world
 from tests.support.fleets import fleet_of
+from tests.support.in_memory.state.backups import listing_with
 from tests.support.in_memory.world import World
 
 Holds = Callable[..., bool]
@@ -58,7 +59,7 @@ def commands(all_steps: Iterable[FilledStep]) -> list[str]:
 def with_backup(archive: str) -> World:
     world = make_drain_world()
     for node in world.nodes.values():
-        node.overrides["backups"] = (0, f"zone +0000\n{archive} raw backup 4096 200\n", "")
+        node.overrides["backups"] = listing_with(archive, 200, size=4096)
     return world
 
 

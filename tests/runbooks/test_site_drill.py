@@ -19,7 +19,7 @@ from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill,
 from pvefleet.runbooks.drill_view import drill_page
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
-from tests.support.in_memory.state.backups import HOUR, vm_config
+from tests.support.in_memory.state.backups import HOUR, listing_with, vm_config
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.report_output import lines_that_must_fit, present
 from tests.support.restore_plans import GIB, free_space
@@ -338,8 +338,7 @@ def test_site_drill_reports_a_standby_backup_job_that_writes_to_the_production_b
 
 def test_node_drill_on_the_standby_ignores_the_backups_of_the_production_site(sites: Sites) -> None:
     sites.standby.vm(100, "pve01", vm_config(100))
-    listing = "zone +0000\nnas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma vma backup 1000000000 100\n"
-    sites.standby.override("backups", (0, listing, ""))
+    sites.standby.override("backups", listing_with("nas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma", 100))
 
     report = run_drill(sites.fleet(), "pve01")
 

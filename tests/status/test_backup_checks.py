@@ -122,7 +122,6 @@ def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(f
     world.listings.clear()
     world.backup(100, age=HOUR, node="pve02")
     world.backup(101, age=2 * DAY, node="pve02")
-    lines = {"disabled": "disabled pbs\n", "provider": "x:backup/a raw backup - 101\nx:b raw backup ~5 102\n"}
     if fault == "storage":
         take_server_offline(world)
     elif fault == "dead node":
@@ -131,10 +130,39 @@ def test_an_old_or_missing_backup_is_unknown_if_a_backup_location_was_not_read(f
         world["pve01"].unreachable = UnreachableReason.TIMEOUT
     elif fault == "dumpdir":
         world.backup_jobs["nightly"] = "all 1;dumpdir /mnt/usb"
+    elif fault == "disabled":
+        world.backup_storages["pbs"].is_disabled = True
     else:
-        world["pve03"].overrides["backup-list"] = (0, f"zone +0000\n{lines[fault]}", "")
+        world.listings["pve03", "local"] = [
+            {"volid": f"local:{vmid}", "format": "raw", "vmid": vmid} for vmid in (101, 102)
+        ]
 
     assert reported(world) == {UNKNOWN: "101 102"}
+
+
+def test_a_backup_that_failed_verification_does_not_count_for_the_age_or_clear_a_failure() -> None:
+    world = make_backed_up_world()
+    world.prune_backups(100)
+    world.backup(100, age=2 * DAY)
+    world.backup_task("pve01", 100, "no space", age=2 * HOUR)
+    world.backup(100, age=HOUR, verification={"state": "failed"})
+
+    assert reported(world) == {OLD: "100", FAILED: "100"}
+
+
+def test_an_unread_shared_storage_is_reported_with_the_error_of_the_one_node_that_tried_it() -> None:
+    world = make_backed_up_world()
+    world.backup_storages["pbs"].offline_on = {"pve01"}
+
+    (gap,) = backup_times(backup_facts(world))[100].gaps
+
+    assert gap.reason == "storage pbs could not be listed on pve01: storage 'pbs' is not online"
+
+
+def test_backup_ages_are_unknown_if_the_poll_did_not_list_the_backups() -> None:
+    times = backup_times(make_backed_up_world().guest_facts(BACKUP_JOBS))
+
+    assert {time.state for time in times.values()} == {BackupState.UNKNOWN}
 
 
 def test_a_cached_backup_listing_and_a_new_vm_cause_no_old_backup_warning() -> None:

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 
 from pvefleet.core.node import Node
 from pvefleet.facts.archive_configs import ArchiveConfig, archive_configs_source, parse_archive_configs
+from pvefleet.facts.backups import RestorePoint
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answers
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.restore_points import RestorePoint
 
 _MAX_PER_ROUND = 500
 """Keeps the script of a node below the kernel's limit for one argument."""

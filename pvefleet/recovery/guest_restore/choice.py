@@ -14,11 +14,11 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.backups import RESTORE_POINTS, KeyState, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.restore_points import RESTORE_POINTS, Verification
 from pvefleet.findings.guest_restore import (
     BACKUP_STORAGE_UNLISTED,
     BACKUP_UNREADABLE,
@@ -30,7 +30,7 @@ from pvefleet.findings.restore_points import SECOND_STORAGE_FIX
 from pvefleet.guests import hold
 from pvefleet.guests.backups import job_coverage
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.restore_points import KeyState, RestorePoint, restore_points
+from pvefleet.guests.restore_points import restore_points
 from pvefleet.recovery.guest_restore.options import RestoreOptions, format_time
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
@@ -249,7 +249,7 @@ def _no_backup_finding(facts: ClusterFacts, vmid: int, options: RestoreOptions) 
     evidence = (
         *(gap.reason for gap in points.gaps),
         *(f"storage {storage} is disabled and was not searched" for storage in points.disabled),
-        *(f"{file.volid} was renamed, so its time is unknown" for _, file in points.undated if file.vmid == vmid),
+        *(f"{volid} was renamed, so its time is unknown" for _, guest, volid in points.undated if guest == vmid),
     )
     return NO_BACKUP.finding(str(vmid), f"cannot restore guest {vmid}: {cause}", evidence)
 

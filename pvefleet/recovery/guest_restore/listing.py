@@ -13,8 +13,8 @@ from pvefleet.core.advice import native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, named, selector_for
 from pvefleet.facts.archive_configs import ArchiveConfig
+from pvefleet.facts.backups import UNKNOWN_FINGERPRINT, KeyState, RestorePoint, Verification
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.restore_points import UNKNOWN_FINGERPRINT, Verification
 from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_points import (
     BACKUP_KEY_UNAVAILABLE,
@@ -26,7 +26,7 @@ from pvefleet.findings.restore_points import (
 from pvefleet.guests.findings import has_unparsable_output, reading_findings, uncertain_match_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope, tags_of
-from pvefleet.guests.restore_points import KeyState, ListingGap, RestorePoint, RestorePoints, restore_points
+from pvefleet.guests.restore_points import ListingGap, RestorePoints, restore_points
 from pvefleet.guests.selector import Candidate, Selection, Selector, SelectorError, TermKind, select
 from pvefleet.recovery.guest_restore.listing_report import GuestBackups, GuestBackupsReport, ListedBackup
 
@@ -184,7 +184,7 @@ def _omission_findings(facts: ClusterFacts, found: RestorePoints, selection: Sel
         message = f"backup storage {storage} is disabled and was not listed"
         yield BACKUPS_OMITTED.finding(storage, message, node=facts.responding_nodes[0].name)
     unselected = ({guest.vmid for guest in guest_inventory(facts).guests} | found.by_vmid.keys()) - set(selection.vmids)
-    if renamed := [(node, backup.volid) for node, backup in found.undated if backup.vmid not in unselected]:
+    if renamed := [(node, volid) for node, vmid, volid in found.undated if vmid not in unselected]:
         message = f"the list omits {count(len(renamed), 'renamed archive')}"
         evidence = [listed([f"{volid} on {node}" for node, volid in renamed])]
         yield BACKUPS_OMITTED.finding(renamed[0][0], message, evidence, node=renamed[0][0])

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from pvefleet.facts.backups import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.restore_points import RESTORE_POINTS, SERVERS_LISTED_ONCE, server_snapshots_of
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import sections_for

@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.facts.restore_points import Verification
-from pvefleet.guests.restore_points import KeyState
+from pvefleet.facts.backups import KeyState, Verification
 
 
 @dataclass(frozen=True, slots=True)

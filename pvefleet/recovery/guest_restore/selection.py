@@ -11,8 +11,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.backups import RESTORE_POINTS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.restore_points import RESTORE_POINTS
 from pvefleet.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
 from pvefleet.guests import hold

@@ -8,9 +8,8 @@ import time
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.facts.restore_points import SERVERS_LISTED_ONCE
+from pvefleet.facts.backups import SERVERS_LISTED_ONCE, KeyState
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.restore_points import KeyState
 from pvefleet.guests.selector import SelectorError
 from pvefleet.recovery.guest_restore.listing_command import list_backups
 from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport

@@ -35,7 +35,7 @@ from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
-from tests.support.in_memory.state.backups import vm_config
+from tests.support.in_memory.state.backups import listing_with, vm_config
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
 from tests.support.kill_points import KillPoints
@@ -230,8 +230,7 @@ def test_restore_test_killed_at_any_point_can_be_resumed_or_aborted_without_left
 
 def drill(*tests: dict[str, Any], version: int = 1) -> DrillReport:
     world = backed_up_world()
-    listing = "zone +0000\nnas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma vma backup 1000000000 100\n"
-    world["pve02"].overrides["backups"] = (0, listing, "")
+    world["pve02"].overrides["backups"] = listing_with("nas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma", 100)
     set_restore_test_records(world, {100: list(tests)}, version)
     return predict_recovery(world.facts(*DRILL_SECTIONS), "pve01", Objectives(), {})
 

@@ -19,6 +19,14 @@ def vm_config(vmid: int, more: str = "") -> str:
     return f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n{more}"
 
 
+def listing_with(volid: str, vmid: int, *, taken: int = 1767315600, size: int = 10**9) -> Answer:
+    """Return the answer of a backup source on a node that can read only this backup."""
+    kind = "lxc" if re.search("-lxc-|/ct/", volid) else "qemu"
+    archive_format = volid.partition(".")[2] or "pbs-vm"
+    item = {"volid": volid, "vmid": vmid, "subtype": kind, "format": archive_format, "ctime": taken, "size": size}
+    return 0, f"storage {volid.partition(':')[0]} dir 0\ncontent {json.dumps([item])}\n", ""
+
+
 @dataclass
 class BackupStorage:
     """A storage for backups. Every type except ``dir`` is shared."""
@@ -88,20 +96,26 @@ class Backups:
     def _backups_on(self, node: WorldNode, storage: str) -> list[dict[str, Any]]:
         return self.listings.get(("", storage), []) + self.listings.get((node.name, storage), [])
 
-    def _restore_points(self, node: WorldNode) -> Answer:
+    def _list_storages(self, node: WorldNode, storages: dict[str, BackupStorage], *, delegates: bool = False) -> Answer:
         text = ""
-        storages = self.backup_storages or {
-            name: BackupStorage(kind) for name, kind in _DEFAULT_STORAGES.items() if f": {name}\n" in self.storage_cfg
-        }
         for name, storage in sorted(storages.items()):
-            head = f"storage {name} {storage.type} {int(storage.type != 'dir')}\n{storage.secrets}".rstrip()
+            head = f"storage {name} {storage.type} {int(storage.type != 'dir')}\n"
+            head += f"time {self.backup_clock - self.listing_age}\n{storage.secrets}".rstrip()
             if storage.is_disabled:
                 text = f"disabled {name}\n{text}"
+            elif delegates and storage.type != "dir":
+                text = f"delegated {name}\n{text}"
             elif node.name in storage.offline_on:
                 text += f"{head}\nerror storage '{name}' is not online\n"
             else:
                 text += f"{head}\ncontent {json.dumps(self._backups_on(node, name))}\n"
         return 0, text, ""
+
+    def _restore_points(self, node: WorldNode) -> Answer:
+        storages = self.backup_storages or {
+            name: BackupStorage(kind) for name, kind in _DEFAULT_STORAGES.items() if f": {name}\n" in self.storage_cfg
+        }
+        return self._list_storages(node, storages)
 
     def _archive_configs(self, _node: WorldNode) -> Answer:
         blocks = (
@@ -112,24 +126,12 @@ class Backups:
         )
         return 0, "".join(blocks), ""
 
-    def _backups(self, node: WorldNode, *, delegates: bool = False) -> Answer:
-        text = "zone +0000\n"
-        for name, storage in self.backup_storages.items():
-            if storage.is_disabled:
-                text += f"disabled {name}\n"
-            elif delegates and storage.type != "dir":
-                text += f"delegated {name}\n"
-            elif node.name in storage.offline_on:
-                text += f"unread {name}\nerror {name} pvesm list timed out\n"
-            else:
-                text += "".join(map("{volid} {format} backup {size} {vmid}\n".format_map, self._backups_on(node, name)))
-                text += f"listed {name} {self.backup_clock - self.listing_age}\n"
-        return 0, text, ""
+    def _backups(self, node: WorldNode) -> Answer:
+        return self._list_storages(node, self.backup_storages)
 
     def _backup_list(self, node: WorldNode) -> Answer:
-        return self._backups(node, delegates=node is not (self.members(node.name) or [node])[0])
-
-    _backup_list_cached = _backup_list
+        lister = (self.members(node.name) or [node])[0]
+        return self._list_storages(node, self.backup_storages, delegates=node is not lister)
 
     def _backup_jobs(self, _node: WorldNode) -> Answer:
         return 0, "".join(f"job {name};{options};" for name, options in self.backup_jobs.items()).replace(";", "\n"), ""
