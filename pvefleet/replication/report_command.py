@@ -21,8 +21,9 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
 from pvefleet.replication.explain_schedule import schedule_report
+from pvefleet.replication.job_log import log_owner, replication_log
 from pvefleet.replication.job_schedule import read_schedule
-from pvefleet.replication.status_list_and_log import log_owner, replication_log, replication_report
+from pvefleet.replication.status import replication_report
 
 _LOG_DIR = "/var/log/pve/replicate"
 _MAX_BYTES = 4_000_000

@@ -11,7 +11,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, lost_disks
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.state.pools import DATA
 from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE

@@ -33,7 +33,7 @@ from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.reset import ResetNode
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import status_report

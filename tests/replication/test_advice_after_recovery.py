@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.core.program import PROGRAM
 from pvefleet.ha.status_command import ha_status
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of
 from tests.support.in_memory.world import World, make_storage_world

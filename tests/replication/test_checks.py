@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE, SSH_ERROR_PREFIX
 from tests.support.in_memory.world import make_storage_world
 from tests.support.operation_count import count_operations

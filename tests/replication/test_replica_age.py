@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.replication_report import JobRow, JobState
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.support.in_memory.state.replication import HOUR, MINUTE
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import make_storage_world

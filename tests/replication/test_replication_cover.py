@@ -9,7 +9,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests.replication_coverage import replicated_volumes
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.support.in_memory.state.storages import ALL_STORAGES
 from tests.support.in_memory.world import World, make_storage_world
 

@@ -8,14 +8,9 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replication_report import JobState, LogEnd, NextRun
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
 from pvefleet.guests.selector import SelectorError, parse
-from pvefleet.replication.status_list_and_log import (
-    log_owner,
-    replication_findings,
-    replication_list,
-    replication_log,
-    replication_report,
-    replication_summary,
-)
+from pvefleet.replication.job_list import replication_list
+from pvefleet.replication.job_log import log_owner, replication_log
+from pvefleet.replication.status import replication_findings, replication_report, replication_summary
 from tests.support.in_memory.state.replication import ABSENT, HOUR
 from tests.support.in_memory.world import World, make_storage_world
 from tests.support.replication_reports import codes_and_subjects, make_replication_report

@@ -18,13 +18,10 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replication_report import ScheduleReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.replication.explain_schedule import schedule_report
+from pvefleet.replication.job_list import replication_list
+from pvefleet.replication.job_log import replication_log
 from pvefleet.replication.schedule_parser import parse
-from pvefleet.replication.status_list_and_log import (
-    replication_list,
-    replication_log,
-    replication_report,
-    replication_summary,
-)
+from pvefleet.replication.status import replication_report, replication_summary
 from pvefleet.replication.view import summary_line
 from tests.support.in_memory.state.replication import DAY, HOUR, SSH_ERROR_PREFIX
 from tests.support.in_memory.world import World, make_storage_world

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.cluster.replication_report import JobRow, ReplicationReport
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.support.in_memory.world import World
 
 

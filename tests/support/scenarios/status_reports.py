@@ -10,7 +10,9 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
-from pvefleet.replication.status_list_and_log import replication_list, replication_log, replication_report
+from pvefleet.replication.job_list import replication_list
+from pvefleet.replication.job_log import replication_log
+from pvefleet.replication.status import replication_report
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.status.check import check_report
 from pvefleet.status.reports import links_report, nodes_report, status_report

@@ -1,0 +1,57 @@
+"""Build the report of ``replication.list``."""
+
+from __future__ import annotations
+
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.replication_report import (
+    ConfiguredJob,
+    ReplicationListReport,
+)
+from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.replication import (
+    JOB_BEING_REMOVED,
+    JOB_DISABLED,
+    JOB_REMOVAL_STUCK,
+)
+from pvefleet.guests.replication_view import replication_view, schedule_of
+from pvefleet.replication.findings import configuration_findings, file_findings
+from pvefleet.replication.rows import try_parse_schedule
+from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls
+
+_SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK})
+"""Findings that ``replication.list`` omits because its table already shows the same information."""
+
+
+def replication_list(facts: ClusterFacts) -> ReplicationListReport:
+    """Build the ``replication.list`` report: the configured jobs, and problems with their configuration."""
+    members = membership(facts)
+    view = replication_view(facts, members)
+    config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
+    findings = [
+        *unreachable_node_findings(facts, members),
+        *(finding for finding in config_findings if finding.code not in _SHOWN_IN_TABLE),
+    ]
+    jobs = []
+    for job in view.jobs:
+        schedule = try_parse_schedule(schedule_of(job))
+        node, kind = (view.guests or {}).get(job.guest, (None, None))
+        jobs.append(
+            ConfiguredJob(
+                job=job.id,
+                guest=job.guest,
+                type=kind,
+                node=node,
+                source=job.source,
+                target=job.target,
+                schedule=schedule_of(job),
+                meaning=describe_schedule(schedule) if schedule else "",
+                traps=schedule_pitfalls(schedule) if schedule else (),
+                rate=job.rate,
+                comment=job.comment,
+                disabled=job.disabled,
+                remove=job.remove_job,
+            )
+        )
+    return ReplicationListReport(**common_fields(facts, findings), seen_by=view.read_from, jobs=tuple(jobs))
