@@ -71,24 +71,36 @@ def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[Gu
     disks, saved_ram = sorted(set(zfs_datasets(merged, storages))), _saved_ram(snapshots, storages)
     names, datasets = {snapshot.name for snapshot in snapshots}, (*disks, *saved_ram)
     findings: dict[str, list[Finding]] = {}
-    recheck: list[tuple[str, str]] = []
     for node, on_node in _copies(facts, guest, datasets).items():
-        found: dict[str, list[Reference]] = {}
-        for dataset in on_node:
-            for reference in _references_of(facts, node, dataset):
+        for name, references in _permanent_by_name(_snapshot_references(facts, node, on_node, saved_ram)).items():
+            if name in names:
+                findings.setdefault(name, []).append(_in_use_finding(guest, name, node, references))
+    unread = unread_replicas(facts, guest, datasets)
+    if guest.node not in _references_by_node(facts):
+        recheck = tuple((snapshot.name, f"{disk}@{snapshot.name}") for snapshot in snapshots for disk in disks)
+        return DeletionBlockers(findings, recheck, unread_replicas=unread)
+    own = _snapshot_references(facts, guest.node, datasets, saved_ram)
+    recheck = tuple((name, reference.name) for name, reference in own if name in names and not reference.is_permanent)
+    return DeletionBlockers(findings, recheck, why_unread(facts, guest.node, datasets), unread)
+
+
+def _snapshot_references(
+    facts: ClusterFacts, node: str, datasets: Iterable[str], saved_ram: Mapping[str, str]
+) -> Iterator[tuple[str, Reference]]:
+    """Yield each held or cloned ZFS snapshot of *datasets*, with the guest snapshot whose deletion destroys it."""
+    for dataset in datasets:
+        for reference in _references_of(facts, node, dataset):
+            if reference.snapshot:
                 # The volume with a snapshot's RAM is destroyed together with all of its own snapshots.
-                name = saved_ram.get(dataset, reference.snapshot) if reference.snapshot else ""
-                if name in names and reference.is_permanent:
-                    found.setdefault(name, []).append(reference)
-                elif name in names and node == guest.node:
-                    recheck.append((name, reference.name))
-        for name, references in found.items():
-            findings.setdefault(name, []).append(_in_use_finding(guest, name, node, references))
-    responded = guest.node in _references_by_node(facts)
-    if not responded:
-        recheck = [(snapshot.name, f"{disk}@{snapshot.name}") for snapshot in snapshots for disk in disks]
-    unknown = why_unread(facts, guest.node, datasets) if responded else ""
-    return DeletionBlockers(findings, tuple(recheck), unknown, unread_replicas(facts, guest, datasets))
+                yield saved_ram.get(dataset, reference.snapshot), reference
+
+
+def _permanent_by_name(references: Iterable[tuple[str, Reference]]) -> dict[str, list[Reference]]:
+    by_name: dict[str, list[Reference]] = {}
+    for name, reference in references:
+        if reference.is_permanent:
+            by_name.setdefault(name, []).append(reference)
+    return by_name
 
 
 def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storage]) -> Mapping[str, str]:
@@ -116,16 +128,15 @@ def rollback_blocker_findings(
     The snapshots in *deleted_first* are left to :func:`deletion_blockers`.
     """
     for node, on_node in _copies(facts, guest, datasets).items():
-        found: dict[str, list[Reference]] = {}
-        for reference in _newer_than(facts, node, rollback_points(facts, node, on_node, name)):
-            if reference.is_permanent and reference.snapshot not in deleted_first:
-                found.setdefault(reference.snapshot, []).append(reference)
+        later = _newer_than(facts, node, rollback_points(facts, node, on_node, name))
+        found = _permanent_by_name((reference.snapshot, reference) for reference in later)
         bookmarks = [bookmark.name for bookmark in found.pop("", ())]
         # zfs recv ignores the bookmarks of a replica.
         if bookmarks and node == guest.node:
             yield _bookmark_finding(guest, name, bookmarks)
         for newer, references in found.items():
-            yield _in_use_finding(guest, newer, node, references)
+            if newer not in deleted_first:
+                yield _in_use_finding(guest, newer, node, references)
 
 
 def why_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str:
