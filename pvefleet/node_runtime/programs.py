@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import re
+import ast
 from contextlib import suppress
 from functools import cache
 from pkgutil import get_data
-
-_IMPORT = r"(?m)^ *from (pvefleet[\w.]*) import (\([^)]*\)|.*)"
 
 _IMPORTER = """\
 import sys
@@ -39,13 +37,24 @@ def python_program(module: str, call: str = "") -> str:
 
 
 def _add_imports(source: str, sources: dict[str, str]) -> None:
-    for origin, names in re.findall(_IMPORT, source) if "from pvefleet" in source else ():
-        submodules = () if _source(origin) else re.findall(r"(\w+)(?: as \w+)?", re.sub("#.*", "", names))
-        packages = (origin.rsplit(".", depth)[0] for depth in range(origin.count(".") + 1))
-        for name in (*packages, *(f"{origin}.{submodule}" for submodule in submodules)):
-            if name not in sources:
-                sources[name] = _source(name)
-                _add_imports(sources[name], sources)
+    for name in _imported_modules(source):
+        if name not in sources:
+            sources[name] = _source(name)
+            _add_imports(sources[name], sources)
+
+
+@cache
+def _imported_modules(source: str) -> tuple[str, ...]:
+    """Return the modules of pvefleet that *source* imports, and their packages."""
+    if "from pvefleet" not in source:
+        return ()  # Parsing takes milliseconds, and some programs are built whenever a command starts.
+    modules: list[str] = []
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.ImportFrom) and node.module and node.module.partition(".")[0] == "pvefleet":
+            modules += (node.module.rsplit(".", depth)[0] for depth in range(node.module.count(".") + 1))
+            if not _source(node.module):
+                modules += (f"{node.module}.{submodule.name}" for submodule in node.names)
+    return tuple(modules)
 
 
 @cache

@@ -62,7 +62,7 @@ def test_modules_bundled_from_a_zip_application_import_each_other_and_keep_their
         "a/first.py": "def name():\n    from pvefleet.b.third import NAME\n    return NAME\n",
         "a/second.py": "NAME = 'it\\'s {é}'\n",
         "b/__init__.py": "",
-        "b/third.py": "NAME = __name__\n",
+        "b/third.py": "'''Not an import:\nfrom pvefleet.missing import name\n'''\nNAME = __name__\n",
     }
     with zipfile.ZipFile(tmp_path / "pvefleet.pyz", "w") as archive:
         for name, text in files.items():
