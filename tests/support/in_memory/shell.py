@@ -1,8 +1,19 @@
 """Run a shell script as an in-memory node would: with the node's files, and with the programs of the Stage.
 
-The script runs in a real shell. Its absolute paths are replaced by directories of the test, and are restored in its
-output. Each native program is a link to one small script, which sends its arguments through a FIFO and waits. The test
-process then reads the script's changes of files back, runs the program on the World, rewrites the files, and replies.
+The script runs in a real shell, but the node's state is in the World of the test process. Three parts connect them:
+
+Paths
+    ``Shell.localize`` replaces each absolute path in the script by a directory of the test (``_NODE_PATHS``), and
+    ``Shell.restore_paths`` reverses that in the output. ``_REPLACEMENTS`` swaps the code that needs a real node.
+Files
+    ``_Files.write`` creates the files that the script names from the World. ``_Files.read_back`` copies the script's
+    changes into the World. Both run whenever control passes between the script and the test process.
+Programs
+    Each native program is a link to scripts/forward.sh. When the script runs ``qm start 100``:
+
+    1. forward.sh writes its arguments to ``calls/PID.argv``, and its PID to the FIFO that ``_run_and_serve`` reads.
+    2. ``Shell._answer`` reads the files back, runs the in-memory ``qm`` on the World, and writes the files again.
+    3. forward.sh receives shell code through the FIFO ``calls/PID``. That code prints the output of ``qm`` and exits.
 """
 
 from __future__ import annotations
