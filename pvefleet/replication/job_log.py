@@ -60,7 +60,7 @@ def _nodes_with_log(view: ReplicationView, job: str) -> list[str]:
 
 
 def _log_row(view: ReplicationView, job: str, full_log: Sequence[str] | None, *, single_job: bool) -> LogRow:
-    node, note = view.node_of(int(job.partition("-")[0])), ""
+    node, note = view.node_of(int(job.partition("-")[0])) or None, ""
     holders = _nodes_with_log(view, job)
     if not node:
         note = "the guest list could not be read" if view.guests is None else "the guest does not exist"
