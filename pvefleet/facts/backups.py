@@ -170,22 +170,26 @@ $1 == "disable" { disabled = $2 !~ /^(0|off|no|false)$/ }
 END { assign(); if (!has_local) print "list local dir 0" }
 """
 # A backup server may have tens of thousands of snapshots. This keeps each guest's newest finished backup, and its
-# newest backup that is neither damaged nor renamed. The notes are dropped, so that a recording has no free text.
+# newest backup that is neither damaged nor renamed. Notes, protection and a passed verification are omitted.
 _KEEP_NEWEST = r"""
 import json, re, sys
 date = re.compile(r"\d{4}[-_]\d\d[-_]\d\d")
 standard = re.compile(r"[-T]\d\d[_:]\d\d[_:]\d\d(Z|\.vma|\.tar|\.tgz)")
+fields = "volid", "vmid", "subtype", "format", "ctime", "size", "approximate-size", "encrypted"
 items, newest, intact = json.loads(sys.stdin.buffer.readlines()[-1].decode(errors="replace")), {}, {}
-items.sort(key=lambda item: item["volid"])
+items.sort(key=lambda item: item["volid"], reverse=True)
 for item in items:
-    if item["format"].startswith("pbs-") and item.get("size", 1) == 1:
+    series = date.split(item["volid"], maxsplit=1)[0], item.get("vmid")
+    if series in intact or (item["format"].startswith("pbs-") and item.get("size", 1) == 1):
         continue
-    series = date.split(item["volid"])[0], item.get("vmid")
-    newest[series] = item
-    if standard.search(item["volid"]) and (item.get("verification") or {}).get("state") != "failed":
-        intact[series] = item
-kept = {item["volid"]: dict(item, notes="") for item in (*intact.values(), *newest.values())}
-print("content", json.dumps(list(kept.values())))
+    short = {key: item[key] for key in fields if key in item}
+    newest.setdefault(series, short)
+    if (item.get("verification") or {}).get("state") == "failed":
+        short["verification"] = {"state": "failed"}
+    elif standard.search(item["volid"]):
+        intact[series] = short
+kept = {item["volid"]: item for item in (*intact.values(), *newest.values())}
+print("content", json.dumps(list(kept.values()), separators=",:"))
 """
 
 _TYPES = {"qemu": "qemu", "lxc": "lxc", "openvz": "lxc"}
@@ -325,7 +329,7 @@ def _source(
         "backups.sh",
         EXIT_IF_MISSING,
         f"read_online_members() {{\n{ONLINE_MEMBERS}}}",
-        NAME=name,
+        SOURCE=name,
         VMIDS=" ".join(map(str, sorted(vmids))),
         ONCE=once,
         REDUCE=_KEEP_NEWEST if newest else "",

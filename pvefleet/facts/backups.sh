@@ -3,7 +3,7 @@
 # The storages are listed in parallel, so that any number of hung storages costs one timeout. The listings are written
 # to files, because an unkillable process would keep a pipe open. vzdump names its files in the node's own time zone.
 #
-# NAME             the name of the source
+# SOURCE           the name of the source
 # VMIDS            the guests whose snapshots a backup server lists; empty for all guests
 # ONCE             "shared": only one node lists a shared storage, and the others do not access it
 #                  "servers": only one node lists a backup server, and the others ask it for an unused VMID
@@ -26,7 +26,7 @@ read_online_members
 online=$(echo ${online:-$own})
 [ "$ONCE" = shared ] && listers=$online || listers=$own
 plan=$(printf '%s\n' "$config" | awk -v own="$own" -v listers="$listers" "$ASSIGN_STORAGES") || exit 3
-work=${_answers:?}$NAME.d
+work=${_answers:?}$SOURCE.d
 mkdir "$work" && cd "$work" || exit 3
 secrets() {
   file=/etc/pve/priv/storage/$1

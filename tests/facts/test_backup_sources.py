@@ -222,6 +222,8 @@ def test_a_listing_has_only_the_newest_finished_and_the_newest_undamaged_backup_
         "pbs:backup/ct/101/2026-11-20T21:00:02Z",
         "pbs:backup/vm/100/2026-11-20T21:00:01Z",
     }
+    failed = [backup.volid for backup in found.listings[1].backups or () if backup.verification == "failed"]
+    assert failed == ["pbs:backup/ct/101/2026-11-20T21:00:02Z"]
     assert "SECRET" not in repr(answers(node, BACKUP_LIST))
 
 

@@ -18,6 +18,7 @@ from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST
 from pvefleet.facts.cluster import script_for_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.guests.backups import BackupState, backup_times
+from pvefleet.guests.restore_points import restore_points
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.check_report import Waiver
@@ -157,6 +158,17 @@ def test_an_unread_shared_storage_is_reported_with_the_error_of_the_one_node_tha
     (gap,) = backup_times(backup_facts(world))[100].gaps
 
     assert gap.reason == "storage pbs could not be listed on pve01: storage 'pbs' is not online"
+
+
+def test_a_standalone_hosts_storage_stays_unread_although_another_host_lists_a_storage_of_that_name() -> None:
+    world = make_backed_up_world()
+    for node in world.nodes.values():
+        node.corosync = "absent"
+    world.backup_storages["pbs"].offline_on = {"pve02"}
+
+    gaps = restore_points(backup_facts(world), BACKUP_LIST).gaps
+
+    assert [(gap.node, gap.storage) for gap in gaps] == [("pve02", "pbs")]
 
 
 def test_backup_ages_are_unknown_if_the_poll_did_not_list_the_backups() -> None:
