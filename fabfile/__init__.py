@@ -25,6 +25,7 @@ from . import (
     cluster_certificates,
     cluster_corosync,
     cluster_members,
+    cluster_qdevice,
     guest,
     ha,
     ha_rules,
@@ -44,7 +45,13 @@ def emergency(_):
     return EmergencyReport()
 
 
-@fleet(targets=Targets.NONE, local=True, positional=("code",), help={"code": "A finding code, or a prefix of one."})
+@fleet(
+    read_only=True,
+    targets=Targets.NONE,
+    local=True,
+    positional=("code",),
+    help={"code": "A finding code, or a prefix of one."},
+)
 def explain(_, code):
     """Explain a finding code and its fix.
 
@@ -109,7 +116,7 @@ def parse(_, parser):
 
 
 ns = Collection(
-    merged_collection(cluster, [cluster_members, cluster, cluster_corosync, cluster_certificates]),
+    merged_collection(cluster, [cluster, cluster_members, cluster_corosync, cluster_qdevice, cluster_certificates]),
     guest,
     merged_collection(ha, [ha, ha_rules]),
     node,

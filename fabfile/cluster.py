@@ -50,7 +50,7 @@ def status(c):
     return cluster_status(c.fleet)
 
 
-@fleet(name="list", targets=Targets.CLUSTERS, lists=True, preconnect=True)
+@fleet(read_only=True, name="list", targets=Targets.CLUSTERS, lists=True, preconnect=True)
 def list_(c):
     """List all clusters with their worst finding.
 
@@ -170,8 +170,11 @@ def exec_(c, command="", timeout=""):
 
 
 @fleet(
+    procedure="corosync.expected_votes.procedure:SetExpectedVotes",
+    other_procedures={"cluster.expected-restore": "corosync.expected_votes.procedure:RestoreExpectedVotes"},
+    needs="lease",
+    single_node=True,
     positional=("votes",),
-    changes=True,
     needs_cluster=True,
     iterable=("off",),
     help={
@@ -201,101 +204,8 @@ def expected(c, off, votes="", restore=False, hold=False):
 
 
 @fleet(
-    positional=("name",),
-    targets=Targets.ONE,
-    changes=True,
-    iterable=("address",),
-    help={
-        "name": "The cluster name, as in hosts.toml.",
-        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
-        "votes": "The number of votes of the node.",
-    },
-)
-def create(c, name, address, votes="1"):
-    """Create a cluster on one node.
-
-    The node keeps its guests. Checks the node's name and addresses, and looks for
-    leftovers of another cluster first. Succeeds only when the node is quorate and
-    /etc/pve is writable.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
-
-      pvefleet cluster.create prod pve01 --plan
-    """
-    from pvefleet.membership import membership_command as membership
-
-    return membership.create(c.fleet, name, addresses=tuple(address), votes=votes)
-
-
-@fleet(
-    targets=Targets.NAMED,
-    changes=True,
-    iterable=("address",),
-    help={
-        "to": "The cluster, or the member to join through; default: any quorate member.",
-        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
-        "votes": "The number of votes of each node.",
-        "transport": "ssh: exchange SSH keys first and use them; api: use the member's root password.",
-        "fingerprint": "The member's certificate fingerprint, for --transport api; default: read from the member.",
-        "redo-qdevice": "Remove the QDevice first, and set it up again if the new number of nodes is even.",
-    },
-)
-def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qdevice=False):
-    """Join nodes to the cluster.
-
-    Runs all checks of cluster.preflight, then joins one node at a time and skips
-    existing members. The native commands never prompt or wait indefinitely. A
-    join succeeds when all nodes see the new member, and it has quorum, connected
-    links, a writable /etc/pve, a certificate and a working SSH login. An
-    interrupted join is resumed.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
-
-      pvefleet cluster.join pve02 pve03 --plan
-      pvefleet cluster.join pve04 --to pve01 --transport api --yes < password
-    """
-    from pvefleet.membership import membership_command as membership
-
-    return membership.join(
-        c.fleet,
-        to=to,
-        addresses=tuple(address),
-        votes=votes,
-        transport=transport,
-        fingerprint=fingerprint,
-        redo_qdevice=redo_qdevice,
-    )
-
-
-@fleet(
-    follows=True,
-    iterable=("accept",),
-    help={
-        "answers": "A TOML file with nodes, first, links, addresses and qdevice, instead of questions.",
-        "language": "en or fr; default: the locale.",
-        "plan": "Ask the questions, run the pre-checks, show the plan and exit.",
-        "yes": "Run without asking for confirmation.",
-        "accept": ACCEPT_HELP,
-    },
-)
-def wizard(c, accept, answers="", language="", plan=False, yes=False):
-    """Create a cluster interactively.
-
-    Builds the cluster in hosts.toml from standalone nodes: asks questions, runs
-    the pre-checks, shows every command, and then runs the commands in order.
-    After an interruption, start the wizard again to continue. Each stage is a
-    separate run; see pvefleet run.list.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
-
-      pvefleet cluster.wizard
-      pvefleet cluster.wizard --answers prod.toml --language fr --plan
-    """
-    from pvefleet.app.change import ChangeOptions
-    from pvefleet.wizards.cluster_command import wizard as run_wizard
-
-    options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
-    return run_wizard(c.fleet, answers=answers, language=language, options=options)
-
-
-@fleet(
+    to_names="directory",
+    scheduled=True,
     positional=("node",),
     local=True,
     narrowing=("node", "keep"),
@@ -327,7 +237,9 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
 
 
 @fleet(
-    changes=True,
+    procedure="cluster_power.shutdown_cluster:ShutdownCluster",
+    other_procedures={"cluster.shutdown --emergency": "cluster_power.emergency.procedure:EmergencyShutdown"},
+    node_power="off",
     help={
         "stop-rest": "Hard-stop guests that do not shut down within their timeout.",
         "emergency": "Shut down in any cluster state, for a UPS. Requires --deadline; implies --stop-rest.",
@@ -359,6 +271,7 @@ def shutdown(c, stop_rest=False, emergency=False, deadline="", auto_start=False)
 
 
 @fleet(
+    other_procedures={"cluster.start": "cluster_power.start_cluster:StartCluster"},
     follows=True,
     iterable=("accept",),
     help={

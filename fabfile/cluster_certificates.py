@@ -23,9 +23,10 @@ def certs(c):
 
 
 @fleet(
+    procedure="certificates.renew_certificates:RenewCertificates",
+    needs="named nodes",
     name="renew-certs",
     positional=("node",),
-    changes=True,
     help={"authority": "Create a new cluster CA first; Proxmox VE never renews it. Requires all nodes."},
 )
 def renew_certs(c, authority=False):
@@ -46,8 +47,8 @@ def renew_certs(c, authority=False):
 
 
 @fleet(
+    procedure="certificates.custom_certificate:SetCertificate",
     name="cert-set",
-    changes=True,
     targets=Targets.ONE,
     help={"cert": "The PEM file with the certificate chain.", "key": "The PEM file with the private key."},
 )
@@ -66,7 +67,7 @@ def cert_set(c, cert, key):
     return set_certificate(c.fleet, cert, key)
 
 
-@fleet(name="cert-delete", changes=True, targets=Targets.ONE)
+@fleet(procedure="certificates.custom_certificate:DeleteCertificate", name="cert-delete", targets=Targets.ONE)
 def cert_delete(c):
     """Remove a node's custom certificate.
 
@@ -99,8 +100,8 @@ def acme_status(c):
 
 
 @fleet(
+    procedure="certificates.acme:RegisterAcmeAccount",
     name="acme-register",
-    changes=True,
     positional=("contact",),
     help={
         "contact": "Your email address.",
@@ -126,8 +127,8 @@ def acme_register(_c, contact, directory="staging", account="", eab=""):
 
 
 @fleet(
+    procedure="certificates.acme:AddAcmePlugin",
     name="acme-plugin",
-    changes=True,
     positional=("plugin",),
     help={
         "plugin": "The plugin ID.",
@@ -150,8 +151,9 @@ def acme_plugin(_c, plugin, api, data, delay="30"):
 
 
 @fleet(
+    procedure="certificates.acme:OrderCertificate",
+    needs="quorum",
     name="acme-order",
-    changes=True,
     targets=Targets.ONE,
     iterable=("domain",),
     help={

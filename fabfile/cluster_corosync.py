@@ -26,7 +26,14 @@ def corosync(c):
     return corosync_report(c.fleet.facts(HA, SETTINGS))
 
 
-@fleet(name="restart-corosync", positional=("node",), changes=True, needs_cluster=True, help={"disarm-ha": _DISARM})
+@fleet(
+    procedure="corosync.restart_corosync:RestartCorosync",
+    needs="all nodes",
+    name="restart-corosync",
+    positional=("node",),
+    needs_cluster=True,
+    help={"disarm-ha": _DISARM},
+)
 def restart_corosync(c, disarm_ha=False):
     """Restart corosync, one node at a time.
 
@@ -50,8 +57,9 @@ def restart_corosync(c, disarm_ha=False):
 
 
 @fleet(
+    procedure="corosync.set_totem:SetTotem",
+    needs="all nodes",
     name="set-totem",
-    changes=True,
     needs_cluster=True,
     iterable=("set",),
     help={"set": "KEY=VALUE, such as token=5000 or interface.1.knet_link_priority=10. KEY= unsets it. Repeatable."},
@@ -73,8 +81,9 @@ def set_totem(_c, set):
 
 
 @fleet(
+    procedure="corosync.change_links:AddLink",
+    needs="all nodes",
     name="add-link",
-    changes=True,
     needs_cluster=True,
     iterable=("address",),
     help={
@@ -99,7 +108,10 @@ def add_link(c, link, address, disarm_ha=False):
 
 
 @fleet(
-    name="remove-link", changes=True, needs_cluster=True, help={"link": "The number of the link.", "disarm-ha": _DISARM}
+    procedure="corosync.change_links:RemoveLink",
+    name="remove-link",
+    needs_cluster=True,
+    help={"link": "The number of the link.", "disarm-ha": _DISARM},
 )
 def remove_link(c, link, disarm_ha=False):
     """Remove a corosync link without a restart.
@@ -116,8 +128,8 @@ def remove_link(c, link, disarm_ha=False):
 
 
 @fleet(
+    procedure="corosync.change_links:ChangeLink",
     name="change-link",
-    changes=True,
     needs_cluster=True,
     iterable=("address", "over_address"),
     help={
@@ -144,7 +156,13 @@ def change_link(c, link, address, over_address, over="", disarm_ha=False):
     return link_probe.change_link(c.fleet, link, address, over, over_address, disarm_ha=disarm_ha)
 
 
-@fleet(name="refresh-node", changes=True, needs_cluster=True, targets=Targets.ONE)
+@fleet(
+    procedure="corosync.refresh_node:RefreshNode",
+    needs="lease",
+    name="refresh-node",
+    needs_cluster=True,
+    targets=Targets.ONE,
+)
 def refresh_node(c):
     """Update a node's outdated corosync.conf.
 
@@ -162,9 +180,9 @@ def refresh_node(c):
 
 
 @fleet(
+    procedure="corosync.test_link:TestLink",
     name="test-link",
     positional=("node",),
-    changes=True,
     needs_cluster=True,
     help={
         "link": "The number of the link.",

@@ -1,30 +1,139 @@
-"""The ``cluster`` tasks that check a node before it joins, remove or reset a node, and manage the QDevice."""
+"""The ``cluster`` tasks that create a cluster, and check, add, remove or reset its members."""
 
+from pvefleet.app.option_help import ACCEPT_HELP
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
 
 
-@fleet(reads=True, local=True)
-def compare(c):
-    """Show which node's /etc/pve wins on rejoin.
+@fleet(
+    follows=True,
+    iterable=("accept",),
+    help={
+        "answers": "A TOML file with nodes, first, links, addresses and qdevice, instead of questions.",
+        "language": "en or fr; default: the locale.",
+        "plan": "Ask the questions, run the pre-checks, show the plan and exit.",
+        "yes": "Run without asking for confirmation.",
+        "accept": ACCEPT_HELP,
+    },
+)
+def wizard(c, accept, answers="", language="", plan=False, yes=False):
+    """Create a cluster interactively.
 
-    Compares the pmxcfs databases of separated nodes and shows which changes would
-    be lost. The highest version wins, regardless of quorum. Run this before a
-    node rejoins a cluster in which you lowered expected votes: boot the node
-    isolated from the others, or with corosync stopped. Makes no changes. On a
-    node, --alone shows only that node's version.
-    Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
+    Builds the cluster in hosts.toml from standalone nodes: asks questions, runs
+    the pre-checks, shows every command, and then runs the commands in order.
+    After an interruption, start the wizard again to continue. Each stage is a
+    separate run; see pvefleet run.list.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
+
+      pvefleet cluster.wizard
+      pvefleet cluster.wizard --answers prod.toml --language fr --plan
     """
-    from pvefleet.facts.database import DATABASE
-    from pvefleet.status.compare import compare_report
+    from pvefleet.app.change import ChangeOptions
+    from pvefleet.wizards.cluster_command import wizard as run_wizard
 
-    return compare_report(c.fleet.facts(DATABASE))
+    options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
+    return run_wizard(c.fleet, answers=answers, language=language, options=options)
 
 
 @fleet(
+    read_only=True,
+    to_names="cluster",
+    positional=("node",),
+    preconnect=True,
+    iterable=("address",),
+    help={
+        "to": "The cluster to join, or one of its members; default: the nodes' cluster in hosts.toml.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "with-testinfra": "Also run the pytest-testinfra acceptance suite on these nodes and the members.",
+    },
+)
+def preflight(c, address, to="", with_testinfra=False):
+    """Check whether nodes can join the cluster.
+
+    Checks the named nodes, or all standalone nodes. Each node: no guests, a valid
+    name, no leftover cluster configuration. Against the members: versions,
+    clocks, storages and links. Each pair, in both directions: SSH, API, corosync
+    traffic on every link, latency and MTU. Makes no changes.
+    Exit codes: 0 all checks passed, 4 warnings, 5 critical, 11 unreachable.
+
+      pvefleet cluster.preflight pve02 pve03 --to prod
+    """
+    from pvefleet.membership.preflight_command import preflight as run_preflight
+
+    return run_preflight(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)
+
+
+@fleet(
+    procedure="membership.create:CreateCluster",
+    positional=("name",),
+    targets=Targets.ONE,
+    iterable=("address",),
+    help={
+        "name": "The cluster name, as in hosts.toml.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "votes": "The number of votes of the node.",
+    },
+)
+def create(c, name, address, votes="1"):
+    """Create a cluster on one node.
+
+    The node keeps its guests. Checks the node's name and addresses, and looks for
+    leftovers of another cluster first. Succeeds only when the node is quorate and
+    /etc/pve is writable.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
+
+      pvefleet cluster.create prod pve01 --plan
+    """
+    from pvefleet.membership import membership_command as membership
+
+    return membership.create(c.fleet, name, addresses=tuple(address), votes=votes)
+
+
+@fleet(
+    procedure="membership.join:JoinCluster",
+    targets=Targets.NAMED,
+    iterable=("address",),
+    help={
+        "to": "The cluster, or the member to join through; default: any quorate member.",
+        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
+        "votes": "The number of votes of each node.",
+        "transport": "ssh: exchange SSH keys first and use them; api: use the member's root password.",
+        "fingerprint": "The member's certificate fingerprint, for --transport api; default: read from the member.",
+        "redo-qdevice": "Remove the QDevice first, and set it up again if the new number of nodes is even.",
+    },
+)
+def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qdevice=False):
+    """Join nodes to the cluster.
+
+    Runs all checks of cluster.preflight, then joins one node at a time and skips
+    existing members. The native commands never prompt or wait indefinitely. A
+    join succeeds when all nodes see the new member, and it has quorum, connected
+    links, a writable /etc/pve, a certificate and a working SSH login. An
+    interrupted join is resumed.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
+
+      pvefleet cluster.join pve02 pve03 --plan
+      pvefleet cluster.join pve04 --to pve01 --transport api --yes < password
+    """
+    from pvefleet.membership import membership_command as membership
+
+    return membership.join(
+        c.fleet,
+        to=to,
+        addresses=tuple(address),
+        votes=votes,
+        transport=transport,
+        fingerprint=fingerprint,
+        redo_qdevice=redo_qdevice,
+    )
+
+
+@fleet(
+    procedure="membership.remove:RemoveNode",
+    needs="lease",
+    node_power="off",
     targets=Targets.NAMED,
     allow_unlisted=True,
-    changes=True,
     needs_cluster=True,
     iterable=("off",),
     help={
@@ -52,7 +161,7 @@ def remove(c, off, dead=False, drain=False):
     return build_procedure(c.fleet, dead=dead, off=tuple(off), drain=drain)
 
 
-@fleet(targets=Targets.ONE, changes=True)
+@fleet(procedure="membership.reset:ResetNode", single_node=True, targets=Targets.ONE)
 def reset(c):
     """Make a former member a standalone node.
 
@@ -70,6 +179,7 @@ def reset(c):
 
 
 @fleet(
+    pins_host_keys=True,
     positional=("node",),
     connects=False,
     help={
@@ -102,87 +212,18 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False, reinstalled=False)
     return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes, reinstalled=reinstalled)
 
 
-@fleet(
-    positional=("node",),
-    preconnect=True,
-    iterable=("address",),
-    help={
-        "to": "The cluster to join, or one of its members; default: the nodes' cluster in hosts.toml.",
-        "address": "NODE:LINK=IP overrides hosts.toml; NODE:LINK=none omits the link. Repeatable.",
-        "with-testinfra": "Also run the pytest-testinfra acceptance suite on these nodes and the members.",
-    },
-)
-def preflight(c, address, to="", with_testinfra=False):
-    """Check whether nodes can join the cluster.
+@fleet(reads=True, local=True)
+def compare(c):
+    """Show which node's /etc/pve wins on rejoin.
 
-    Checks the named nodes, or all standalone nodes. Each node: no guests, a valid
-    name, no leftover cluster configuration. Against the members: versions,
-    clocks, storages and links. Each pair, in both directions: SSH, API, corosync
-    traffic on every link, latency and MTU. Makes no changes.
-    Exit codes: 0 all checks passed, 4 warnings, 5 critical, 11 unreachable.
-
-      pvefleet cluster.preflight pve02 pve03 --to prod
+    Compares the pmxcfs databases of separated nodes and shows which changes would
+    be lost. The highest version wins, regardless of quorum. Run this before a
+    node rejoins a cluster in which you lowered expected votes: boot the node
+    isolated from the others, or with corosync stopped. Makes no changes. On a
+    node, --alone shows only that node's version.
+    Exit codes: 0 no loss, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
     """
-    from pvefleet.membership.preflight_command import preflight as run_preflight
+    from pvefleet.facts.database import DATABASE
+    from pvefleet.status.compare import compare_report
 
-    return run_preflight(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)
-
-
-@fleet(
-    name="qdevice-setup",
-    changes=True,
-    needs_cluster=True,
-    positional=("host",),
-    help={
-        "host": "The IP address of a Debian or Ubuntu host outside the cluster.",
-        "install": "Install corosync-qdevice on the nodes and corosync-qnetd on the host, if they are missing.",
-    },
-)
-def qdevice_setup(_c, host, install=False):
-    """Add a QDevice vote to an even-sized cluster.
-
-    The QNetd server runs on a host that is neither a node nor a guest of the
-    cluster. Checks first that all nodes are online, the packages are installed,
-    TCP port 5403 is reachable, and root can log in to the host from a node.
-    Removes leftovers of an interrupted setup. Succeeds when the QDevice is
-    connected on every node and provides its vote.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
-
-      pvefleet cluster.qdevice-setup 192.0.2.9 --install --plan
-    """
-    from pvefleet.membership.qdevice_command import setup
-
-    return setup(host, install=install)
-
-
-@fleet(
-    name="qdevice-remove",
-    changes=True,
-    help={"purge-host": "Also remove corosync-qnetd from the server. Refused while another cluster uses it."},
-)
-def qdevice_remove(c, purge_host=False):
-    """Remove the QDevice from the cluster.
-
-    All nodes must be online.
-    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
-
-      pvefleet cluster.qdevice-remove
-    """
-    from pvefleet.membership.qdevice_command import remove
-
-    return remove(c.fleet, purge_host=purge_host)
-
-
-@fleet(name="qdevice-status", reads=True, local=True)
-def qdevice_status(c):
-    """Show the QDevice, its server and its vote.
-
-    Shows whether the QDevice is connected on every node, whether it provides its
-    vote, and which clusters its QNetd server serves.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 unreachable, 13 unparsable.
-
-      pvefleet cluster.qdevice-status
-    """
-    from pvefleet.membership.qdevice_command import status
-
-    return status(c.fleet)
+    return compare_report(c.fleet.facts(DATABASE))

@@ -35,8 +35,9 @@ def list_(c, guests="@all"):
 
 
 @fleet(
+    procedure="guest_power.procedures:StartGuests",
+    needs="quorum",
     positional=("guests",),
-    changes=True,
     iterable=("off",),
     help={
         "guests": _GUESTS,
@@ -63,7 +64,12 @@ def start(c, guests="", was_running=False, off=None):
     return start_guests(c.fleet, guests, was_running=was_running, off=off or ())
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT, "hold-for": _HOLD_FOR})
+@fleet(
+    procedure="guest_power.procedures:ShutDownGuests",
+    needs="quorum",
+    positional=("guests",),
+    help={"guests": _GUESTS, "timeout": _TIMEOUT, "hold-for": _HOLD_FOR},
+)
 def shutdown(c, guests, timeout="", hold_for=""):
     """Shut down VMs and containers cleanly.
 
@@ -82,7 +88,12 @@ def shutdown(c, guests, timeout="", hold_for=""):
     return power_off(c.fleet, ShutDownGuests, guests, timeout=timeout, hold_for=hold_for)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "hold-for": _HOLD_FOR})
+@fleet(
+    procedure="guest_power.procedures:StopGuests",
+    needs="lease",
+    positional=("guests",),
+    help={"guests": _GUESTS, "hold-for": _HOLD_FOR},
+)
 def stop(c, guests, hold_for=""):
     """Stop guests at once, like a power cut.
 
@@ -100,7 +111,11 @@ def stop(c, guests, hold_for=""):
     return power_off(c.fleet, StopGuests, guests, hold_for=hold_for)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})
+@fleet(
+    procedure="guest_power.procedures:RebootGuests",
+    positional=("guests",),
+    help={"guests": _GUESTS, "timeout": _TIMEOUT},
+)
 def reboot(c, guests, timeout=""):
     """Reboot running VMs and containers.
 
@@ -118,7 +133,7 @@ def reboot(c, guests, timeout=""):
     return change_power(c.fleet, RebootGuests, guests, timeout=timeout)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(procedure="guest_power.procedures:ResumeGuests", needs="lease", positional=("guests",), help={"guests": _GUESTS})
 def resume(c, guests):
     """Resume paused or hibernated VMs.
 
@@ -150,7 +165,13 @@ def console(c, guest):
     return open_console(c.fleet, guest)
 
 
-@fleet(positional=("guest",), changes=True, help={"guest": "The guest's VMID or name."})
+@fleet(
+    procedure="guests.unlock:RemoveLock",
+    needs="quorum",
+    single_node=True,
+    positional=("guest",),
+    help={"guest": "The guest's VMID or name."},
+)
 def unlock(c, guest):
     """Remove any stale lock from a guest.
 
@@ -167,8 +188,9 @@ def unlock(c, guest):
 
 
 @fleet(
+    procedure="failover.procedure:Failover",
+    single_node=True,
     positional=("lost",),
-    changes=True,
     needs_cluster=True,
     standalone_command="runbook.show cluster-lost",
     iterable=("off",),
@@ -201,8 +223,8 @@ def failover(c, off, lost="", to="", guests="@all", start="onboot", died=""):
 
 
 @fleet(
+    procedure="migration.migrate_and_failback:Migrate",
     positional=("guests", "to"),
-    changes=True,
     needs_cluster=True,
     help={"to": "Target node. Default: any node with enough capacity.", "guests": _GUESTS},
 )
@@ -227,7 +249,10 @@ def migrate(c, to="", guests=""):
 
 
 @fleet(
-    positional=("guests", "to"), changes=True, help={"to": "The node that has the guests' replicas.", "guests": _GUESTS}
+    procedure="migration.migrate_and_failback:Switchover",
+    needs="named nodes",
+    positional=("guests", "to"),
+    help={"to": "The node that has the guests' replicas.", "guests": _GUESTS},
 )
 def switchover(c, to="", guests=""):
     """Migrate guests to their replication target.
@@ -247,7 +272,11 @@ def switchover(c, to="", guests=""):
     return build_migration(c.fleet, Switchover, to=to, guests=guests)
 
 
-@fleet(positional=("to",), changes=True, help={"to": "The node that is back online.", "guests": _GUESTS})
+@fleet(
+    procedure="migration.migrate_and_failback:Failback",
+    positional=("to",),
+    help={"to": "The node that is back online.", "guests": _GUESTS},
+)
 def failback(c, to="", guests="@all"):
     """Move guests back to a node after a failover.
 
@@ -269,7 +298,10 @@ def failback(c, to="", guests="@all"):
 
 
 @fleet(
-    positional=("node",), changes=True, needs_cluster=True, help={"node": "The node that was down.", "guests": _GUESTS}
+    procedure="failover.salvage:Salvage",
+    positional=("node",),
+    needs_cluster=True,
+    help={"node": "The node that was down.", "guests": _GUESTS},
 )
 def salvage(c, node="", guests="@all"):
     """Save unreplicated data after a failover.
@@ -315,8 +347,10 @@ def backups(c, guests="@all"):
 
 
 @fleet(
+    procedure="recovery.guest_restore.procedure:RestoreGuests",
+    other_procedures={"guest.restore --test": "recovery.guest_restore.trial:RunRestoreTests"},
+    needs="quorum",
     positional=("guests",),
-    changes=True,
     iterable=("off", "map_storage", "map_bridge"),
     narrowing=("as_", "before", "archive"),
     help={

@@ -44,8 +44,9 @@ _OPTIONS = {
 
 
 @fleet(
+    procedure="ha.manage_resources:AddGuests",
+    needs="quorum",
     positional=("guests",),
-    changes=True,
     help={"guests": _GUESTS, "state": f"{_STATE} Default: the guest's current state.", **_OPTIONS},
 )
 def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None, comment=None):  # noqa: ARG001
@@ -65,7 +66,13 @@ def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None,
     return resources_command.add_resources(guests, state=state, **options)
 
 
-@fleet(name="set", positional=("guests",), changes=True, help={"guests": _GUESTS, "state": _STATE, **_OPTIONS})
+@fleet(
+    procedure="ha.manage_resources:SetGuests",
+    needs="quorum",
+    name="set",
+    positional=("guests",),
+    help={"guests": _GUESTS, "state": _STATE, **_OPTIONS},
+)
 def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None, comment=None):  # noqa: ARG001
     """Change the state or options of HA resources.
 
@@ -83,7 +90,7 @@ def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None
     return resources_command.set_resources(guests, state=state, **options)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(procedure="ha.manage_resources:DisableGuests", needs="quorum", positional=("guests",), help={"guests": _GUESTS})
 def disable(c, guests):  # noqa: ARG001
     """Set HA resources to ignored; guests stay up.
 
@@ -98,7 +105,7 @@ def disable(c, guests):  # noqa: ARG001
     return DisableGuests(guests)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(procedure="ha.manage_resources:EnableGuests", positional=("guests",), help={"guests": _GUESTS})
 def enable(c, guests):  # noqa: ARG001
     """Resume HA management of ignored resources.
 
@@ -112,7 +119,7 @@ def enable(c, guests):  # noqa: ARG001
     return EnableGuests(guests)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+@fleet(procedure="ha.manage_resources:RemoveGuests", needs="quorum", positional=("guests",), help={"guests": _GUESTS})
 def remove(c, guests):  # noqa: ARG001
     """Remove guests from HA without stopping them.
 
@@ -127,7 +134,10 @@ def remove(c, guests):  # noqa: ARG001
     return RemoveGuests(guests)
 
 
-@fleet(changes=True, help={"ignore": "Allow HA guests to be started, stopped and migrated manually while disarmed."})
+@fleet(
+    procedure="ha.disarm:DisarmHa",
+    help={"ignore": "Allow HA guests to be started, stopped and migrated manually while disarmed."},
+)
 def disarm(_c, ignore=False):
     """Disarm HA for cluster-wide maintenance.
 
@@ -144,7 +154,8 @@ def disarm(_c, ignore=False):
 
 
 @fleet(
-    changes=True,
+    procedure="ha.disarm:ArmHa",
+    needs="quorum",
     iterable=("off",),
     help={"off": "NODE=REASON: state how you know that NODE is powered off, unless its BMC confirms it. Repeatable."},
 )
@@ -185,9 +196,10 @@ def maintenance(c, switch):
 
 
 _GUEST = "VMID or name of the guest."
+_MOVE = {"guest": _GUEST, "to": "Target node."}
 
 
-@fleet(positional=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
+@fleet(procedure="migration.ha_migrate:MigrateGuest", positional=("guest", "to"), help=_MOVE)
 def migrate(c, guest, to):
     """Migrate an HA resource to another node.
 
@@ -204,7 +216,7 @@ def migrate(c, guest, to):
     return MigrateGuest(guest, target(c.fleet, to))
 
 
-@fleet(positional=("guest", "to"), changes=True, help={"guest": _GUEST, "to": "Target node."})
+@fleet(procedure="migration.ha_migrate:RelocateGuest", positional=("guest", "to"), help=_MOVE)
 def relocate(c, guest, to):
     """Stop an HA resource and start it elsewhere.
 
@@ -225,6 +237,7 @@ _YES = "Do not ask for confirmation."
 
 
 @fleet(
+    other_procedures={"ha.recover": "ha.recover:RecoverGuest"},
     positional=("guest",),
     follows=True,
     iterable=("accept",),

@@ -34,7 +34,7 @@ def groups(c):
     return ha_groups_report(c.fleet.facts(HA))
 
 
-@fleet(positional=("name",), changes=True, help=HA_RULE_HELP)
+@fleet(procedure="ha.manage_rules:AddRule", needs="quorum", positional=("name",), help=HA_RULE_HELP)
 def add_rule(
     _c, name, guests="", prefer="", avoid="", together=False, apart=False, strict=False, comment=None, off=False
 ):
@@ -65,7 +65,7 @@ _CHANGES = {
 }
 
 
-@fleet(positional=("name",), changes=True, help=_CHANGES)
+@fleet(procedure="ha.manage_rules:SetRule", needs="quorum", positional=("name",), help=_CHANGES)
 def set_rule(
     _c,
     name,
@@ -100,7 +100,7 @@ def set_rule(
     return rules_command.set_rule(name, rules_command.parse_rule_options(**rule, comment=comment))
 
 
-@fleet(positional=("name",), changes=True, help={"name": HA_RULE_HELP["name"]})
+@fleet(procedure="ha.manage_rules:RemoveRule", positional=("name",), help={"name": HA_RULE_HELP["name"]})
 def remove_rule(_c, name):
     """Delete an HA rule; its resources stay in HA.
 
@@ -124,7 +124,7 @@ _GROUP = {
 }
 
 
-@fleet(positional=("name",), changes=True, help=_GROUP)
+@fleet(procedure="ha.manage_groups:AddGroup", positional=("name",), help=_GROUP)
 def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="", comment=None):
     """Create an HA group (Proxmox VE 8).
 
@@ -142,8 +142,8 @@ def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="
 
 
 @fleet(
+    procedure="ha.manage_groups:SetGroup",
     positional=("name",),
-    changes=True,
     help={**_GROUP, **{name: _CHANGES[name] for name in ("add_guests", "drop_guests", "no_strict")}},
 )
 def set_group(
@@ -174,7 +174,7 @@ def set_group(
     return rules_command.set_group(name, rules_command.parse_rule_options(**group, comment=comment))
 
 
-@fleet(positional=("name",), changes=True, help={"name": _GROUP["name"]})
+@fleet(procedure="ha.manage_groups:RemoveGroup", positional=("name",), help={"name": _GROUP["name"]})
 def remove_group(_c, name):
     """Delete an HA group (Proxmox VE 8).
 

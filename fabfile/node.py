@@ -109,6 +109,7 @@ def test_alert(c):
 
 
 @fleet(
+    read_only=True,
     targets=Targets.ONE,
     help={
         "confirm": "State that the node is powered off, with the text: NODE is off.",
@@ -183,8 +184,8 @@ def ssh(c, node):
 
 
 @fleet(
+    procedure="maintenance.drain_node:Drain",
     targets=Targets.ONE,
-    changes=True,
     needs_cluster=True,
     help={
         "stop-rest": "Shut down guests that cannot be migrated. node.undrain starts them again.",
@@ -212,7 +213,7 @@ def drain(c, stop_rest=False, eject=False, suspend_rules=False):
     return Drain(target.name, stop_rest=stop_rest, eject=eject, suspend_rules=suspend_rules)
 
 
-@fleet(targets=Targets.ONE, changes=True, needs_cluster=True)
+@fleet(procedure="maintenance.undrain_node:Undrain", needs="named nodes", targets=Targets.ONE, needs_cluster=True)
 def undrain(c):
     """Return a drained node to service.
 
@@ -235,8 +236,10 @@ _EMPTYING = {
 
 
 @fleet(
+    procedure="maintenance.reboot_nodes:Reboot",
+    needs="all nodes",
+    node_power="reboot",
     targets=Targets.NAMED,
-    changes=True,
     needs_cluster=True,
     standalone_command="cluster.exec {node} -- systemctl reboot",
     help={
@@ -267,7 +270,7 @@ def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False, suspe
     )
 
 
-@fleet(targets=Targets.NAMED, changes=True)
+@fleet(procedure="maintenance.update_nodes:Update", targets=Targets.NAMED)
 def update(c):
     """Upgrade packages without a reboot.
 
@@ -286,7 +289,14 @@ def update(c):
     return Update(tuple(target.name for target in c.fleet.targets))
 
 
-@fleet(targets=Targets.ONE, changes=True, needs_cluster=True, standalone_command="cluster.shutdown", help=_EMPTYING)
+@fleet(
+    procedure="maintenance.shutdown_node:Shutdown",
+    node_power="off",
+    targets=Targets.ONE,
+    needs_cluster=True,
+    standalone_command="cluster.shutdown",
+    help=_EMPTYING,
+)
 def shutdown(c, stop_rest=False, eject=False):
     """Drain a node and power it off.
 
@@ -341,9 +351,11 @@ def check_db(c):
 
 
 @fleet(
+    procedure="recovery.database.repair:RepairDatabase",
+    needs="lease",
+    single_node=True,
     name="repair-db",
     targets=Targets.ONE,
-    changes=True,
     iterable=("off",),
     help={
         "backup": "Use this backup: newest, a name from node.check-db, or a file from cluster.backup --with-secrets.",
@@ -370,9 +382,10 @@ def repair_db(c, off, backup="", salvage=False, passphrase_file=""):
 
 
 @fleet(
+    procedure="recovery.node_restore.procedure:RestoreNode",
+    pins_host_keys=True,
     positional=("node", "backup"),
     iterable=("nic", "off"),
-    changes=True,
     help={
         "node": "The node to restore.",
         "backup": "A file or directory from cluster.backup. Omit it to only release held guests.",
@@ -413,6 +426,7 @@ def restore(c, node, backup="", passphrase_file="", nic=None, keep_network=False
 
 
 @fleet(
+    read_only=True,
     targets=Targets.ONE,
     preconnect=True,
     records=True,

@@ -65,6 +65,7 @@ def log(c, job=""):
 
 
 @fleet(
+    read_only=True,
     positional=("schedule",),
     targets=Targets.NONE,
     help={
@@ -90,8 +91,9 @@ def explain_schedule(c, schedule, zone="", count="5"):
 
 
 @fleet(
+    procedure="replication.create:CreateJob",
+    needs="named nodes",
     positional=("guest", "target"),
-    changes=True,
     needs_cluster=True,
     help={
         "guest": "The guest's VMID.",
@@ -120,8 +122,8 @@ def create(c, guest, target, schedule="", rate="", comment=""):
 
 
 @fleet(
+    procedure="replication.update:UpdateJob",
     positional=("job",),
-    changes=True,
     needs_cluster=True,
     help={
         "job": "The job ID, such as 100-0.",
@@ -145,6 +147,7 @@ def update(c, job, schedule="", rate="", comment=None):
 
 
 @fleet(
+    needs="quorum",
     positional=("job", "text"),
     changes=True,
     needs_cluster=True,
@@ -163,7 +166,13 @@ def schedule(c, job, text):
     return replication_jobs.update(c.fleet, job, schedule=text, rate="", comment=None)
 
 
-@fleet(positional=("job",), changes=True, needs_cluster=True, help={"job": "The job ID, such as 100-0."})
+@fleet(
+    procedure="replication.update:EnableJob",
+    needs="quorum",
+    positional=("job",),
+    needs_cluster=True,
+    help={"job": "The job ID, such as 100-0."},
+)
 def enable(_c, job):
     """Enable a replication job.
 
@@ -179,7 +188,13 @@ def enable(_c, job):
     return EnableJob(job)
 
 
-@fleet(positional=("job",), changes=True, needs_cluster=True, help={"job": "The job ID, such as 100-0."})
+@fleet(
+    procedure="replication.update:DisableJob",
+    needs="quorum",
+    positional=("job",),
+    needs_cluster=True,
+    help={"job": "The job ID, such as 100-0."},
+)
 def disable(_c, job):
     """Disable a replication job.
 
@@ -195,8 +210,9 @@ def disable(_c, job):
 
 
 @fleet(
+    procedure="replication.delete:DeleteJob",
+    needs="quorum",
     positional=("job",),
-    changes=True,
     needs_cluster=True,
     help={
         "job": "The job ID, such as 100-0.",
@@ -221,7 +237,13 @@ def delete(_c, job, keep=False, forget=False):
     return replication_jobs.delete(job, keep=keep, forget=forget)
 
 
-@fleet(positional=("job",), changes=True, needs_cluster=True, help={"job": "The job ID, such as 100-0."})
+@fleet(
+    procedure="replication.run:RunJob",
+    needs="quorum",
+    positional=("job",),
+    needs_cluster=True,
+    help={"job": "The job ID, such as 100-0."},
+)
 def run(_c, job):
     """Run a replication job now and wait for it.
 
@@ -238,8 +260,8 @@ def run(_c, job):
 
 
 @fleet(
+    procedure="replication.apply:ApplyJobs",
     positional=("file",),
-    changes=True,
     needs_cluster=True,
     help={
         "file": "A TOML file of [[copies]] tables.",

@@ -7,7 +7,7 @@ _PLAN = "Show the remaining steps and their impact, and exit: 0 if they can run,
 _CONFIRM = "The confirmation text that the plan asks for if data has changed since the run stopped."
 
 
-@fleet(lists=True, name="list")
+@fleet(single_node=True, read_only=True, lists=True, name="list")
 def list_(c):
     """List runs (recorded changes), newest first.
 
@@ -22,7 +22,7 @@ def list_(c):
     return list_runs(c.fleet)
 
 
-@fleet(positional=("run",))
+@fleet(single_node=True, read_only=True, positional=("run",))
 def show(c, run=""):
     """Show the steps of a run and what to do next.
 
@@ -37,7 +37,7 @@ def show(c, run=""):
     return show_run(c.fleet, run)
 
 
-@fleet(positional=("run",), pages=True)
+@fleet(read_only=True, positional=("run",), pages=True)
 def report(c, run=""):
     """Show a run's timeline and quorum state.
 
@@ -52,6 +52,7 @@ def report(c, run=""):
 
 
 @fleet(
+    single_node=True,
     positional=("run",),
     follows=True,
     iterable=("accept",),
@@ -84,7 +85,7 @@ def resume(c, run="", yes=False, confirm="", accept=None, plan=False):
     return resume_run(c.fleet, run, options, c.commands)
 
 
-@fleet(positional=("run",), follows=True, help={"plan": _PLAN, "yes": _YES, "confirm": _CONFIRM})
+@fleet(single_node=True, positional=("run",), follows=True, help={"plan": _PLAN, "yes": _YES, "confirm": _CONFIRM})
 def undo(c, run="", yes=False, confirm="", plan=False):
     """Undo the changes of a run.
 
@@ -101,7 +102,7 @@ def undo(c, run="", yes=False, confirm="", plan=False):
     return undo_run(c.fleet, run, ChangeOptions(plan=plan, yes=yes, confirm=confirm, as_json=c.as_json))
 
 
-@fleet(positional=("run",))
+@fleet(single_node=True, positional=("run",))
 def pause(c, run):
     """Pause a run before its next step.
 
@@ -116,6 +117,7 @@ def pause(c, run):
 
 
 @fleet(
+    single_node=True,
     follows=True,
     iterable=("off",),
     help={

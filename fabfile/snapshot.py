@@ -33,7 +33,9 @@ def list_(c, guests="@all"):
 
 
 @fleet(
-    changes=True,
+    procedure="snapshots.create:CreateSnapshots",
+    single_node=True,
+    scheduled=True,
     positional=("guests", "name"),
     help={
         "guests": "Select guests, as for snapshot.list: 100,200-220,web*,@tag-X,-@node-Y.",
@@ -77,7 +79,9 @@ def create(c, guests, name, label="", description="", ram=False, only_running=Fa
 
 
 @fleet(
-    changes=True,
+    procedure="snapshots.delete_and_prune:DeleteSnapshots",
+    needs="quorum",
+    single_node=True,
     positional=("guests", "name"),
     help={"guests": "Select guests, as for snapshot.list.", "name": "The snapshot name.", "wait": _WAIT},
 )
@@ -100,7 +104,9 @@ def delete(c, guests, name, wait="600"):
 
 
 @fleet(
-    changes=True,
+    procedure="snapshots.delete_and_prune:PruneSnapshots",
+    single_node=True,
+    scheduled=True,
     asks_to_apply=True,
     positional=("guests",),
     narrowing=("keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "older_than", "label", "match"),
@@ -161,7 +167,10 @@ def prune(
 
 
 @fleet(
-    changes=True, unattended=True, positional=("label",), help={"label": "The snapshot policy's name in hosts.toml."}
+    procedure="snapshots.apply:ApplySnapshots",
+    unattended=True,
+    positional=("label",),
+    help={"label": "The snapshot policy's name in hosts.toml."},
 )
 def apply(c, label):
     """Apply a snapshot policy from hosts.toml.
@@ -183,7 +192,8 @@ def apply(c, label):
 
 
 @fleet(
-    changes=True,
+    procedure="snapshots.rollback:RollbackGuest",
+    single_node=True,
     positional=("guest", "name"),
     help={
         "guest": "The guest's VMID or name.",
@@ -212,7 +222,13 @@ def rollback(c, guest, name, start=False, wait="600"):
     return snapshots.rollback(c.fleet, guest, name, start=start, wait=wait)
 
 
-@fleet(changes=True, positional=("guest",), help={"guest": "The guest's VMID or name."})
+@fleet(
+    procedure="snapshots.unlock:UnlockGuest",
+    needs="quorum",
+    single_node=True,
+    positional=("guest",),
+    help={"guest": "The guest's VMID or name."},
+)
 def unlock(c, guest):
     """Remove a stale lock from a guest.
 

@@ -21,6 +21,9 @@ from pvefleet.core import program
 # Lab tests run `fab`, so code that runs inside pytest prints the same name. This precedes all other product imports.
 program.PROGRAM = "fab"
 
+# Load the tasks as every entry point does, because checks and journals look up their traits.
+import fabfile  # noqa: E402, F401
+
 # Use the thresholds of the command line. With Python's defaults, tests of large clusters spend most of their time in
 # the garbage collector.
 gc.set_threshold(250_000, 10, 50)

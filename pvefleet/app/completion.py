@@ -16,8 +16,6 @@ from pvefleet.core.errors import PvefleetError
 from pvefleet.fleet.environment import Environment, current_environment
 
 _NODE_OPTIONS = (HOSTS, "node", "lost", "to", "target", "off")
-_DIRECTORY_OPTION = ("cluster.backup", "to")
-"""The only option with one of those names whose value is a directory, not a node."""
 _CHOICES = {
     "action": ("cycle", "off", "on", "status"),
     "shell": ("bash", "fish", "zsh"),
@@ -109,7 +107,8 @@ def _known_names_for(typed: TaskTokens, name: str, environment: Environment) -> 
     from pvefleet.fleet.inventory import load_inventory, select_nodes
     from pvefleet.fleet.paths import hosts_toml_in_use, require_hosts_toml
 
-    if name not in (*_NODE_OPTIONS, "guest", "guests", "name", "run") or (typed.name, name) == _DIRECTORY_OPTION:
+    is_directory = name == "to" and typed.task and typed.task.traits.to_names == "directory"
+    if name not in (*_NODE_OPTIONS, "guest", "guests", "name", "run") or is_directory:
         return []
     if environment.has_program("pvecm") and not hosts_toml_in_use(environment):
         from pvefleet.app.node_inventory import inventory_from_corosync

@@ -23,21 +23,6 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
 
-OTHER_REPORTS = frozenset(
-    {
-        "cluster.list",
-        "cluster.preflight",
-        "explain",
-        "node.evidence",
-        "node.why",
-        "replication.explain-schedule",
-        "run.list",
-        "run.report",
-        "run.show",
-    }
-)
-"""The read-only tasks that are not declared with ``reads=True``, because they cannot be replayed from facts."""
-
 _ENDLESS_OPTIONS = ("follow", "hold")
 """Options that make a task run until it is interrupted."""
 
@@ -47,12 +32,11 @@ def find_task(tasks: Collection, name: str, *, change: bool) -> TaskDefinition:
     if name not in tasks.task_names:
         raise unknown_command_error([name], tasks)
     task: TaskDefinition = tasks[name]
-    is_report = task.reads or name in OTHER_REPORTS
-    if task.changes if change else is_report:
+    if task.changes if change else task.read_only:
         return task
     if task.changes:
         raise UsageError(f"{name} changes the cluster", hint="use plan() or apply()")
-    if is_report:
+    if task.read_only:
         raise UsageError(f"{name} is a report, not a change", hint="use report()")
     raise UsageError(
         f"{name} is not available from Python", hint=pvefleet_step("use the command line", f"{PROGRAM} {name}")

@@ -30,28 +30,6 @@ if TYPE_CHECKING:
 _WORKSTATION_PROGRAM = "fab" if PROGRAM in ("fab", "inv", "invoke", "python3 -m invoke") else NAME
 """The program that connects over SSH, for an operator who started the one that runs tasks locally."""
 
-SINGLE_NODE_CHANGES = frozenset(
-    {
-        "cluster.expected",
-        "cluster.reset",
-        "guest.failover",
-        "guest.unlock",
-        "node.repair-db",
-        "run.clean",
-        "run.list",
-        "run.pause",
-        "run.resume",
-        "run.show",
-        "run.undo",
-        "snapshot.create",
-        "snapshot.delete",
-        "snapshot.prune",
-        "snapshot.rollback",
-        "snapshot.unlock",
-    }
-)
-"""The changes that one node may start by itself. The gates still decide: facts that were not read never meet a gate."""
-
 
 def context_on_node(
     context: Any, task: TaskDefinition, source_options: Mapping[str, Any], node: str = ""
@@ -91,7 +69,7 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
     """
     environment = node_environment(environment, task)
     path = task.path
-    if not task.local and path not in SINGLE_NODE_CHANGES:
+    if not (task.local or task.single_node):
         hint = f"run it from a workstation: {_WORKSTATION_PROGRAM} -H NODE {path}"
         raise UsageError(f"{path} requires SSH access to the nodes", hint=hint)
     from pvefleet.fleet.local import LocalNode
@@ -106,7 +84,7 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
             hint=pvefleet_step("", f"{PROGRAM} {path} {name}", condition="for example"),
         )
     node = LocalNode(name)
-    if path in SINGLE_NODE_CHANGES:
+    if task.single_node:
         # A guest selector refers only to the local node's guests.
         return single_node_fleet(environment, node, named=bool(named) or "guests" in task.positional_names)
     entry = NodeEntry(name=name, pve_name=name, cluster="", endpoint=Endpoint("localhost", 0))

@@ -8,6 +8,7 @@ from typing import Any
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.stored_names import kind_name
+from pvefleet.core.task_traits import traits_of
 
 VIEWS = {
     "StatusReport": "pvefleet.status.view:print_status",
@@ -85,92 +86,15 @@ PAGES = {
 RUNBOOK_MODULE = "pvefleet.runbooks.run_command"
 """The module that shows and resumes runbook runs, which are not procedures."""
 
-PROCEDURES = {
-    "cluster.acme-order": "pvefleet.certificates.acme:OrderCertificate",
-    "cluster.acme-plugin": "pvefleet.certificates.acme:AddAcmePlugin",
-    "cluster.acme-register": "pvefleet.certificates.acme:RegisterAcmeAccount",
-    "cluster.add-link": "pvefleet.corosync.change_links:AddLink",
-    "cluster.cert-delete": "pvefleet.certificates.custom_certificate:DeleteCertificate",
-    "cluster.cert-set": "pvefleet.certificates.custom_certificate:SetCertificate",
-    "cluster.change-link": "pvefleet.corosync.change_links:ChangeLink",
-    "cluster.create": "pvefleet.membership.create:CreateCluster",
-    "cluster.join": "pvefleet.membership.join:JoinCluster",
-    "cluster.qdevice-remove": "pvefleet.membership.qdevice:RemoveQdevice",
-    "cluster.qdevice-setup": "pvefleet.membership.qdevice:SetUpQdevice",
-    "cluster.refresh-node": "pvefleet.corosync.refresh_node:RefreshNode",
-    "cluster.remove": "pvefleet.membership.remove:RemoveNode",
-    "cluster.remove-link": "pvefleet.corosync.change_links:RemoveLink",
-    "cluster.test-link": "pvefleet.corosync.test_link:TestLink",
-    "cluster.renew-certs": "pvefleet.certificates.renew_certificates:RenewCertificates",
-    "cluster.shutdown": "pvefleet.cluster_power.shutdown_cluster:ShutdownCluster",
-    "cluster.shutdown --emergency": "pvefleet.cluster_power.emergency.procedure:EmergencyShutdown",
-    "cluster.start": "pvefleet.cluster_power.start_cluster:StartCluster",
-    "cluster.set-totem": "pvefleet.corosync.set_totem:SetTotem",
-    "cluster.expected": "pvefleet.corosync.expected_votes.procedure:SetExpectedVotes",
-    "cluster.expected-restore": "pvefleet.corosync.expected_votes.procedure:RestoreExpectedVotes",
-    "cluster.reset": "pvefleet.membership.reset:ResetNode",
-    "guest.failback": "pvefleet.migration.migrate_and_failback:Failback",
-    "guest.failover": "pvefleet.failover.procedure:Failover",
-    "guest.migrate": "pvefleet.migration.migrate_and_failback:Migrate",
-    "guest.reboot": "pvefleet.guest_power.procedures:RebootGuests",
-    "guest.restore": "pvefleet.recovery.guest_restore.procedure:RestoreGuests",
-    "guest.restore --test": "pvefleet.recovery.guest_restore.trial:RunRestoreTests",
-    "guest.resume": "pvefleet.guest_power.procedures:ResumeGuests",
-    "guest.shutdown": "pvefleet.guest_power.procedures:ShutDownGuests",
-    "guest.start": "pvefleet.guest_power.procedures:StartGuests",
-    "guest.stop": "pvefleet.guest_power.procedures:StopGuests",
-    "guest.salvage": "pvefleet.failover.salvage:Salvage",
-    "guest.switchover": "pvefleet.migration.migrate_and_failback:Switchover",
-    "guest.unlock": "pvefleet.guests.unlock:RemoveLock",
-    "cluster.restart-corosync": "pvefleet.corosync.restart_corosync:RestartCorosync",
-    "ha.add": "pvefleet.ha.manage_resources:AddGuests",
-    "ha.add-group": "pvefleet.ha.manage_groups:AddGroup",
-    "ha.add-rule": "pvefleet.ha.manage_rules:AddRule",
-    "ha.arm": "pvefleet.ha.disarm:ArmHa",
-    "ha.disarm": "pvefleet.ha.disarm:DisarmHa",
-    "ha.disable": "pvefleet.ha.manage_resources:DisableGuests",
-    "ha.enable": "pvefleet.ha.manage_resources:EnableGuests",
-    "ha.migrate": "pvefleet.migration.ha_migrate:MigrateGuest",
-    "ha.recover": "pvefleet.ha.recover:RecoverGuest",
-    "ha.relocate": "pvefleet.migration.ha_migrate:RelocateGuest",
-    "ha.remove": "pvefleet.ha.manage_resources:RemoveGuests",
-    "ha.remove-group": "pvefleet.ha.manage_groups:RemoveGroup",
-    "ha.remove-rule": "pvefleet.ha.manage_rules:RemoveRule",
-    "ha.set": "pvefleet.ha.manage_resources:SetGuests",
-    "node.drain": "pvefleet.maintenance.drain_node:Drain",
-    "node.reboot": "pvefleet.maintenance.reboot_nodes:Reboot",
-    "node.repair-db": "pvefleet.recovery.database.repair:RepairDatabase",
-    "node.restore": "pvefleet.recovery.node_restore.procedure:RestoreNode",
-    "node.shutdown": "pvefleet.maintenance.shutdown_node:Shutdown",
-    "node.undrain": "pvefleet.maintenance.undrain_node:Undrain",
-    "node.update": "pvefleet.maintenance.update_nodes:Update",
-    "ha.set-group": "pvefleet.ha.manage_groups:SetGroup",
-    "ha.set-rule": "pvefleet.ha.manage_rules:SetRule",
-    "replication.apply": "pvefleet.replication.apply:ApplyJobs",
-    "replication.create": "pvefleet.replication.create:CreateJob",
-    "replication.delete": "pvefleet.replication.delete:DeleteJob",
-    "replication.disable": "pvefleet.replication.update:DisableJob",
-    "replication.enable": "pvefleet.replication.update:EnableJob",
-    "replication.run": "pvefleet.replication.run:RunJob",
-    "replication.update": "pvefleet.replication.update:UpdateJob",
-    "snapshot.apply": "pvefleet.snapshots.apply:ApplySnapshots",
-    "snapshot.create": "pvefleet.snapshots.create:CreateSnapshots",
-    "snapshot.delete": "pvefleet.snapshots.delete_and_prune:DeleteSnapshots",
-    "snapshot.prune": "pvefleet.snapshots.delete_and_prune:PruneSnapshots",
-    "snapshot.rollback": "pvefleet.snapshots.rollback:RollbackGuest",
-    "snapshot.unlock": "pvefleet.snapshots.unlock:UnlockGuest",
-}
-"""The procedure classes, by the name in the journal, which is also the task's name."""
-
 
 def procedure_class(name: str) -> type[Any]:
     """Return the class of the procedure *name*. Raise Refused if this version does not have it."""
-    if name not in PROCEDURES:
+    if not (reference := traits_of(name).procedures.get(name)):
         raise Refused(
             f"this version of pvefleet does not know the procedure {name}",
             hint="use the version of pvefleet that started the run",
         )
-    found: type[Any] = _import_object(PROCEDURES[name])
+    found: type[Any] = _import_object(f"pvefleet.{reference}")
     return found
 
 

@@ -17,6 +17,7 @@ from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_wit
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_traits import DECLARED
 from pvefleet.views.ending import restore_sigint_handler
 from pvefleet.views.output import Output
 
@@ -230,4 +231,10 @@ def _print_report(report: Any, fleet: Any, *, output: Output, json_lines: bool) 
 
 def fleet(**options: Any) -> Callable[[Callable[..., Any]], FleetTask]:
     """Return a decorator that makes a function a task. It takes the options of :class:`TaskDefinition`."""
-    return lambda body: FleetTask(body, **options)
+
+    def declare(body: Callable[..., Any]) -> FleetTask:
+        task = FleetTask(body, **options)
+        DECLARED.update(dict.fromkeys((task.path, *task.traits.procedures), task.traits))
+        return task
+
+    return declare

@@ -16,6 +16,7 @@ from pvefleet.app.scope import Targets
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_traits import TaskTraits
 from pvefleet.views.output import Output
 
 _MAX_DIGITS = 1000
@@ -37,11 +38,15 @@ class TaskDefinition(Task[Any]):
         preconnect: connect to the nodes while the task's modules are still loading. For tasks that start by reading
             every node; *reads* and *changes* imply it.
         reads: the report is built from facts alone, so it can be recorded and replayed.
+        read_only: the task changes nothing, so the Python API offers its report. *reads* implies it.
         records: the task takes ``--record`` and ``--replay``, but not ``--offline`` or ``--watch``. *reads* implies it.
         as_login: the task runs a command that the operator typed, as the SSH user in hosts.toml. All other tasks run
             their commands as root.
         local: the task can run on a node, with only that node's view.
-        changes: the task returns a procedure, which is planned, confirmed and run.
+        single_node: one node may run the task by itself. The other nodes then count as unreachable, also in gates.
+        changes: the task returns a procedure, which is planned, confirmed and run. *procedure* implies it.
+        procedure: the procedure that has the task's name, as ``module:Class`` below ``pvefleet``, for ``run.resume``.
+        other_procedures: the procedures that an option selects or that the task runs itself, by their name in journals.
         needs_cluster: the task is refused on a standalone host.
         standalone_command: the command that this refusal suggests instead. ``{node}`` stands for the host.
         asks_to_apply: only show the plan unless ``--apply`` is given.
@@ -60,6 +65,7 @@ class TaskDefinition(Task[Any]):
             variable, is a usage error instead of meaning that the option was omitted.
         aliases: a second name for an option, by option name.
         help: the help text of each option.
+        traits: the other fields of :class:`TaskTraits`.
     """
 
     def __init__(
@@ -72,10 +78,14 @@ class TaskDefinition(Task[Any]):
         connects: bool = True,
         preconnect: bool = False,
         reads: bool = False,
+        read_only: bool = False,
         records: bool = False,
         as_login: bool = False,
         local: bool = False,
+        single_node: bool = False,
         changes: bool = False,
+        procedure: str = "",
+        other_procedures: dict[str, str] | None = None,
         needs_cluster: bool = False,
         standalone_command: str = "",
         asks_to_apply: bool = False,
@@ -90,6 +100,7 @@ class TaskDefinition(Task[Any]):
         narrowing: Sequence[str] = (),
         aliases: dict[str, str] | None = None,
         help: dict[str, str] | None = None,
+        **traits: Any,
     ) -> None:
         parameters = self.argspec(body).parameters
         needs_node = targets in (Targets.ONE, Targets.NAMED)
@@ -115,20 +126,23 @@ class TaskDefinition(Task[Any]):
         self.targets = targets
         self.allow_unlisted = allow_unlisted
         self.connects = connects
-        self.preconnect = preconnect or changes or reads
+        self.changes = changes or bool(procedure)
+        self.preconnect = preconnect or self.changes or reads
+        self.read_only = read_only or reads
         self.reads = reads
         self.records = records or reads
         self.as_login = as_login
         self.local = local
-        self.changes = changes
+        self.single_node = single_node
         self.asks_to_apply = asks_to_apply
         self.unattended = unattended
         self.lists = lists
         self.pages = pages
         self.json_alone = json_alone
-        self.follows = follows or changes
+        self.follows = follows or self.changes
         self.narrowing = tuple(narrowing)
         self.option_aliases = {"plan": "dry-run", **(aliases or {})}
+        self.traits = TaskTraits(({self.path: procedure} if procedure else {}) | (other_procedures or {}), **traits)
 
     def get_arguments(self, ignore_unknown_help: bool | None = None) -> list[Argument]:
         """Return the function's arguments and the common options."""

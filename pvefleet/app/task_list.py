@@ -21,17 +21,6 @@ from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.program import with_program_name
 
-SUBJECTS = {
-    "cluster": {
-        "members": "wizard preflight create join remove reset trust compare",
-        "corosync": "corosync restart-corosync set-totem refresh-node add-link change-link remove-link test-link",
-        "qdevice": "qdevice-status qdevice-setup qdevice-remove",
-        "certificates": "certs renew-certs cert-set cert-delete acme-status acme-register acme-plugin acme-order",
-    },
-    "ha": {"rules": "rules groups add-rule set-rule remove-rule add-group set-group remove-group"},
-}
-"""The less frequently used tasks of a group, by subject. Each subject has its own list."""
-
 
 @dataclass(frozen=True, slots=True)
 class TaskListReport:
@@ -90,10 +79,12 @@ def task_list(root: Collection, name: str = "") -> TaskListReport:
     if name not in groups:
         similar = get_close_matches(name, groups, 1)
         raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {similar[0]}?" if similar else "")
-    subjects = SUBJECTS.get(name, {}).items()
-    return TaskListReport(
-        tuple(groups[name].items()), tuple((subject, tasks.replace(" ", ", ")) for subject, tasks in subjects)
+    subjects = tuple(
+        (subject, ", ".join(task.removeprefix(f"{name}.") for task in tasks))
+        for subject, tasks in groups.items()
+        if subject not in root.collections and any(task.startswith(f"{name}.") for task in tasks)
     )
+    return TaskListReport(tuple(groups[name].items()), subjects)
 
 
 def show_list(root: Collection, name: str, program: str) -> NoReturn:
@@ -135,16 +126,11 @@ def print_help_page(page: object) -> None:
 
 
 def tasks_by_group(root: Collection) -> dict[str, dict[str, str]]:
-    """Return the tasks of each group and subject, with their descriptions."""
-    subjects = {
-        f"{group}.{task}": subject
-        for group, group_subjects in SUBJECTS.items()
-        for subject, tasks in group_subjects.items()
-        for task in tasks.split()
-    }
-    groups: dict[str, dict[str, str]] = {name: {} for name in (*root.collections, *subjects.values())}
+    """Return the tasks of each group and subject, with their descriptions. ``NOUN_SUBJECT.py`` has its own list."""
+    groups: dict[str, dict[str, str]] = {name: {} for name in root.collections}
     for task in root.task_names:
         group, dot, _ = task.rpartition(".")
         if dot:
-            groups[subjects.get(task, group)][task] = helpline(root[task]) or ""
+            subject = root[task].__module__.partition(f"fabfile.{group}_")[2]
+            groups.setdefault(subject or group, {})[task] = helpline(root[task]) or ""
     return groups

@@ -16,30 +16,9 @@ from pvefleet.core.advice import Fix, NextStep, manual_step, pvefleet_step, rema
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guests import LOCK_MAY_BE_IN_USE
-
-NEED_ALL_NODES = frozenset(
-    {
-        "cluster.add-link",
-        "cluster.qdevice-remove",
-        "cluster.qdevice-setup",
-        "cluster.restart-corosync",
-        "cluster.set-totem",
-        "node.reboot",
-    }
-)
-NEED_NAMED_NODES = frozenset({"cluster.renew-certs", "guest.switchover", "node.undrain", "replication.create"})
-"""Tasks that need the nodes on their command line, or all nodes if none is named."""
-NEED_QUORUM = (
-    NEED_ALL_NODES
-    | NEED_NAMED_NODES
-    | {"cluster.acme-order", "guest.restore", "guest.shutdown", "guest.start", "snapshot.delete", "snapshot.unlock"}
-    | {"guest.unlock", "ha.add", "ha.add-rule", "ha.arm", "ha.disable", "ha.remove", "ha.set", "ha.set-rule"}
-    | {"replication.delete", "replication.disable", "replication.enable", "replication.run", "replication.schedule"}
-)
-NEED_LEASE = NEED_QUORUM | {"cluster.expected", "cluster.refresh-node", "cluster.remove", "guest.resume", "guest.stop"}
-NEED_LEASE |= {"node.repair-db"}
 
 
 def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: str = "") -> Finding:
@@ -70,11 +49,11 @@ def missing_nodes(facts: ClusterFacts) -> list[str]:
 
 def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
     """Return what must be done before the command of *step* is accepted."""
-    task = step.task
-    if task not in NEED_LEASE:
+    needs = traits_of(step.task).needs
+    if not needs:
         return ()
     members = membership(facts)
-    if task in NEED_QUORUM and members.main is not None and not members.main.quorate:
+    if needs != "lease" and members.main is not None and not members.main.quorate:
         return remark("First restore quorum"), pvefleet_step("Check the cluster", f"{PROGRAM} cluster.status")
     named = {name for argument in step.arguments for name in argument.split(",")} & {
         peer.name for peer in members.peers
@@ -82,7 +61,7 @@ def _prerequisite(facts: ClusterFacts, step: NextStep) -> Fix:
     missing = [
         name
         for name in missing_nodes(facts)
-        if task in NEED_ALL_NODES or (task in NEED_NAMED_NODES and (name in named or not named))
+        if needs == "all nodes" or (needs == "named nodes" and (name in named or not named))
     ]
     if missing:
         return return_of_nodes(facts, missing)

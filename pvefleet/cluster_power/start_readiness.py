@@ -10,6 +10,7 @@ from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.cluster_power import cluster_checks, missed_shutdown
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.cluster_power.startup_order import ClusterGuest
+from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.boot_records import TASK_HISTORY
@@ -23,8 +24,6 @@ from pvefleet.guests.node_fit import needs_of
 from pvefleet.maintenance import ceph_steps
 
 READS = StartCluster.reads | {STORAGES, SEPARATE_STORAGES, REPLICATION, TASK_HISTORY, *missed_shutdown.READS}
-_SCHEDULED = ("snapshot.create", "snapshot.prune", "cluster.backup")
-"""Procedures that timers run. They do not show that an operator is present."""
 _STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
 _START_TASKS = ("qmstart", "vzstart")
 
@@ -53,7 +52,7 @@ def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
     """Return whether an operator has made a change with pvefleet since the run *shutdown*."""
     return any(
         run.header.id > shutdown
-        and run.header.procedure not in (*_SCHEDULED, StartCluster.name)
+        and not (run.header.procedure == StartCluster.name or traits_of(run.header.procedure).scheduled)
         and step_history(run.entries).acted
         for run in known
     )

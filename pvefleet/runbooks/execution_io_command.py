@@ -13,6 +13,7 @@ from pvefleet.cluster.run import RunEvent, RunState
 from pvefleet.core import failure_reason
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
 from pvefleet.core.node import Node
+from pvefleet.core.task_traits import traits_of
 from pvefleet.engine.acceptance import SLOW_SOURCE_CODES
 from pvefleet.engine.guard import SET_ENVIRONMENT
 from pvefleet.engine.journal import TAKEN, awaiting, run_state
@@ -36,8 +37,6 @@ _TIMEOUT_STATUS = 124
 _SUCCESS_CODES = (ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL)
 """Exit codes of a successful command. WARNING and CRITICAL describe the cluster, not the command."""
 _NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.NO_NODE_READ)
-_PINNING_TASKS = ("cluster.trust", "node.restore")
-"""The commands that pin host keys. A connection knows only the keys that were pinned when it was created."""
 
 
 def first_unmet_condition(
@@ -209,7 +208,7 @@ class ClusterIO:
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
         if code in _SUCCESS_CODES:
-            if task in _PINNING_TASKS and self.fleet.inventory is not None:
+            if traits_of(task).pins_host_keys and self.fleet.inventory is not None:
                 self._reconnect()
             return StepOutcome(Phase.DONE)
         if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:

@@ -11,6 +11,7 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_traits import traits_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.runbooks.checks import CHECK
@@ -25,8 +26,6 @@ OptionParser = Callable[[Sequence[str]], Mapping[str, Any]]
 """Parses a pvefleet command line and returns its options, or raises UsageError."""
 
 _NODE_OPTIONS = ("node", "lost", "to", "target")
-_DIRECTORY_TASKS = frozenset({"cluster.backup", "cluster.preflight"})
-"""The tasks whose ``--to`` is a directory, not a node."""
 _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
@@ -139,7 +138,7 @@ def command_errors(
                 continue
             if other_cluster:
                 continue
-            keys = [key for key in _NODE_OPTIONS if key != "to" or arguments[0] not in _DIRECTORY_TASKS]
+            keys = [key for key in _NODE_OPTIONS if key != "to" or traits_of(arguments[0]).to_names == "node"]
             named_nodes += [name for key in keys for name in (options.get(key) or "").split(",") if name]
             named_guests += _NUMBER.findall(f"{options.get('guest')} {options.get('guests')}")
         for name in named_nodes:

@@ -116,7 +116,10 @@ def test_open_inventory_selects_a_cluster_by_name(cluster: api.Cluster) -> None:
 
 def test_every_report_that_the_api_lists_is_a_read_only_task() -> None:
     tasks = api.mount()
-    assert [name for name in library.OTHER_REPORTS if tasks[name].changes or tasks[name].follows] == []
+    reports = [name for name in tasks.task_names if tasks[name].read_only]
+
+    assert "run.list" in reports
+    assert [name for name in reports if tasks[name].changes or tasks[name].follows] == []
 
 
 def test_first_python_api_example_in_the_manual_prints_a_plan(

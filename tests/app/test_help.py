@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.app.task_list import SUBJECTS, task_list, tasks_by_group
+from pvefleet.app.task_list import task_list, tasks_by_group
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.release import VERSION
 from tests.support.forked import pvefleet, run
@@ -61,13 +61,8 @@ def test_command_group_name_without_a_task_lists_the_tasks_of_the_group() -> Non
 def test_every_task_is_in_a_help_listing_and_each_listing_fits_on_one_screen() -> None:
     groups = tasks_by_group(ns)
     assert sorted([*ns.tasks, *(task for tasks in groups.values() for task in tasks)]) == sorted(ns.task_names)
-    named = {
-        f"{group}.{task}"
-        for group, subjects in SUBJECTS.items()
-        for task_names in subjects.values()
-        for task in task_names.split()
-    }
-    assert named < set(ns.task_names)
+    assert list(dict(task_list(ns, "cluster").groups)) == ["members", "corosync", "qdevice", "certificates"]
+    assert dict(task_list(ns, "cluster").groups)["qdevice"] == "qdevice-status, qdevice-setup, qdevice-remove"
 
     for name in ("", *groups):
         out = io.StringIO()

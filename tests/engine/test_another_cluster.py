@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.registry import PROCEDURES, procedure_class
+from pvefleet.app.registry import procedure_class
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import NotNow, Refused
 from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterMatch
@@ -25,6 +25,7 @@ from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 from tests.support.interrupted_runs import resume_open_run
+from tests.support.procedures import PROCEDURES
 
 RUN, NEXT = "20261121-032104-0001", "20261122-032104-0001"
 RESTART = RestartCorosync()

@@ -11,8 +11,6 @@ import pytest
 
 import pvefleet
 from fabfile import ns
-from pvefleet.app.registry import PROCEDURES
-from pvefleet.cluster.fix_prerequisites import NEED_LEASE
 from pvefleet.core.advice import NextStep, fix_text, manual_step, native_step, pvefleet_step
 from pvefleet.findings import catalogue
 from pvefleet.findings.catalogue import CATALOGUE, kinds_in
@@ -21,6 +19,7 @@ from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.kind import Kind
 from pvefleet.views.translation import translator
 from tests.support.fixes import fix_problem, last_command
+from tests.support.procedures import PROCEDURES
 
 EXAMPLE_VALUES = {
     "account": "staging",
@@ -156,8 +155,7 @@ WITHOUT_PREREQUISITES = {
 def test_every_change_that_a_fix_advises_has_its_prerequisites_declared() -> None:
     advised = {step.task for kind in CATALOGUE for step in kind.generic_fix}
 
-    assert advised.intersection(PROCEDURES) - NEED_LEASE - WITHOUT_PREREQUISITES == set()
-    assert set(ns.task_names) >= NEED_LEASE
+    assert {task for task in advised.intersection(PROCEDURES) if not ns[task].traits.needs} <= WITHOUT_PREREQUISITES
 
 
 def test_finding_with_a_custom_fix_keeps_that_fix_untranslated() -> None:

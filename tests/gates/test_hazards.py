@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.registry import PROCEDURES
 from pvefleet.engine import runs
 from tests.gates import faults
 from tests.gates.capture import RUN
@@ -17,6 +16,7 @@ from tests.gates.scenarios import SCENARIOS
 from tests.gates.source import trace_lanes, unevaluated_gates
 from tests.gates.table import TABLE, gates_of, problems, read_rows
 from tests.support.failover_stage import make_proof
+from tests.support.procedures import PROCEDURES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

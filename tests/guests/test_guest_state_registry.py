@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.registry import PROCEDURES
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -24,6 +23,7 @@ from tests.released.changes import CHANGES, Change
 from tests.released.journals import plan_and_run
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
+from tests.support.procedures import PROCEDURES
 from tests.support.scenarios import joining_remove_with_guests as remove_with_guests
 
 LEAVE_GUESTS_ALONE = {

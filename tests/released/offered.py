@@ -10,7 +10,6 @@ from invoke.parser.argument import Argument
 import parsers
 import tasks as on_a_node
 from fabfile import ns as from_a_workstation
-from pvefleet.app.registry import PROCEDURES
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.state_machine import Phase
@@ -19,6 +18,7 @@ from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import valid_cases
 from tests.released.monitoring import alert_fields, metrics
 from tests.released.python_api import python_names
+from tests.support.procedures import PROCEDURES
 
 Schema = dict[str, Any]
 

@@ -75,7 +75,8 @@ def _load() -> None:
 
     import fabfile  # noqa: F401
     import pvefleet
-    from pvefleet.app.registry import PROCEDURES, VIEWS
+    from pvefleet.app.registry import VIEWS
+    from tests.support.procedures import PROCEDURES
 
     modules = (module.name for module in pkgutil.walk_packages(pvefleet.__path__, "pvefleet."))
     shared = [name for name in modules if name.startswith(("pvefleet.app.", "pvefleet.fleet.")) or "command" in name]

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pvefleet.core.bmc import Power
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.core.task_traits import traits_of
 from pvefleet.diagnosis.reboot_cause.outage import Outage, matching
 from pvefleet.diagnosis.reboot_cause.report import Advice, Cause, Event, Verdict
 
@@ -21,7 +22,6 @@ _FINISHED = (
 _COMMAND = r"\b(reboot|poweroff|shutdown|halt)\b"
 _CLIENT = re.compile(r"requested from client PID \d+ \('(?P<program>[^']*)'\)(?: \(unit (?P<unit>[^)]+)\))?")
 _RUN = re.compile(r"^run (?P<id>\S+): (?P<command>.+?) on \S* started by (?P<owner>.+)")
-_POWERS_OFF = ("node.shutdown", "cluster.shutdown", "cluster.shutdown --emergency", "cluster.remove")
 _REQUEST_SECONDS = 15
 _MAX_SESSIONS = 3
 
@@ -70,7 +70,7 @@ def shutdown_seen_by_peers(outage: Outage) -> Verdict | None:
         return None
     before = [event for event in outage.operations if event.when <= departure.when + 2]
     stopped_guests = [event for event in matching(before, r"UPID:.*:stopall:") if event.when > departure.when - 3600]
-    requester, run = _run(before, ("node.reboot", *_POWERS_OFF)) or ("", [])
+    requester, run = _run(before, "reboot", "off") or ("", [])
     if not (stopped_guests or run or outage.power is Power.OFF):
         return None
     summary = "corosync left the cluster in an orderly way"
@@ -127,7 +127,7 @@ def _requester(outage: Outage, start: Event, *, is_reboot: bool) -> _Requester |
         return f"{sudo[-1].message.split()[0]} with sudo", sudo[-1:]
     if cron := matching(close, f"CMD .*{_COMMAND}", "CRON"):
         return "a cron job", cron[-1:]
-    run = _run(before, ("node.reboot",) if is_reboot else _POWERS_OFF)
+    run = _run(before, "reboot" if is_reboot else "off")
     for event in reversed(matching(close, _CLIENT.pattern, "systemd-logind", "systemd")):
         client = _CLIENT.search(event.message)
         assert client is not None
@@ -141,11 +141,11 @@ def _requester(outage: Outage, start: Event, *, is_reboot: bool) -> _Requester |
     return run
 
 
-def _run(events: Iterable[Event], commands: tuple[str, ...]) -> _Requester | None:
-    """Return the run of one of *commands* that had started and not ended."""
+def _run(events: Iterable[Event], *node_power: str) -> _Requester | None:
+    """Return the run that had started and not ended, if its task declares one of these values of *node_power*."""
     latest = matching(events, r"^run \S+: ", "pvefleet")[-1:]
     run = _RUN.match(latest[0].message) if latest else None
-    if run is None or run["command"] not in commands:
+    if run is None or traits_of(run["command"]).node_power not in node_power:
         return None
     return f"{PROGRAM} {run['command']} (run {run['id']}, started by {run['owner']})", latest
 

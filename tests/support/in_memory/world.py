@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+import fabfile  # noqa: F401 - reports and plans look up the traits of tasks, also outside pytest
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import CommandResult, Outcome
