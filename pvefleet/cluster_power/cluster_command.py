@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -25,7 +24,7 @@ from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import journal_copies, lease
-from pvefleet.engine.codec import decode
+from pvefleet.engine.codec import Excerpt
 from pvefleet.engine.guard import BASE, CLUSTER_LOCK, SET_ENVIRONMENT
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
@@ -143,6 +142,10 @@ def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
         )
 
 
+class _EmergencyPremise(Excerpt):
+    hostnames: Mapping[str, str]
+
+
 def last_shutdown(
     known: Iterable[KnownRun], records_of: Callable[[Sequence[str]], Sequence[record.NodeRecord]] = lambda _runs: ()
 ) -> RecordedShutdown | None:
@@ -155,10 +158,10 @@ def last_shutdown(
         if run.header.procedure == StartCluster.name and run_state is RunState.DONE:
             return None
         if run.header.procedure == ShutdownCluster.name and run_state not in _REVERTED:
-            return run, decode(Premise, json.loads(run.header.premise))
+            return run, run.premise_as(Premise)
         if run.header.procedure == record.PROCEDURE and run_state not in _REVERTED:
             premise = restore.as_shutdown_premise(run.header.cluster, records_of([run.header.id]))
-            return run, replace(premise, hostnames=json.loads(run.header.premise)["hostnames"])
+            return run, replace(premise, hostnames=run.premise_as(_EmergencyPremise).hostnames)
     return None
 
 

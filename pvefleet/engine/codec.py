@@ -8,7 +8,7 @@ from __future__ import annotations
 import types
 import typing
 from collections.abc import Mapping
-from dataclasses import MISSING, fields, is_dataclass
+from dataclasses import MISSING, dataclass, fields, is_dataclass
 from enum import Enum
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -20,6 +20,14 @@ T = TypeVar("T")
 
 class BadJournal(ValueError):
     """A journal does not match the procedure, because another version wrote it or it is damaged."""
+
+
+@typing.dataclass_transform()
+class Excerpt:
+    """A frozen dataclass with only some of the stored keys of a record. Decoding ignores the record's other keys."""
+
+    def __init_subclass__(cls) -> None:
+        dataclass(frozen=True)(cls)
 
 
 def encode(value: Any) -> Any:
@@ -95,6 +103,8 @@ def _decode_collection(origin: type, kinds: tuple[Any, ...], data: Any, where: s
 def _decode_dataclass(kind: Any, data: Any, where: str) -> Any:
     _require(isinstance(data, dict), where, "an object", data)
     hints = _hints(kind)
+    if issubclass(kind, Excerpt):
+        data = {key: value for key, value in data.items() if key in hints}
     if data.keys() != hints.keys():
         if unknown := sorted(data.keys() - hints.keys()):
             raise BadJournal(f"{where} has fields from a newer version of pvefleet: {', '.join(unknown)}")

@@ -6,6 +6,7 @@ This host may have journals of several clusters, even with the same name. The fi
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import re
 import shutil
@@ -16,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pvefleet.cluster.run import CLOSED
-from pvefleet.core.errors import OutcomeUnknown
+from pvefleet.core.errors import NotUnderstood, OutcomeUnknown
 from pvefleet.core.fingerprint import (
     UNKNOWN_FINGERPRINT,
     ClusterComparison,
@@ -28,7 +29,7 @@ from pvefleet.core.fingerprint import (
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
-from pvefleet.engine.codec import BadJournal
+from pvefleet.engine.codec import BadJournal, T, decode
 from pvefleet.engine.journal import (
     CLOSED_PATTERN,
     RUNBOOK,
@@ -83,6 +84,21 @@ class KnownRun:
         """Whether the run follows a runbook. Such a run has no lease, because each of its changes is a separate run."""
         return self.header.procedure == RUNBOOK
 
+    def options_as(self, kind: type[T]) -> T:
+        """Decode the run's options as *kind*. Raise NotUnderstood if they do not match."""
+        return self._decode(kind, self.header.options)
+
+    def premise_as(self, kind: type[T]) -> T:
+        """Decode the run's premise as *kind*. Raise NotUnderstood if it does not match."""
+        return self._decode(kind, self.header.premise)
+
+    def _decode(self, kind: type[T], text: str) -> T:
+        try:
+            return decode(kind, json.loads(text))
+        except (BadJournal, json.JSONDecodeError) as error:
+            message = f"cannot read the journal of run {self.header.id}: {error}"
+            raise NotUnderstood(message, hint="use the version of pvefleet that started the run") from error
+
 
 @dataclass(frozen=True, slots=True)
 class KnownRuns:
@@ -94,6 +110,7 @@ class KnownRuns:
         damaged: copies that could not be parsed, as ``location: reason``.
         foreign_runs: runs of other clusters.
         foreign_leases: leases that nodes still hold from another cluster.
+        unparsable: the IDs of the runs whose header or entries could not be parsed from any copy.
     """
 
     runs: tuple[KnownRun, ...]
@@ -102,6 +119,7 @@ class KnownRuns:
     damaged: tuple[str, ...]
     foreign_runs: tuple[KnownRun, ...] = ()
     foreign_leases: tuple[HeldLease, ...] = ()
+    unparsable: tuple[str, ...] = ()
 
 
 def read_runs(context: RunContext, run: str = "") -> KnownRuns:
@@ -183,7 +201,9 @@ def read_runs(context: RunContext, run: str = "") -> KnownRuns:
     foreign_ids = {known_run.header.id for known_run in foreign_runs}
     orphaned = [held for held in leases if all(held.run != known_run.header.id for known_run in own_runs)]
     foreign_leases = tuple(held for held in orphaned if _is_foreign_lease(held, clusters, foreign_ids))
-    return KnownRuns(own_runs, tuple(leases), tuple(unread), tuple(damaged), foreign_runs, foreign_leases)
+    failed = {name for _, kind, name, _ in texts if not (headers if kind == "run" else copies).get(name)}
+    unparsable = tuple(sorted(failed - foreign_ids))
+    return KnownRuns(own_runs, tuple(leases), tuple(unread), tuple(damaged), foreign_runs, foreign_leases, unparsable)
 
 
 def _identify_cluster(

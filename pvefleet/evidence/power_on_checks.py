@@ -13,10 +13,8 @@ Missing information never counts as safe: the node stays off unless the checks p
 
 from __future__ import annotations
 
-import json
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from datetime import datetime
-from typing import Any
 
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.node_standing import cluster_conf
@@ -29,11 +27,13 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.journal import run_state, step_history
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.evidence.run_effects import RunEffect, effect_of
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.config import NOT_IN_NODELIST
 from pvefleet.findings.failover import MEMBER_UNREACHABLE, UNREPLICATED_DATA
+from pvefleet.findings.output import SOURCE_UNREAD
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
 from pvefleet.findings.runs import RUN_UNFINISHED
@@ -51,11 +51,14 @@ _ACCEPT_COMMAND = f"{PROGRAM} node.power {{subject}} on --accept QUO-W-0003:{{su
 def power_on_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
     """Yield the findings against powering on *entry*, from *facts* with :data:`READS` and the *known* runs."""
     for run in known.runs:
-        if not run.closed and _presumes_down(run, entry.name):
-            message = f"an unfinished {run.header.procedure} run assumes that {entry.name} is down"
+        effect = effect_of(run)
+        if not run.closed and (effect.is_unknown or entry.name in effect.presumed_down):
+            assumes = "may assume" if effect.is_unknown else "assumes"
+            message = f"an unfinished {run.header.procedure} run {assumes} that {entry.name} is down"
             yield RUN_UNFINISHED.finding(
                 run.header.id, message, [f"{run_state(run.entries).words}: {run.header.owner}"]
             )
+    yield from _unknown_run_findings(entry, known)
     not_a_member = tuple(_removal_findings(facts, entry, known))
     yield from not_a_member
     if not not_a_member:
@@ -63,14 +66,22 @@ def power_on_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
         yield from _overwrite_findings(facts, entry)
 
 
-def _presumes_down(run: KnownRun, node: str) -> bool:
-    """Check whether a run relies on *node* being off."""
-    options = _options(run)
-    if run.header.procedure == "guest.failover":
-        return bool(options["wish"]["lost"] == node)
-    if run.header.procedure == "cluster.remove":
-        return node in options["nodes"]
-    return run.header.procedure == "cluster.expected" and node in _premise(run)["absent"]
+def _unknown_run_findings(entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    """Yield a finding if a journal that may record a removal or forced quorum cannot be decoded."""
+    effects = {run.header.id: effect_of(run) for run in known.runs}
+    unknown = {run for run, effect in effects.items() if effect.is_unknown}
+    unknown |= {run for run in known.unparsable if effects.get(run) != RunEffect()}
+    if unknown:
+        accept = "pvefleet node.power {subject} on --accept OUT-W-0002:{subject}='why'"
+        yield SOURCE_UNREAD.finding(
+            entry.name,
+            f"a run journal could not be read: the run may have removed {entry.name} or forced quorum without it",
+            [f"run {run}: the journal is damaged, or another version of pvefleet wrote it" for run in sorted(unknown)],
+            fix=(
+                pvefleet_step("Check the runs with the version that started them", "pvefleet run.list"),
+                pvefleet_step("", accept, condition="If {subject} was not removed and quorum was not forced"),
+            ),
+        )
 
 
 # -- The node was removed ----------------------------------------------------------------------------------------------
@@ -129,12 +140,9 @@ def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -
 def _last_change(known: KnownRuns, node: str) -> KnownRun | None:
     """Return the latest known run that joined, reset or removed *node*."""
     for run in known.runs:  # the newest first
-        procedure, done = run.header.procedure, run_state(run.entries) is RunState.DONE
-        if procedure == "cluster.join" and done and any(joiner["name"] == node for joiner in _options(run)["joiners"]):
+        if run_state(run.entries) is RunState.DONE and node in effect_of(run).joined_or_reset:
             return run
-        if procedure == "cluster.reset" and done and _options(run)["node"] == node:
-            return run
-        if procedure == "cluster.remove" and f"delnode/{node}" in step_history(run.entries).acted:
+        if run.header.procedure == "cluster.remove" and f"delnode/{node}" in step_history(run.entries).acted:
             return run
     return None
 
@@ -160,7 +168,8 @@ def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownR
     )
     if not reasons:
         return
-    moved = sorted({guest for run in known.runs for guest in _moved_away(run, entry.name)})
+    effects = [effect_of(run) for run in known.runs if _has_taken_effect(run)]
+    moved = sorted({guest for effect in effects if entry.name in effect.presumed_down for guest in effect.moved_guests})
     if moved:
         guests = ", ".join(map(str, moved))
         reasons.append(f"guests that were moved to other nodes and could start a second time on {entry.name}: {guests}")
@@ -200,27 +209,14 @@ def _forcing_runs(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> It
         if run.header.procedure == "cluster.expected-restore" and run_state(run.entries) is RunState.DONE:
             return  # All nodes were members again at that time.
         began = datetime.fromisoformat(run.header.started).timestamp()
-        if _forced_quorum(run) and (last_seen is None or last_seen < began + _MAX_CLOCK_SKEW):
+        forced = effect_of(run).forces_quorum and _has_taken_effect(run)
+        if forced and (last_seen is None or last_seen < began + _MAX_CLOCK_SKEW):
             yield f"run {run.header.id} by {run.header.owner}: {run.header.procedure}"
 
 
-def _forced_quorum(run: KnownRun) -> bool:
-    """Check whether a run wrote to /etc/pve without a majority. An undone run does not count: undo needs all nodes."""
-    if not step_history(run.entries).acted or run_state(run.entries) is RunState.UNDONE:
-        return False
-    if run.header.procedure == "guest.failover":
-        return bool(_premise(run)["forced"])
-    if run.header.procedure == "cluster.remove":
-        return any(node["votes"] for node in _premise(run)["leaving"])
-    return run.header.procedure == "cluster.expected"
-
-
-def _moved_away(run: KnownRun, node: str) -> Collection[int]:
-    """Return the guests that a failover has moved away from *node*, unless the run was undone."""
-    is_failover = run.header.procedure == "guest.failover" and _options(run)["wish"]["lost"] == node
-    if not is_failover or not step_history(run.entries).acted or run_state(run.entries) is RunState.UNDONE:
-        return ()
-    return [guest["vmid"] for guest in _premise(run)["going"]]
+def _has_taken_effect(run: KnownRun) -> bool:
+    """Check whether a run has acted. An undone run does not count: undo needs all nodes."""
+    return bool(step_history(run.entries).acted) and run_state(run.entries) is not RunState.UNDONE
 
 
 def last_lrm_update(facts: ClusterFacts, pve_name: str) -> int | None:
@@ -293,11 +289,3 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
             ),
             node=entry.name,
         )
-
-
-def _options(run: KnownRun) -> Any:
-    return json.loads(run.header.options)
-
-
-def _premise(run: KnownRun) -> Any:
-    return json.loads(run.header.premise)

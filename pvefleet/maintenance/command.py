@@ -5,7 +5,6 @@ An undrain is built from the journals of earlier runs.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 
 from pvefleet.app.change import run_context_for
@@ -14,9 +13,9 @@ from pvefleet.core.advice import suggest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
-from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.evidence.run_effects import OneNode, SeveralNodes
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.maintenance.drain_node import Drain
 from pvefleet.maintenance.drain_plan import DrainPlan
@@ -28,8 +27,6 @@ from pvefleet.maintenance.undrain_node import Undrain, UndrainPlan
 
 _DRAINING = (Drain.name, Shutdown.name)
 """The procedures that leave a node drained."""
-_RETURNING = (Undrain.name, Reboot.name)
-"""The procedures that return a node's guests to it when they complete."""
 
 
 def reboot(
@@ -86,10 +83,9 @@ def undrain_from_journals(known: Iterable[KnownRun], node: str) -> Undrain:
     stopped: dict[int, StoppedGuest] = {}
     evacuated: set[int] = set()
     for run in known:
-        options, completed = json.loads(run.header.options), run_state(run.entries) is RunState.DONE
-        concerns_node = node in (options.get("node"), *options.get("nodes", ()))
-        if not concerns_node or run.header.procedure not in (*_DRAINING, *_RETURNING):
+        if node not in _maintained_nodes(run):
             continue
+        completed = run_state(run.entries) is RunState.DONE
         if completed and run.header.procedure == Undrain.name:
             break
         if completed and run.header.procedure == Reboot.name:
@@ -97,7 +93,7 @@ def undrain_from_journals(known: Iterable[KnownRun], node: str) -> Undrain:
             continue
         if run.header.procedure == Undrain.name:
             # HA does not retry a migration back that has failed.
-            away = dict(decode(UndrainPlan, json.loads(run.header.premise)).by_ha) | away
+            away = dict(run.premise_as(UndrainPlan).by_ha) | away
         for premise in _drain_plans(run):
             if premise.node == node:
                 away = {migration.vmid: migration.target for migration in premise.migrations} | away
@@ -110,9 +106,15 @@ def undrain_from_journals(known: Iterable[KnownRun], node: str) -> Undrain:
     return Undrain(node, tuple(sorted(away.items())), starts, tuple(sorted(evacuated)))
 
 
+def _maintained_nodes(run: KnownRun) -> tuple[str, ...]:
+    """Return the nodes that a run drains or undrains."""
+    if run.header.procedure == Reboot.name:
+        return run.options_as(SeveralNodes).nodes
+    return (run.options_as(OneNode).node,) if run.header.procedure in (*_DRAINING, Undrain.name) else ()
+
+
 def _drain_plans(run: KnownRun) -> tuple[DrainPlan, ...]:
     """Return the drain plans in a run's premise."""
-    premise = json.loads(run.header.premise)
     if run.header.procedure == Reboot.name:
-        return tuple(turn.emptied for turn in decode(RebootPremise, premise).turns)
-    return (decode(DrainPlan, premise),) if run.header.procedure in _DRAINING else ()
+        return tuple(turn.emptied for turn in run.premise_as(RebootPremise).turns)
+    return (run.premise_as(DrainPlan),) if run.header.procedure in _DRAINING else ()

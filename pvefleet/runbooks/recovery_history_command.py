@@ -12,6 +12,7 @@ from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.timeline import unix_time
+from pvefleet.evidence.run_effects import effect_of
 from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks.drill import PastRecovery
 
@@ -22,10 +23,10 @@ def last_failovers(runs: Iterable[KnownRun], *, since: float | None = None) -> d
     """Return the last failover of each guest. It includes the duration if *since*, the time of the loss, is given."""
     proofs: dict[int, PastRecovery] = {}
     for run in sorted(runs, key=lambda run: run.header.id):
-        if run.header.procedure == "guest.failover" and run_state(run.entries) is RunState.DONE:
+        if (guests := effect_of(run).moved_guests) and run_state(run.entries) is RunState.DONE:
             at = run.entries[-1].at
             proof = PastRecovery(at, None if since is None else round(unix_time(at) - since))
-            proofs |= {int(guest["vmid"]): proof for guest in json.loads(run.header.premise)["going"]}
+            proofs |= dict.fromkeys(guests, proof)
     return proofs
 
 

@@ -11,12 +11,14 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry
+from pvefleet.engine.acceptance import assess_risks
 from pvefleet.engine.journal import Entry, read_entries, read_header
-from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns, append_entries, read_runs, write_header
 from pvefleet.evidence.power_on_checks import READS, last_lrm_update, power_on_findings
 from tests.released.journals import InterruptedRun
 from tests.support.fixes import fix_problem
 from tests.support.in_memory.node import NOW
+from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import World, make_storage_world
 
@@ -142,6 +144,11 @@ DANGERS = {
     "votes being lowered": Danger(
         "RUN-W-0001:20261118-120001-0001", runs=(recorded_run("cluster.expected", RunState.STOPPED, at=BEFORE),)
     ),
+    "a failover lacks a field": Danger("OUT-W-0002:pve02", runs=(recorded_run("guest.failover", forced="other"),)),
+    "a removal has a field of another type": Danger(
+        "OUT-W-0002:pve02", runs=(recorded_run("cluster.remove", **{'"votes": 0': '"votes": null'}),)
+    ),
+    "a premise is not JSON": Danger("OUT-W-0002:pve02", runs=(recorded_run("cluster.expected", **{'"absent"': ""}),)),
     "recovered by HA": Danger("FOV-W-0020:104", recovered),
     "moved by hand": Danger("FOV-W-0020:104", moved_by_hand),
     "who would replicate to it is not read": Danger("FOV-W-0024:pve03", owner_unread),
@@ -167,6 +174,7 @@ HARMLESS = {
         recorded_run("cluster.join", number=2, pve03="pve02"),
         recorded_run("cluster.remove", **REMOVED),
     ),
+    "a newer version has added a field": (recorded_run("guest.failover", **{'"forced"': '"new": 1, "forced"'}),),
     "another one was removed": (recorded_run("cluster.remove"),),
     "another one is being failed over": (recorded_run("guest.failover", None, pve02="pve03"),),
 }
@@ -175,6 +183,39 @@ HARMLESS = {
 @pytest.mark.parametrize("runs", HARMLESS.values(), ids=HARMLESS)
 def test_harmless_runs_in_the_journals_do_not_block_a_power_on(runs: tuple[KnownRun, ...]) -> None:
     assert finding_keys(safe_cluster(), *runs) == []
+
+
+def test_an_open_run_that_cannot_be_decoded_blocks_the_power_on_of_any_node() -> None:
+    run = recorded_run("guest.failover", None, pve02="pve03", lost="other")
+
+    assert finding_keys(safe_cluster(), run) == [f"RUN-W-0001:{run.header.id}", "OUT-W-0002:pve02"]
+
+
+@pytest.mark.parametrize(
+    ("procedure", "file", "damaged_copies", "expected"),
+    [
+        ("cluster.remove", "header", 2, ["OUT-W-0002"]),
+        ("cluster.remove", "journal", 2, ["OUT-W-0002"]),
+        ("cluster.remove", "header", 1, []),
+        ("cluster.remove", "journal", 1, []),
+        ("snapshot.create", "journal", 2, []),
+    ],
+)
+def test_a_relevant_run_without_a_parsable_copy_blocks_a_power_on(
+    tmp_path: Path, procedure: str, file: str, damaged_copies: int, expected: list[str]
+) -> None:
+    stage, run = Stage(tmp_path, safe_cluster()), recorded_run(procedure)
+    facts = stage.world.facts(*READS)
+    directories = [stage.root / "nodes" / node / "pvefleet/runs" for node in ("pve01", "pve03")]
+    for directory in directories:
+        write_header(directory, replace(run.header, fingerprint=facts.fingerprint))
+        append_entries(directory, run.header.id, run.entries)
+    for directory in directories[:damaged_copies]:
+        (directory / run.header.id / file).write_text('{"format": 99}\n')
+
+    findings = list(power_on_findings(facts, ENTRY, read_runs(stage.process("operator").run_context())))
+
+    assert [finding.code for finding in assess_risks(findings, ()).blocking] == expected
 
 
 def test_a_removed_node_may_be_powered_on_after_its_cluster_state_was_reset() -> None:
