@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 
 from fabfile import ns
+from tests.commands.table import COMMANDS
 from tests.support.forked import ProcessResult, pvefleet
 
 Command = Callable[..., ProcessResult]
@@ -22,42 +23,7 @@ address = "127.0.0.1:1"
 address = "127.0.0.1:2"
 """
 
-WITHOUT_ARGUMENTS = {
-    0: "alert-rules emergency runbook.lint",
-    1: """
-        cluster.acme-plugin cluster.acme-register cluster.create cluster.discover cluster.qdevice-setup
-        completion explain node.power node.restore parse
-        guest.console guest.reboot guest.restore guest.resume guest.shutdown guest.stop guest.unlock
-        ha.add ha.add-group ha.add-rule ha.disable ha.enable ha.maintenance ha.migrate ha.recover ha.relocate
-        ha.remove ha.remove-group ha.remove-rule ha.set ha.set-group ha.set-rule
-        replication.apply replication.create replication.delete replication.disable replication.enable
-        replication.explain-schedule replication.run replication.schedule replication.update
-        run.pause runbook.print runbook.rehearse runbook.run runbook.show
-        snapshot.apply snapshot.config snapshot.create snapshot.delete snapshot.prune snapshot.rollback snapshot.unlock
-    """,
-    2: """
-        cluster.acme-order cluster.add-link cluster.cert-delete cluster.cert-set cluster.change-link cluster.exec
-        cluster.expected cluster.join cluster.refresh-node cluster.remove cluster.remove-link cluster.reset
-        cluster.test-link cluster.wizard
-        guest.failback guest.failover guest.migrate guest.salvage guest.start guest.switchover
-        ha.what-if ha.wizard node.drain node.evidence node.prepare node.reboot node.shutdown node.ssh node.undrain
-        node.repair-db node.update node.why
-    """,
-    3: """
-        ha.arm ha.disarm cluster.qdevice-remove cluster.renew-certs cluster.restart-corosync cluster.set-totem
-        cluster.shutdown cluster.start node.install node.uninstall
-    """,
-    11: """
-        cluster.acme-status cluster.backup cluster.certs cluster.check cluster.compare cluster.corosync cluster.links
-        cluster.logs cluster.nodes cluster.preflight cluster.qdevice-status cluster.status cluster.trust
-        cluster.list node.check-boot node.record node.test-alert guest.list ha.groups ha.rules ha.status
-        guest.backups replication.list replication.log replication.status
-        run.clean run.list run.report run.resume run.show run.undo runbook.drill runbook.list
-        snapshot.list snapshot.orphans node.check-db
-    """,
-}
-"""The tasks by the exit code that they return without arguments. Invoke returns 1 if an argument is missing."""
-EXIT_CODES = {task: code for code, tasks in WITHOUT_ARGUMENTS.items() for task in tasks.split()}
+EXIT_CODES = {command.name: command.bare_exit for command in COMMANDS}
 
 
 @pytest.fixture(scope="module")
@@ -76,8 +42,8 @@ def first_line(result: ProcessResult) -> str:
     return line
 
 
-def test_table_of_expected_exit_codes_covers_every_task() -> None:
-    assert sorted(EXIT_CODES) == sorted(ns.task_names)
+def test_every_task_has_exactly_one_test_record() -> None:
+    assert sorted(record.name for record in COMMANDS) == sorted(ns.task_names), "add a record to tests/commands"
 
 
 @pytest.mark.slow

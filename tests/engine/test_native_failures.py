@@ -51,43 +51,20 @@ SCENARIOS = scenarios.SCENARIOS | {
         lambda directory: restore_stage.make_restore_stage(directory, restore_stage.damaged_container_world()),
     ),
 }
-MIGRATIONS = ("qm migrate 100", "pct migrate 102")
-CALLS = {
-    "cluster.join": ("pvecm add",),
+CALLS = {name: change.native_calls for name, change in CHANGES.items() if change.native_calls} | {
     "cluster.remove --drain": ("qm migrate 105", "pct migrate 102"),
-    "cluster.shutdown": ("qm shutdown 100", "pct shutdown 102"),
-    "cluster.start": ("qm start 104",),
-    "guest.failback": ("pvesr schedule-now 101-0", "qm migrate 101"),
-    "guest.failover": ("qm start 101",),
-    "guest.migrate": ("qm migrate 101",),
-    "guest.reboot": ("qm reboot 100", "pct reboot 102"),
-    "guest.restore": ("qmrestore 100", "qmrestore 101", "qm start 101"),
     "guest.restore, container": ("pct restore 103",),
     "guest.restore --from": ("qmrestore 100", "qm start 100"),
     "guest.restore --from, held guest": ("qmrestore 100",),
     "guest.shutdown --hold-for": ("qm shutdown 100",),
     "guest.start, held for another cluster": ("qm start 100",),
-    "guest.shutdown": ("qm shutdown 100", "pct shutdown 102"),
-    "guest.start": ("qm start 100", "pct start 102"),
-    "guest.stop": ("qm stop 100", "pct stop 102"),
-    "guest.switchover": ("pvesr schedule-now 101-0", "qm migrate 101"),
     "guest.switchover, disks missing": ("qm start 105",),
-    "node.drain": MIGRATIONS,
     "node.drain --stop-rest --eject": ("qm shutdown 105", "qm shutdown 106"),
-    "node.reboot": MIGRATIONS,
-    "node.shutdown": MIGRATIONS,
-    "node.undrain": ("qm migrate 110",),
-    "replication.run": ("pvesr schedule-now 100-0",),
-    "snapshot.apply": ("qm snapshot 101", "qm delsnapshot 101"),
-    "snapshot.create": ("qm snapshot 101",),
     "snapshot.create, containers": ("pct snapshot 101",),
     "snapshot.delete, containers": ("pct delsnapshot 101",),
-    "snapshot.delete": ("qm delsnapshot 101",),
-    "snapshot.prune": ("qm delsnapshot 101",),
-    "snapshot.rollback": ("qm delsnapshot 100", "qm rollback 100"),
     "snapshot.rollback, containers": ("pct rollback 100",),
 }
-"""The native commands that fail, by scenario."""
+"""The native commands that fail, by scenario: those of the records in ``tests/commands``, and those of variants."""
 _GOALS: dict[str, State] = {}
 
 

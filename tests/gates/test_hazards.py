@@ -28,7 +28,7 @@ def test_every_pre_check_of_a_procedure_step_blocks_that_step_under_an_injected_
     tmp_path: Path, procedure: str
 ) -> None:
     scenarios = {name for name, scenario in SCENARIOS.items() if scenario.procedure.name == procedure}
-    assert scenarios, f"add {procedure} to tests/released/changes.py"
+    assert scenarios, f"add a scenario for {procedure} to its record in tests/commands"
 
     gates = gates_of(procedure, tmp_path)
 

@@ -13,111 +13,19 @@ import pytest
 from fabfile import ns
 from tests.advice.follower import Reply
 from tests.advice.memory_backend import MemoryBackend
-from tests.installations.lab_commands import ON_THE_LAB
+from tests.commands.ha import NO_HA
+from tests.commands.record import Coverage
+from tests.commands.table import COMMANDS, profile_lines
 from tests.installations.profiles import LINKED_CLONE, PROFILES, installed
 
 pytestmark = pytest.mark.slow
 
-ALONE = {"standalone": "this command needs a cluster, but pve01 is a standalone host"}
-CLONE = {"two nodes": "is a linked clone of base-900-disk-0"}
-ARMED = dict.fromkeys(("nfs", "ceph"), "the HA watchdog on pve01 is armed")
-NO_HA = dict.fromkeys(("standalone", "two nodes"), "is not an HA resource")
-NO_GROUPS = dict.fromkeys(PROFILES, "has replaced HA groups with HA rules")
-NO_JOB = ALONE | dict.fromkeys(("nfs", "ceph"), "replication job '100-0' does not exist")
-
-
-def in_clusters(reason: str) -> dict[str, str]:
-    return dict.fromkeys(("two nodes", "nfs", "ceph"), reason)
-
-
-REPORTS = (
-    *("cluster.acme-status", "cluster.certs", "cluster.check", "cluster.compare", "cluster.links", "cluster.list"),
-    *("cluster.nodes", "cluster.status", "guest.backups", "guest.list", "ha.groups", "ha.rules", "ha.status"),
-    *("node.check-boot", "node.check-db", "replication.list", "replication.status", "run.list", "runbook.list"),
-    *("run.clean", "run.resume", "run.show", "run.undo", "snapshot.list", "snapshot.orphans"),
-)
-COMMANDS: dict[str, dict[str, str]] = {
-    "cluster.acme-order pve01": dict.fromkeys(PROFILES, "no ACME domain is configured"),
-    "cluster.acme-register admin@example.com": {},
-    "cluster.cert-delete pve01": {},
-    "cluster.create lab pve01": in_clusters("a cluster named lab already exists"),
-    "cluster.expected 1": ALONE | in_clusters("all nodes are online"),
-    "cluster.refresh-node pve01": ALONE,
-    "cluster.remove pve01 --drain": ALONE | in_clusters("no BMC is configured"),
-    "cluster.renew-certs": {},
-    "cluster.reset pve01": {"standalone": "already standalone"} | in_clusters("still a member"),
-    "cluster.restart-corosync": ALONE | ARMED,
-    "cluster.set-totem --set token=5000": ALONE,
-    "cluster.shutdown": {},
-    "cluster.shutdown --emergency --deadline 300": {},
-    "cluster.start --plan": {},
-    "cluster.test-link pve01 --link 0": ALONE | ARMED,
-    "guest.failback pve01": {},
-    "guest.failover pve01": ALONE | in_clusters("pve01 is still running"),
-    "guest.migrate 100,102": ALONE,
-    "guest.migrate 101": ALONE | CLONE,
-    "guest.reboot 100-102": {},
-    "guest.restore 100 --as 200": {},
-    "guest.restore 101 --as 200": {},
-    "guest.restore 102 --as 200": {},
-    "guest.restore 900": {},
-    "guest.restore 100-102 --test": {},
-    "guest.resume 100": {},
-    "guest.salvage pve01": ALONE,
-    "guest.shutdown 100-102": {},
-    "guest.start 100-102": {},
-    "guest.stop 100-102": {},
-    "guest.switchover 102 LAST": {},
-    "guest.unlock 100": {},
-    "ha.add 101,102": {},
-    "ha.add-rule near --guests 100 --prefer pve01": dict.fromkeys(NO_HA, "are not HA resources"),
-    "ha.arm": {},
-    "ha.add-group web --guests 100 --prefer pve01": NO_GROUPS,
-    "ha.disable 100": NO_HA,
-    "ha.disarm": {},
-    "ha.enable 100": NO_HA,
-    "ha.maintenance pve01 on": ALONE | CLONE,
-    "ha.migrate 100 LAST": NO_HA,
-    "ha.recover 100 --plan": NO_HA,
-    "ha.relocate 100 LAST": NO_HA,
-    "ha.remove 100": {},
-    "ha.remove-group web": NO_GROUPS,
-    "ha.set 100 --failback no": NO_HA,
-    "ha.set-group web --add-guests 100": NO_GROUPS,
-    "ha.what-if --lost pve01": ALONE,
-    "ha.wizard --answers FOLDER/ha.toml --plan": {},
-    "node.drain pve01": ALONE | CLONE,
-    "node.evidence pve01": dict.fromkeys(PROFILES, "it shows signs of life"),
-    "node.power pve01 off --plan": dict.fromkeys(PROFILES, "no BMC is configured"),
-    "node.reboot pve01 --update --stop-rest": ALONE,
-    "node.repair-db pve01": {},
-    "node.restore pve01": {},
-    "node.shutdown pve01 --stop-rest": ALONE,
-    "node.undrain pve01": ALONE,
-    "node.update pve01": {},
-    "replication.apply FOLDER/jobs.toml": ALONE | dict.fromkeys(("nfs", "ceph"), "no volume on local ZFS"),
-    "replication.create 100 LAST": ALONE | in_clusters("no volume on local ZFS") | {"two nodes": "already replicates"},
-    "replication.delete 100-0": NO_JOB,
-    "replication.disable 100-0": NO_JOB,
-    "replication.enable 100-0": NO_JOB,
-    "replication.run 100-0": NO_JOB,
-    "replication.schedule 100-0 */5": NO_JOB,
-    "replication.update 100-0 --rate 10": NO_JOB,
-    "runbook.drill": ALONE,
-    "snapshot.apply daily": {},
-    "snapshot.create 101 before": {},
-    "snapshot.prune @all --keep-daily 7": {},
-    "snapshot.unlock 100": {},
-}
-"""Each command line, with the reason for its refusal by profile. LAST stands for the last node."""
+REPORTS = [command.name for command in COMMANDS if command.profiles is Coverage.REPORT]
+NOT_PLANNED = {command.name for command in COMMANDS if command.profiles is Coverage.NOT_PLANNED}
+COMMAND_LINES, ON_THE_LAB = profile_lines(on_lab=False), profile_lines(on_lab=True)
 WITH_A_SNAPSHOT = ("snapshot.config 101 before", "snapshot.delete 101 before", "snapshot.rollback 101 before")
 WITH_A_RULE = ("ha.set-rule near --strict", "ha.remove-rule near")
 FILES = {"ha.toml": 'guests = "100-102"\n', "jobs.toml": '[[copies]]\nguests = "100"\nnodes = ["pve01", "LAST"]\n'}
-NOT_PLANNED = {
-    *("alert-rules", "completion", "emergency", "explain", "parse", "replication.explain-schedule", "runbook.lint"),
-    *("guest.console", "node.record", "node.ssh", "node.test-alert", "run.pause", "run.report", "runbook.rehearse"),
-}
-"""Commands that read no node, or that have no plan and need a terminal, the agent, a run or their own lab."""
 RUNBOOKS = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
 RUNBOOK_TASKS = ("runbook.show", "runbook.print", "runbook.run")
 PARAMETERS = {"node": "LAST", "guest": "100", "job": "100-0", "storage": "guests", "backup": "file", "osd": "0"}
@@ -161,7 +69,7 @@ def test_each_command_plans_successfully_or_gives_the_expected_refusal_on_each_i
     for name, text in FILES.items():
         (tmp_path / name).write_text(text.replace("LAST", list(backend.model.nodes)[-1]))
 
-    for line, reasons in COMMANDS.items():
+    for line, reasons in COMMAND_LINES.items():
         reply, reason = run(backend, line), reasons.get(profile, "")
         output = f"{reply.stderr} {json.dumps([reply.document.get(key) for key in ('refusals', 'findings', 'guests')])}"
         if bool(reply.exit_code) != bool(reason) or reason not in output or UNREAD.search(output):
@@ -196,7 +104,7 @@ def test_ha_set_rule_and_remove_rule_plan_successfully_only_on_installation_type
 
 
 def test_every_command_is_covered_by_the_installation_type_tests_or_explicitly_exempt() -> None:
-    lines = (*REPORTS, *COMMANDS, *WITH_A_SNAPSHOT, *WITH_A_RULE, *ON_THE_LAB, "cluster.discover", *RUNBOOK_TASKS)
+    lines = (*REPORTS, *COMMAND_LINES, *WITH_A_SNAPSHOT, *WITH_A_RULE, *ON_THE_LAB, "cluster.discover", *RUNBOOK_TASKS)
 
     assert {line.split()[0] for line in lines} ^ set(ns.task_names) == NOT_PLANNED
 

@@ -15,7 +15,8 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.journal import read_header
-from tests.released.changes import CHANGES, Change
+from tests.commands.record import Change
+from tests.released.changes import CHANGES
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.process import Killed, Process
 from tests.support.in_memory.stage import Stage

@@ -15,7 +15,9 @@ from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
 from pvefleet.engine.codec import encode
-from tests.released.changes import CHAIN, CHANGES, Change
+from tests.commands.cluster import CHAIN
+from tests.commands.record import Change
+from tests.released.changes import CHANGES
 from tests.released.files import RELEASE_DIRECTORIES
 from tests.released.journals import (
     RUN,

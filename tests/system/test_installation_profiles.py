@@ -13,7 +13,7 @@ import pytest
 from lab import scenes
 from lab.client import Lab
 from lab.launch import free_block
-from tests.installations.lab_commands import ON_THE_LAB
+from tests.commands.table import profile_lines
 from tests.installations.profiles import PROFILES
 from tests.support.scenarios.lab_discover import OperatorWithoutInventory, operator_without_inventory
 from tests.system.conftest import FIRST_BLOCK, Operator
@@ -59,7 +59,7 @@ def test_commands_succeed_or_give_the_expected_refusal_on_a_lab_of_each_installa
     values = {"ADDRESSES": addresses, "FOLDER": str(tmp_path), "LAST": names[-1], "QNETD": lab.qnetd()}
     unexpected = {}
 
-    for template, reasons in ON_THE_LAB.items():
+    for template, reasons in profile_lines(on_lab=True).items():
         line = template
         for name, value in values.items():
             line = line.replace(name, value)

@@ -17,7 +17,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.run_context import RunContext
-from tests.released.changes import CHANGES, Change
+from tests.commands.record import Change
+from tests.released.changes import CHANGES
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
 
 
