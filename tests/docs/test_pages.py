@@ -179,7 +179,7 @@ def test_example_in_the_procedures_guide_builds_a_corosync_restart_step() -> Non
 def test_example_procedure_in_the_contributing_guide_passes_its_example_test(tmp_path: Path) -> None:
     examples = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
     names: dict[str, Any] = {"__name__": __name__}
-    for example in examples[-2:]:
+    for example in (text for text in examples if "class Boot(" in text or "def test_boot_" in text):
         exec(compile(example, "example", "exec", dont_inherit=True), names)
 
     names["test_boot_starts_the_guest_on_its_owner"](tmp_path)
