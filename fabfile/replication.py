@@ -43,7 +43,7 @@ def list_(c):
     Exit codes: as replication.status, but only the configuration is checked.
     """
     from pvefleet.facts.replication import REPLICATION
-    from pvefleet.replication.status_list_and_log import replication_list
+    from pvefleet.replication.job_list import replication_list
 
     return replication_list(c.fleet.facts(REPLICATION))
 

@@ -65,7 +65,7 @@ from pvefleet.guests.real_state_findings import missed_onboot_findings, real_sta
 from pvefleet.guests.restore_tests import leftover_test_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
-from pvefleet.replication.status_list_and_log import replication_findings, replication_summary
+from pvefleet.replication.status import replication_findings, replication_summary
 from pvefleet.status.sections import USAGE_SECTIONS
 from pvefleet.status.stale_locks import stale_lock_findings
 

@@ -14,7 +14,7 @@ from pvefleet.engine import planning
 from pvefleet.facts.held_run import RUNS
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.status.reports import links_report, status_report
 from pvefleet.status.sections import STATUS_SECTIONS

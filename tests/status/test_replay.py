@@ -20,7 +20,7 @@ from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.replication.report_command import read_log, replication_status
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.state.replication import HOUR
 from tests.support.in_memory.world import World, make_storage_world

@@ -7,7 +7,7 @@ from typing import Any
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.ha import HA
-from pvefleet.replication.status_list_and_log import replication_report
+from pvefleet.replication.status import replication_report
 from tests.findings.cases.case import Case, Fault
 from tests.findings.cases.common import add_resource
 from tests.support.in_memory.state.replication import DAY, HOUR, MINUTE
