@@ -21,12 +21,16 @@ from lab.cli import demo_task
 from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
+from pvefleet.core import advice
+from pvefleet.engine.procedure import Procedure, Step, Traits
 from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.guests.guest_lanes import PlacedGuest
+from tests.support.outcomes import advice_after_success
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *DOCS]
-DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md"}
+DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md", "testing-procedures.md"}
 GENERATED_PAGES = {"commands.md", "findings.md"}
 MANUAL = [page for page in DOCS if page.name not in DEVELOPER_PAGES | GENERATED_PAGES]
 
@@ -163,17 +167,24 @@ def test_manual_calls_the_program_pvefleet_instead_of_fab_or_inv(page: Path) -> 
     assert re.findall(r"(?:`|^|\$ |/)(?:fab|inv) [^`\n]*", re.sub(r"<!--.*?-->", "", page.read_text()), re.M) == []
 
 
-def test_example_in_the_procedures_guide_builds_a_corosync_restart_step() -> None:
-    (example,) = [
-        token.content for token in tokens((ROOT / "docs/procedures.md").read_text()) if token.info == "python"
-    ]
-    names: dict[str, Any] = {"__name__": __name__}
-    exec(compile(example, "example", "exec", dont_inherit=True), names)
+def test_example_in_the_procedures_guide_suggests_a_command() -> None:
+    page = (ROOT / "docs/procedures.md").read_text()
+    (example,) = [token.content for token in tokens(page) if token.info == "python"]
+    names = dict(vars(advice))
+    exec(compile(example, "example", "exec"), names)
+    procedure = type("Example", (), {"advice": names["advice"]})()
 
-    procedure = names["RestartCorosync"](nodes=("pve01",))
-    (lane,) = procedure.lanes(names["Premise"](("pve01",), {"pve01": "boot"}))
+    steps = advice_after_success(procedure, PlacedGuest(100, "qemu", "pve01"))
 
-    assert [step.id for step in lane.steps] == ["restart/pve01"]
+    assert [step.arguments for step in steps] == [("guest.console", "100")]
+
+
+def test_procedures_guide_names_every_member_of_the_interface() -> None:
+    page = (ROOT / "docs/procedures.md").read_text()
+    members = {name for kind in (Procedure, Step) for name in (*vars(kind), *kind.__annotations__)}
+    members |= Traits.__annotations__.keys()
+
+    assert sorted(name for name in members if not name.startswith("_") and f"`{name}`" not in page) == []
 
 
 def test_example_procedure_in_the_contributing_guide_passes_its_example_test(tmp_path: Path) -> None:
