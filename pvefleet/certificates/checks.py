@@ -18,6 +18,7 @@ from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
@@ -205,6 +206,15 @@ def certificate_fingerprint(facts: ClusterFacts, node: str, path: str) -> str | 
         return None
     certificate = certificates.file(path)
     return certificate.fingerprint if certificate else ""
+
+
+def require_fingerprint(facts: ClusterFacts, node: str, path: str) -> str:
+    """Return the fingerprint of a certificate, or "" if it is missing. Refuse with the cause if it was not read."""
+    if (fingerprint := certificate_fingerprint(facts, node, path)) is not None:
+        return fingerprint
+    certificates = _certificates_of(facts, node)
+    cause = certificates.files.problem.message if certificates and certificates.files.problem else "no response"
+    raise Refused(f"the certificates of {node} could not be read: {cause}")
 
 
 def ca_can_sign(facts: ClusterFacts, *, node: str) -> Verdict:

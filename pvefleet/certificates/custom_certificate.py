@@ -13,7 +13,6 @@ from typing import ClassVar
 
 from pvefleet.certificates import checks
 from pvefleet.cluster import cluster_health
-from pvefleet.core.errors import Refused
 from pvefleet.engine import backup_on_node, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Secrets, Step, Traits
 from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
@@ -65,10 +64,7 @@ class CustomCertificatePremise:
 
 def current_fingerprint(facts: ClusterFacts, node: str) -> str:
     """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
-    fingerprint = checks.certificate_fingerprint(facts, node, CUSTOM_CERTIFICATE)
-    if fingerprint is None:
-        raise Refused(f"the certificates of {node} could not be read")
-    return fingerprint
+    return checks.require_fingerprint(facts, node, CUSTOM_CERTIFICATE)
 
 
 def restore_certificate_step(node: str, before: str) -> Step:

@@ -79,10 +79,7 @@ class RenewCertificates(Procedure[RenewalPremise]):
         for name in order:
             if name not in members:
                 raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
-            fingerprint = checks.certificate_fingerprint(facts, name, NODE_CERTIFICATE)
-            if fingerprint is None:
-                raise Refused(f"the certificates of {name} could not be read")
-            before[name] = fingerprint
+            before[name] = checks.require_fingerprint(facts, name, NODE_CERTIFICATE)
         return RenewalPremise(before, checks.certificate_fingerprint(facts, order[0], CA_CERTIFICATE) or "")
 
     def lanes(self, premise: RenewalPremise) -> Iterator[Lane]:

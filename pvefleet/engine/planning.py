@@ -21,6 +21,7 @@ from pvefleet.engine.acceptance import Accept, RiskAssessment, assess_risks, req
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.run_storage import RUN_STORAGE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.guests import IMPORT_PENDING
@@ -143,6 +144,8 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     # A source that timed out once may answer on the next poll, and an import may only seem stale because its
     # replication began or ended during the poll.
     transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
+    if refusals and premise is None and not risks.blocking:
+        transient = any(seen.kind is ProblemKind.TIMED_OUT for node in facts.nodes for seen in observations_in(node))
     if not refusals:
         blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.

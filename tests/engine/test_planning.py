@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
 from pvefleet.engine.poller import Poller
+from tests.support.certificate_stage import make_certificate_stage
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World
 
@@ -44,3 +46,17 @@ def test_planning_refuses_an_unaccepted_risk_without_waiting(tmp_path: Path) -> 
 
     assert plan(stage).report.refusals
     assert stage.now == started
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+def test_planning_polls_again_if_a_timeout_has_prevented_the_premise(tmp_path: Path, recovers: bool) -> None:
+    stage, procedure = make_certificate_stage(tmp_path / "stage"), RenewCertificates(("pve01",))
+    poller = Poller(stage.process("one").run_context())
+    stage.world["pve01"].overrides["certificates"] = (124, "", "")
+    first = poller.poll(procedure.reads)
+    if recovers:
+        stage.world["pve01"].overrides.clear()
+
+    refusals = planning.plan_with_retry(procedure, first, (), poller).report.refusals
+
+    assert refusals == (() if recovers else ("the certificates of pve01 could not be read: openssl x509 timed out",))
