@@ -168,6 +168,7 @@ def prune(
 
 @fleet(
     procedure="snapshots.apply:ApplySnapshots",
+    scheduled=True,
     unattended=True,
     positional=("label",),
     help={"label": "The snapshot policy's name in hosts.toml."},

@@ -39,3 +39,17 @@ def test_a_lookup_before_the_tasks_are_loaded_fails_instead_of_returning_default
 
     with pytest.raises(RuntimeError, match="not loaded"):
         task_traits.traits_of("guest.start")
+
+
+@pytest.mark.parametrize("name", sorted(PROCEDURES))
+def test_the_default_next_commands_of_a_procedure_are_tasks(name: str) -> None:
+    traits = procedure_class(name).traits
+
+    assert {task.split()[0] for task in (traits.status_task, traits.next_task) if task} <= set(ns.task_names)
+
+
+def test_a_task_for_timers_does_not_count_as_the_presence_of_an_operator() -> None:
+    unattended = [name for name in ns.task_names if ns[name].unattended]
+
+    assert "snapshot.apply" in unattended
+    assert [name for name in unattended if not ns[name].traits.scheduled] == []
