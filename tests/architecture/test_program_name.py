@@ -40,13 +40,21 @@ def texts(node: ast.AST, *, substituted: bool = False) -> Iterator[tuple[int, st
                 yield from texts(part, substituted=substituted)
     elif isinstance(node, ast.Constant) and isinstance(node.value, str):
         yield node.lineno, node.value, substituted
-    elif isinstance(node, ast.Attribute) and node.attr == "line":
-        # Only ``Kind`` substitutes the name in a step. A step that is printed as a line does not pass through it.
-        yield from ((line, text, substituted) for line, text, _ in texts(node.value))
+    elif is_printed_directly(node):
+        for child in ast.iter_child_nodes(node):
+            yield from ((line, text, substituted) for line, text, _ in texts(child))
     else:
         for child in ast.iter_child_nodes(node):
             is_help = isinstance(node, ast.FunctionDef) and isinstance(child, ast.Expr) and is_task(node)
             yield from texts(child, substituted=substituted or is_help or called_name(node) in SUBSTITUTING_CALLS)
+
+
+def is_printed_directly(node: ast.AST) -> bool:
+    """Only ``Kind`` substitutes the name in a step. A hint and the advice of a run do not pass through it."""
+    if isinstance(node, ast.FunctionDef):
+        return any(argument.arg == "outcome" for argument in node.args.args)
+    name = ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "arg", "")
+    return name in ("hint", "repair")
 
 
 def called_name(node: ast.AST) -> str:
@@ -93,6 +101,7 @@ def test_templates_name_no_task_runner_and_no_file_of_the_checkout() -> None:
         'hint = "see docs/evidence.md"',
         'hint = "pvefleet run.list"',
         'hint = pvefleet_step("List the runs", "pvefleet run.list")',
+        'def advice(self, outcome):\n    yield pvefleet_step("List the runs", "pvefleet run.list")',
         'hint = f"pvefleet -H {node} cluster.exec"',
         '@fleet()\ndef status(c):\n    """On a node: inv cluster.status."""',
         '@fleet()\ndef status(c):\n    raise UsageError("use pvefleet run.list")',
