@@ -69,7 +69,7 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
         other = next(listed for listed in inventory.clusters if listed.name == name)
         return _connected_fleet(replace(base, inventory=inventory), task, selection, other, ())
 
-    return replace(fleet, targets=targets, named=bool(named), _open_cluster=open_cluster)
+    return replace(fleet, targets=targets, named=bool(named), is_for_report=task.records, _open_cluster=open_cluster)
 
 
 def _connected_fleet(

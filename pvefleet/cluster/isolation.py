@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership
 from pvefleet.core.finding import Finding
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 @cached_per_facts
 def isolated_nodes(facts: ClusterFacts) -> Mapping[str, Isolation]:
     """Return the nodes that are known to be cut off by their own network or firewall, by name."""
-    alone = [node for node in facts.responding_nodes if network_of(node) and is_alone(node)]
+    alone = [node for node in with_advice_facts(facts).responding_nodes if network_of(node) and is_alone(node)]
     if not alone:
         return {}
     # A healthy cluster does not pay for loading the firewall and network analysis.

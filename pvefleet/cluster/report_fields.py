@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
+from pvefleet.cluster.advice_cautions import with_caution
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.node_health import invalid_conf_files
@@ -52,8 +54,9 @@ def common_fields(
     """
     findings = tuple(findings)
     findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
-    explained = explain_stopped_services(facts, findings)
-    adjusted = [with_prerequisite(facts, finding) for finding in adjust_for_overload(facts, explained)]
+    complete = with_advice_facts(facts)
+    explained = adjust_for_overload(facts, explain_stopped_services(complete, findings))
+    adjusted = [with_caution(complete, with_prerequisite(complete, finding)) for finding in explained]
     ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *in_repair_order(adjusted))))
     nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
     codes = {(finding.code, finding.subject) for finding in ordered}

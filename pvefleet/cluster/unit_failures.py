@@ -69,6 +69,16 @@ _FIX_ONLY_COPY = (
     pvefleet_step("List its defects and its backups", "pvefleet node.check-db {subject}"),
     pvefleet_step("Then review the plan of a repair", "pvefleet node.repair-db {subject} --plan"),
 )
+# This is one command line, because the SSH keys of root are missing between the move and the start.
+_MOVE_FILES_ASIDE = (
+    remark("These files are not the configuration, which pmxcfs keeps in its database"),
+    native_step(
+        "Move them to /etc/pve.old and start pmxcfs on {subject}",
+        "mountpoint -q /etc/pve || mv -T --backup=numbered /etc/pve /etc/pve.old; mkdir -p /etc/pve; "
+        "systemctl reset-failed pve-cluster; systemctl start pve-cluster",
+        node="{subject}",
+    ),
+)
 _FIX_DISK = (
     native_step(
         "Check that the root file system is writable and has free space, on {subject}",
@@ -168,6 +178,8 @@ def _with_pmxcfs_cause(facts: ClusterFacts, node: NodeFacts, finding: Finding) -
         cause, fix = "it cannot write to /var/lib/pve-cluster", _FIX_DISK
     elif _DAMAGED.search(_pmxcfs_errors(node)):
         cause, fix = "its database is damaged", _FIX_FROM_PEERS if peer else _FIX_ONLY_COPY
+    elif "mountpoint is not empty" in _pmxcfs_errors(node):
+        cause, fix = "the directory /etc/pve contains files, so it cannot be mounted", _MOVE_FILES_ASIDE
     else:
         return finding
     message = f"pmxcfs is not running on {node.name}: {cause}"

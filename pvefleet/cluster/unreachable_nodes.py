@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.isolation import isolated_observers, with_reconnection_as_fix
 from pvefleet.cluster.membership import Membership
@@ -15,7 +15,6 @@ from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, Unre
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import Endpoint
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.findings.config import REMOVE_FROM_INVENTORY
 from pvefleet.findings.node import (
     GATEWAY_FAILED,
@@ -141,7 +140,8 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
         return with_reconnection_as_fix(facts, membership, NODE_STATE_UNKNOWN.finding(node.name, message, evidence))
     if membership.partitions:
         message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
-        return NODE_DOWN.finding(node.name, message, evidence, fix=_node_down_fix(facts, membership, node, set(guests)))
+        fix = _node_down_fix(with_advice_facts(facts), membership, node, set(guests))
+        return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
     message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
     all_silent = len(facts.nodes) > 1 and not facts.responding_nodes
     return NODE_STATE_UNKNOWN.finding(node.name, message, evidence, fix=_GO_TO_A_CONSOLE if all_silent else ())
@@ -194,16 +194,10 @@ def _recovered_by_ha(facts: ClusterFacts, membership: Membership) -> set[int] | 
     """
     ha = build_ha_model(facts, membership)
     in_error = {sid for sid, service in ha.services.items() if service.state == "error"}
-    resources = _listed_ha_resources(facts) if ha.resources is None else ha.resources.values()
-    if resources is None:
+    if ha.resources is None:
         return None
+    resources = ha.resources.values()
     return {resource.vmid for resource in resources if resource.state != "ignored" and resource.sid not in in_error}
-
-
-def _listed_ha_resources(facts: ClusterFacts) -> tuple[HaResource, ...] | None:
-    """Return the HA resources that a quorate node has read with the guest configurations, if there is one."""
-    sections = (node.get(GUEST_CONFIGS) for node in facts.responding_nodes if node.is_known_quorate)
-    return next((section.ha.value for section in sections if section and section.ha.value is not None), None)
 
 
 def _is_quorum_forced(facts: ClusterFacts, membership: Membership) -> bool:

@@ -13,6 +13,7 @@ from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
@@ -128,6 +129,7 @@ def protection_fix(facts: ClusterFacts, node: str) -> Fix:
     If *facts* cannot rule out the risk, the steps say so. Disabling the jobs suffices only if HA would not move a guest
     back and no job is running.
     """
+    facts = with_advice_facts(facts)
     guests = endangered_by_power_on(facts).get(node, ())
     if not any(guest.confirmed for guest in guests):
         return _CHECK_BEFORE_POWER_ON if is_power_on_unchecked(facts, node) else ()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.fix_prerequisites import missing_nodes, power_on_caution
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.qdevice import qdevice_row
@@ -14,7 +15,7 @@ def missing_votes_fix(facts: ClusterFacts, *lost: str) -> Fix:
     """Return the fix for losing quorum without the nodes *lost*, or an empty string if setting up a QDevice helps."""
     members = membership(facts)
     if missing := [name for name in missing_nodes(facts) if name not in lost]:
-        return power_on_caution(facts, missing) or (
+        return power_on_caution(with_advice_facts(facts), missing) or (
             manual_step(f"Bring {listed(missing)} back to restore the missing votes"),
             pvefleet_step("Check the nodes", "pvefleet cluster.status"),
         )

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster import identity
+from pvefleet.cluster.advice_cautions import with_caution
 from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.run import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
@@ -71,7 +72,7 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     for_safety = [path for path in procedure.traits.depends_on if isinstance(path, SafetyCritical)]
     unread = partial(plan_timeout_findings, facts, required=procedure.traits.depends_on, for_safety=for_safety)
     try:
-        own_findings = tuple(procedure.findings(facts))
+        own_findings = tuple(with_caution(facts, finding) for finding in procedure.findings(facts))
     except (Refused, UsageError) as error:
         # An error such as "no such guest" proves nothing while there are two lists of guests, or the list is unread.
         if split:

@@ -183,6 +183,8 @@ class RawFacts:
     nodes: tuple[tuple[str, str], ...]
     outcomes: tuple[Outcome[NodeReading], ...]
     not_recorded: tuple[str, ...] = ()
+    advice_sections: frozenset[Section] | None = None
+    """Those of *sections* that were read only for advice; None if the poll was not made for a report."""
 
 
 def poll_nodes(
@@ -218,7 +220,7 @@ def assemble(raw_facts: RawFacts) -> ClusterFacts:
     """Parse the answers of a poll into facts. A source without a value gets a problem that says why."""
     alike = ParseCache()
     nodes = tuple(
-        _node_facts(name, pve_name, raw_facts.sections, outcome, alike)
+        _node_facts(name, pve_name, raw_facts, outcome, alike)
         for (name, pve_name), outcome in zip(raw_facts.nodes, raw_facts.outcomes, strict=True)
     )
     return ClusterFacts(
@@ -247,7 +249,7 @@ def _with_actual_name(node: NodeFacts, nodes: Sequence[NodeFacts]) -> NodeFacts:
 
 
 def _node_facts(
-    name: str, pve_name: str, sections: frozenset[Section], outcome: Outcome[NodeReading], alike: ParseCache
+    name: str, pve_name: str, raw_facts: RawFacts, outcome: Outcome[NodeReading], alike: ParseCache
 ) -> NodeFacts:
     reading, error = outcome.value, outcome.error
     if reading is None:
@@ -257,8 +259,13 @@ def _node_facts(
     if reading is None or error:
         # Every observation then carries the node's error as its problem.
         reading = NodeReading(Answers({}, 0.0, 0.0, missing=str(error)), 0.0, 0.0)
-    answers = PollAnswers.from_answers(reading.answers, sections, alike)
-    parsed = [] if error else [section for section in sorted(sections) if isinstance(section, ParsedSection)]
+    sections = raw_facts.sections.difference(raw_facts.advice_sections or ())
+    answers = PollAnswers.from_answers(reading.answers, raw_facts.sections, alike)
+    parsed = [] if error else [section for section in sorted(raw_facts.sections) if isinstance(section, ParsedSection)]
+    for_advice: dict[Section, object] = {
+        section: section.parse(answers) for section in parsed if section not in sections
+    }
+    has_agent_source = "agent" in answers.by_name and black_box.BLACK_BOX not in for_advice
     return NodeFacts(
         name=name,
         pve_name=pve_name,
@@ -279,11 +286,12 @@ def _node_facts(
         members=pmxcfs.members(answers),
         guests_owned=pmxcfs.guests_owned(answers, alike),
         folders=pmxcfs.folders(answers),
-        agent=black_box.parse_agent(answers),
-        agent_lookup=answers.read("agent", black_box.FOLDER, str) if "agent" in answers.by_name else None,
+        agent=black_box.parse_agent(answers) if has_agent_source else None,
+        agent_lookup=answers.read("agent", black_box.FOLDER, str) if has_agent_source else None,
         host_key_known=health.host_key_known(answers),
         load=load.highest(answers.load_samples),
         stalls=stalls.parse_stalls(answers.load_samples),
         sections=sections,
-        values={section.name: section.parse(answers) for section in parsed},
+        values={section.name: section.parse(answers) for section in parsed if section in sections},
+        for_advice=None if raw_facts.advice_sections is None else for_advice,
     )

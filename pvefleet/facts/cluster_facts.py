@@ -70,7 +70,7 @@ class LocalGuest:
 
 @dataclass(frozen=True, slots=True)
 class LockedGuest:
-    """A guest with a lock. *conf* has only the lock, ``onboot``, ``template`` and the snapshots' states."""
+    """A locked guest. *conf* has only the lock, ``onboot``, ``template`` and the snapshots' states and times."""
 
     vmid: int
     type: str
@@ -169,6 +169,8 @@ class NodeFacts(Composite):
     """The sections that the poll requested."""
     values: Mapping[str, Any] = field(default_factory=dict, hash=False)
     """The parsed value of each requested section, by section name. Empty if the node did not respond."""
+    for_advice: Mapping[Section, Any] | None = field(default=None, hash=False, compare=False)
+    """The values of the sections that were read only for advice; None if the poll was not made for a report."""
     declared: frozenset[str] | None = None
     """The names of the sections that the running checks declare; None outside ``cluster.check``."""
 

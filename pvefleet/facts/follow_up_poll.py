@@ -1,4 +1,4 @@
-"""Follow-up polls, made only when needed: for black boxes, isolated nodes, paused VMs and missing configurations.
+"""Follow-up polls, made only when needed: for advice, black boxes, isolated nodes, paused VMs and configurations.
 
 Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guest_configs`) was reached and a third node was
 not reached either, if a node's member list is stale, or if a node polls only itself.
@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from pvefleet.core.node import Outcome
 from pvefleet.facts import black_box, device_mapper, guest_configs, isolation
+from pvefleet.facts.advice_needs import NEEDS
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.machine_states import IO_ERROR, MACHINE_STATES
@@ -40,11 +41,29 @@ def with_missing_configs(
     )
 
 
+def with_advice_sections(
+    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
+) -> RawFacts:
+    """Return *raw_facts* with the sections that the advice for its faults needs. *ask* takes node names."""
+    if raw_facts.advice_sections is None:
+        return raw_facts
+    needed = {section for need in NEEDS if need.occurs and need.occurs(facts) for section in need.sections}
+    if not (missing := needed - raw_facts.sections):
+        return raw_facts
+    read = {source.name for section in raw_facts.sections for source in section.sources}
+    sources = [source for section in sorted(missing) for source in section.sources if source.name not in read]
+    completed = _with_sources(raw_facts, [node.name for node in facts.responding_nodes], sources, ask)
+    return replace(
+        completed, sections=raw_facts.sections | missing, advice_sections=raw_facts.advice_sections | missing
+    )
+
+
 def with_black_boxes(
     raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
 ) -> RawFacts:
     """Return *raw_facts* with the agents' records of nodes that cannot report their guests. *ask* takes node names."""
-    agent_nodes = [node.name for node in facts.responding_nodes if node.agent]
+    readings = {outcome.node: outcome.value for outcome in raw_facts.outcomes if outcome.value}
+    agent_nodes = [name for name, reading in readings.items() if black_box.parse_agent(reading.answers)]
     unresponsive = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
     if not agent_nodes or not unresponsive:
         return raw_facts

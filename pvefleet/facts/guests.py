@@ -33,7 +33,7 @@ LC_ALL=C grep -aHsoP '(?<=\x00-id\x00)[0-9]+(?=\x00)|^Num(?= )|@/var/lib/lxc/[0-
 _SOCKETS_HEADER = "/proc/net/unix:Num"
 """Proves that the socket table was read. grep's exit status cannot: it is also 2 for a stale PID file."""
 NAMES = "guest-names"
-_NAMED = r"^(name|hostname|lock|onboot|template|snapstate): |^\["
+_NAMED = r"^(name|hostname|lock|onboot|template|snapstate|snaptime): |^\["
 _READ_NAMES = rf"""
 {CAN_LIST}cd /etc/pve/local/ || exit 3
 set -- *
@@ -101,7 +101,9 @@ def _locked(files: Iterable[guest_configs.OwnFile]) -> Iterator[LockedGuest]:
 def _reduced(conf: GuestConf) -> GuestConf:
     """Return the same few options, whether *conf* is the complete file or the lines of :data:`NAMES`."""
     options = tuple((key, value) for key, value in conf.options if key in ("lock", "onboot", "template"))
-    snapshots = tuple(GuestSnapshot(old.name, None, None, "", False, old.snapstate, ()) for old in conf.snapshots)
+    snapshots = tuple(
+        GuestSnapshot(old.name, None, old.snaptime, "", False, old.snapstate, ()) for old in conf.snapshots
+    )
     return GuestConf("", options, snapshots, (), (), ())
 
 

@@ -127,6 +127,7 @@ def _files(
         _save_node(files, redactor, *names, outcome)
         for names, outcome in zip(raw_facts.nodes, raw_facts.outcomes, strict=True)
     ]
+    for_advice = raw_facts.advice_sections or frozenset()
     frame = {
         "format": _FORMAT,
         "cluster": raw_facts.cluster,
@@ -136,7 +137,8 @@ def _files(
         "taken_at": raw_facts.taken_at,
         "clock_limit": raw_facts.clock_limit,
         "here": raw_facts.here,
-        "sections": sorted(section.name for section in raw_facts.sections),
+        "sections": sorted(section.name for section in raw_facts.sections - for_advice),
+        **({"advice_sections": sorted(section.name for section in for_advice)} if for_advice else {}),
         "named": list(named),
         "rpo_seconds": rpo_seconds,
         **({} if objectives == NO_OBJECTIVES else {"objectives": asdict(objectives)}),
@@ -198,7 +200,8 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
         _require_within_limits(folder, frame)
         datetime.fromisoformat(frame["taken_at"])
         sections = frozenset(_section_named(name, wanted) for name in frame["sections"])
-        missing = wanted - sections
+        for_advice = frozenset(_section_named(name, wanted) for name in frame.get("advice_sections", ()))
+        missing = wanted - sections - for_advice
         if all(section.notes_only for section in missing):
             missing = frozenset()
         return RawFacts(
@@ -206,7 +209,8 @@ def load(folder: Folder, wanted: frozenset[Section]) -> RawFacts:
             taken_at=str(frame["taken_at"]),
             clock_limit=float(frame["clock_limit"]),
             here=str(frame["here"]),
-            sections=sections | missing,
+            sections=sections | for_advice | missing,
+            advice_sections=for_advice - wanted,
             nodes=nodes,
             outcomes=tuple(_load_node(folder, node) for node in frame["nodes"]),
             not_recorded=tuple(sorted(section.name for section in missing)),

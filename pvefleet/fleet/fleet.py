@@ -43,6 +43,7 @@ class Fleet:
         record: the directory in which to save a recording, or None.
         replay: the directory of a recording to read instead of the nodes, or None.
         offline: the facts in a black box or a backup, if *replay* refers to one of these.
+        is_for_report: whether a poll also reads the facts that advice needs (:mod:`pvefleet.facts.advice_needs`).
         waits: tracks which nodes are being waited for.
     """
 
@@ -62,6 +63,7 @@ class Fleet:
     record: Path | None = None
     replay: Path | None = None
     offline: RawFacts | None = field(default=None, repr=False)
+    is_for_report: bool = False
     waits: WaitTracker = field(default_factory=WaitTracker, repr=False, compare=False)
     _open: Callable[[Sequence[NodeEntry]], tuple[Node, ...]] | None = field(default=None, repr=False)
     _open_cluster: Callable[[str], Fleet] | None = field(default=None, repr=False)
@@ -115,11 +117,13 @@ class Fleet:
 
     def facts(self, *sections: Section) -> ClusterFacts:
         """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
-        from pvefleet.facts import cluster
+        from pvefleet.facts import advice_needs, cluster
         from pvefleet.facts.base import BASE
 
         if self.offline is not None:
-            return cluster.assemble(replace(self.offline, sections=frozenset({BASE, *sections})))
+            needed = {section for need in advice_needs.NEEDS for section in need.sections}
+            saved = self.offline.sections & needed.difference(sections)
+            return cluster.assemble(replace(self.offline, sections=saved | {BASE, *sections}, advice_sections=saved))
         if self.replay is not None:
             from pvefleet.facts import recording
 
@@ -140,9 +144,11 @@ class Fleet:
 
     def poll(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
         """Poll the nodes. Return their raw output and the facts parsed from it."""
-        from pvefleet.facts import cluster, follow_up_poll
+        from pvefleet.facts import advice_needs, cluster, follow_up_poll
 
-        facts_script, slow_node_seconds = cluster.script_for_sections(*sections), self.policy.slow_node_seconds
+        for_advice = advice_needs.IN_FIRST_POLL.difference(sections) if self.is_for_report else None
+        facts_script = cluster.script_for_sections(*sections, *(for_advice or ()))
+        slow_node_seconds = self.policy.slow_node_seconds
 
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
             return self.fan_out(work, nodes=self.nodes, seconds=facts_script.max_seconds(slow_node_seconds))
@@ -160,12 +166,14 @@ class Fleet:
             slow_node_seconds=slow_node_seconds,
             on_busy=self.waits.note_busy,
         )
+        raw = replace(raw, advice_sections=for_advice)
         facts = cluster.assemble(raw)
 
         def ask(names: Sequence[str], question: cluster.FactsScript) -> follow_up_poll.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
         completed = follow_up_poll.with_missing_configs(raw, facts, lambda name, question: ask([name], question)[0])
+        completed = follow_up_poll.with_advice_sections(completed, facts, ask)
         completed = follow_up_poll.with_black_boxes(completed, facts, ask)
         completed = follow_up_poll.with_isolated_networks(completed, facts, ask)
         completed = follow_up_poll.with_pools_of_paused_vms(completed, facts, ask)

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from parsers.guest_conf import GuestSnapshot
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.core.advice import Fix, NextStep, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -37,9 +37,9 @@ def lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
     incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
     # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
     if guest.lock and guest.lock != HIBERNATED and not (guest.lock in _SNAPSHOT_LOCKS and incomplete):
-        yield _lock_finding(facts, guest)
+        yield _lock_finding(with_advice_facts(facts), guest)
     for snapshot in incomplete:
-        yield _snapshot_finding(facts, guest, snapshot)
+        yield _snapshot_finding(with_advice_facts(facts), guest, snapshot)
 
 
 def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
@@ -102,7 +102,9 @@ def _starts_at_boot(facts: ClusterFacts, guest: Guest) -> bool:
 
 def _then_start(facts: ClusterFacts, guest: Guest) -> Fix:
     """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
-    if guest.state is not GuestState.STOPPED or not _starts_at_boot(facts, guest):
+    node = facts.responding_node(guest.node)
+    processes = node.guest_processes.value if node and node.guest_processes else None
+    if processes is None or guest.vmid in processes.of_type(guest.type) or not _starts_at_boot(facts, guest):
         return ()
     if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
         return ()

@@ -5,6 +5,7 @@ The CRM and the LRM both need watchdog-mux, and watchdog-mux needs exclusive acc
 
 from __future__ import annotations
 
+from pvefleet.cluster.advice_facts import with_advice_facts
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import HaModel, HaNode
 from pvefleet.cluster.unit_failures import failure_lines
@@ -69,5 +70,5 @@ def start_services_fix(facts: ClusterFacts, view: HaModel, node: HaNode) -> Fix:
 
 
 def _is_watchdog_busy(facts: ClusterFacts, name: str) -> bool:
-    journal = (node_value(facts, name, UNIT_JOURNALS) or {}).get(WATCHDOG_MUX, ())
+    journal = (node_value(with_advice_facts(facts), name, UNIT_JOURNALS) or {}).get(WATCHDOG_MUX, ())
     return any(_BUSY in line for line in failure_lines(journal))

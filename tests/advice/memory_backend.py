@@ -10,6 +10,7 @@ import shlex
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,7 @@ from pvefleet.evidence.build_evidence import probe_targets
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
 from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.ssh.known_hosts import HostKey
 from tests.advice.follower import Reply
 from tests.support.in_memory.call import Call, UnknownCommand
@@ -35,7 +37,7 @@ from tests.support.in_memory.programs.host import on_qnetd_host
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.state.qdevice import QNETD_HOST
 from tests.support.in_memory.world import World, WorldConnection
-from tests.support.staged_fleet import StageEnvironment
+from tests.support.staged_fleet import StageEnvironment, fleet_for_stage
 
 _READ_ONLY = (
     r"^(journalctl(?! -q)|uptime|ps|df|ls|grep|head|lvs|diff|corosync-qnetd-tool -l|corosync-cfgtool -s"
@@ -84,6 +86,13 @@ class MemoryBackend:
             except SystemExit as ended:
                 exit_code = int(ended.code or 0)
         return Reply.parse(exit_code, _text(stdout), _text(stderr))
+
+    def fleet(self) -> Fleet:
+        """Return the fleet that a report's task receives. No simulated time passes between reports that use it."""
+        self._show_leases()
+        nodes = tuple(_Node(self.stage, name) for name in self.model.listed)
+        fleet = fleet_for_stage(self.stage, self.directory)
+        return replace(fleet, environment=self.environment, nodes=nodes, is_for_report=True)
 
     def _show_leases(self) -> None:
         """Show the leases, with the simulated time since each node last ran a script."""

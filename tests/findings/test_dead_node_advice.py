@@ -32,7 +32,9 @@ INVITATION = re.compile(r"power it on|power supply of pve02|[Bb]ring pve02 back"
 
 def run_report(task: str, world: World, state: Path) -> Any:
     fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(state)}, False))
-    return ns[task].body(SimpleNamespace(fleet=fleet, as_json=False), **OPTIONS.get(task, {}))
+    return ns[task].body(
+        SimpleNamespace(fleet=replace(fleet, is_for_report=True), as_json=False), **OPTIONS.get(task, {})
+    )
 
 
 def node_down(task: str, world: World, state: Path) -> Finding:
@@ -67,11 +69,10 @@ def test_every_report_cautions_against_powering_on_a_node_after_an_ha_recovery(
 
 
 @pytest.mark.parametrize("task", ["ha.status", "guest.list"])
-def test_a_report_without_the_job_states_leads_to_the_report_that_has_them(task: str, tmp_path: Path) -> None:
+def test_a_report_that_does_not_show_the_jobs_reads_them_when_a_node_is_down(task: str, tmp_path: Path) -> None:
     world = recovered(job_disabled=False, keeps_guests=False)
 
-    assert node_down(task, world, tmp_path).commands[0] == STATUS
-    assert node_down("cluster.status", world, tmp_path).commands[0] == f"{PROGRAM} replication.disable 300-0"
+    assert node_down(task, world, tmp_path).commands[0] == f"{PROGRAM} replication.disable 300-0"
 
 
 @pytest.mark.parametrize("job_disabled", [False, True])

@@ -28,6 +28,7 @@ from pvefleet.diagnosis.reboot_cause.report import Event, NodeState, Origin, Reb
 from pvefleet.diagnosis.reboot_cause.summary import Investigation, build_report, node_state
 from pvefleet.diagnosis.reboot_cause.verdict import Recorders
 from pvefleet.evidence.bmc import bmc_of
+from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster import NodeReading, facts_script, read_node
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -49,7 +50,7 @@ def node_why(fleet: Fleet, *, last: str, boot: str) -> RebootCauseReport:
     selected = _boot_number("--boot", boot)
     limit = max(selected, _boot_number("--last", last))
     recorded = recording.load_inquiry(fleet.replay) if fleet.replay else None
-    facts = fleet.facts(*was_running.SECTIONS)
+    facts = fleet.facts(*was_running.SECTIONS, BLACK_BOX)
     name = recorded.node if recorded else fleet.targets[0].name
     node = facts.node(name)
     inquiry = recorded or _inquire(fleet, node, limit)
@@ -125,7 +126,7 @@ class _Investigator:
         recorders = Recorders(
             bmc=bmc is not None or bmc_log is not None,
             pstore=bool(pstore.backend) if pstore else None,
-            black_box=any(member.agent for member in self._facts.responding_nodes),
+            black_box=_has_black_box(self._facts),
         )
         outages = self._with_requests(outages)
         return Investigation(tuple(outages), recorders, power, tuple(self._unread), tuple(self._notes))
@@ -317,6 +318,12 @@ def _query_nodes(fleet: Fleet, wanted: Mapping[str, Sequence[Source]]) -> Sequen
 
     seconds = max(script.max_seconds(slow) for script in scripts.values())
     return fleet.fan_out(read, nodes=[node for node in fleet.nodes if node.name in scripts], seconds=seconds)
+
+
+def _has_black_box(facts: ClusterFacts) -> bool | None:
+    if any(node.agent for node in facts.nodes):
+        return True
+    return False if any(node.agent_lookup and not node.agent_lookup.problem for node in facts.nodes) else None
 
 
 def _boot_start(outage: Outage) -> float:

@@ -36,7 +36,7 @@ class Recorders:
 
     bmc: bool | None
     pstore: bool | None
-    black_box: bool
+    black_box: bool | None
 
 
 def judge(outage: Outage, recorders: Recorders) -> Verdict:
@@ -118,5 +118,7 @@ def _how_to_capture(outage: Outage, recorders: Recorders) -> Iterator[Advice]:
         yield Advice(
             "To detect power and hardware faults, add the node's BMC to hosts.toml, or monitor the UPS with NUT"
         )
-    if not recorders.black_box:
+    if recorders.black_box is None:
+        yield Advice("It was not checked whether the black box is installed. To install it", f"{PROGRAM} node.install")
+    elif not recorders.black_box:
         yield Advice("To record which guests were running, install the black box", f"{PROGRAM} node.install")

@@ -259,7 +259,7 @@ class Guests:
             for (owner, kind, vmid), text in self.copy_of(node.name).confs.items()
             if owner == node.name
             for line in text.splitlines()
-            if re.match(r"(lock|onboot|template|snapstate): |\[", line)
+            if re.match(r"(lock|onboot|template|snapstate|snaptime): |\[", line)
         ]
         lines = (*paths, *(f"{path}:{name}" for path, name in paths.items()), *marks)
         return 0, "".join(f"{line}\n" for line in lines), ""

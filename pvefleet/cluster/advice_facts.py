@@ -1,0 +1,23 @@
+"""The facts from which advice is chosen; see :mod:`pvefleet.facts.advice_needs`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+
+
+def with_advice_facts(facts: ClusterFacts) -> ClusterFacts:
+    """Return *facts* with the sections that were read only for advice."""
+    return _merged(facts) if any(node.for_advice for node in facts.nodes) else facts
+
+
+@cached_per_facts
+def _merged(facts: ClusterFacts) -> ClusterFacts:
+    def merge(node: NodeFacts) -> NodeFacts:
+        more = node.for_advice or {}
+        values = {**{section.name: value for section, value in more.items()}, **node.values}
+        return replace(node, sections=node.sections.union(more), values=values, for_advice={})
+
+    return replace(facts, nodes=tuple(map(merge, facts.nodes)))
