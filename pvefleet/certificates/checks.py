@@ -17,7 +17,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
-from pvefleet.core.advice import Fix, manual_step, pvefleet_step
+from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -46,6 +46,14 @@ _NODE_WARNING_DAYS = 13
 _CA_WARNING_DAYS = 60
 _SIGNING_DAYS = 14
 """Proxmox VE does not sign with a CA that has fewer days left than this."""
+_CHECK_PROXY = (
+    native_step("Check the load and pveproxy on {subject}", "uptime; systemctl status pveproxy", node="{subject}"),
+    pvefleet_step(
+        "follow the runbook",
+        "pvefleet runbook.show web-interface-down --set node={subject}",
+        condition="If the load is normal and pveproxy still hangs",
+    ),
+)
 _AREAS = ("NOD", "PMX", "CLK", "OUT", CONF_FAILS_RESTART)
 """Code prefixes of the status findings that explain why a certificate was not read, or affect when it expires."""
 
@@ -182,10 +190,11 @@ def _proxy_findings(node: NodeFacts, certificates: CertificateFacts, ca_fix: Fix
     broken_key = certificates.broken_keys.get(KeyRole.CUSTOM if expected.path == CUSTOM_CERTIFICATE else KeyRole.NODE)
     if served is None:
         reason = certificates.served.problem.message if certificates.served.problem else ""
-        timed_out = certificates.served.kind is ProblemKind.TIMED_OUT
+        timed_out = [certificates.served.source] if certificates.served.kind is ProblemKind.TIMED_OUT else []
         fault = "timed out when asked for its certificate" if timed_out else "does not serve a certificate"
-        fix = ca_fix or (key_fix(broken_key) if broken_key else ())
-        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [reason], fix=fix)
+        fix = ca_fix or (key_fix(broken_key) if broken_key else _CHECK_PROXY if timed_out else ())
+        message = f"pveproxy on {node.name} {fault}"
+        yield NO_CERTIFICATE_SERVED.finding(node.name, message, [reason], fix=fix, timed_out=timed_out)
     elif served.fingerprint != expected.fingerprint and not broken_key:
         both = {"served": served, "file": expected}
         message = f"pveproxy on {node.name} serves a different certificate than {expected.path}"

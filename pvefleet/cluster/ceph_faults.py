@@ -97,7 +97,7 @@ def explained_timeouts(facts: ClusterFacts) -> frozenset[Finding]:
 def describe_silence(facts: ClusterFacts) -> str:
     """Return a message if no monitor has answered any query, or else an empty string."""
     silent = [node.name for node in _silent_monitor_nodes(facts)]
-    return f"the Ceph monitors probably have no quorum: ceph status timed out on {listed(silent)}" if silent else ""
+    return f"the state of Ceph is unknown: ceph status timed out on {listed(silent)}" if silent else ""
 
 
 def down_osds(facts: ClusterFacts) -> dict[int, str]:
@@ -120,7 +120,7 @@ def down_monitors(facts: ClusterFacts, status: CephStatus) -> dict[str, str]:
 
 
 def _silent_monitor_nodes(facts: ClusterFacts) -> list[NodeFacts]:
-    """Return the monitor nodes on which Ceph timed out although the node is not overloaded; none if Ceph answered."""
+    """Return the monitor nodes on which Ceph timed out although the node is not slow; none if Ceph answered."""
     if any(seen.value is not None for node in facts.responding_nodes for seen in observations_at(node, _CLUSTER_WIDE)):
         return []
     return [
@@ -128,13 +128,16 @@ def _silent_monitor_nodes(facts: ClusterFacts) -> list[NodeFacts]:
         for node in facts.responding_nodes
         for seen in observations_at(node, ("ceph.status",))
         if seen.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, seen)
+        if node.machine.kind is not ProblemKind.TIMED_OUT
     ]
 
 
 def _silence_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if message := describe_silence(facts):
         evidence = [f"{name} did not respond" for name in _offline_nodes(facts)]
-        yield ceph.NO_MONITOR_QUORUM.finding(_cluster(facts), message, evidence)
+        yield ceph.NO_MONITOR_QUORUM.finding(
+            _cluster(facts), message, evidence, node=_silent_monitor_nodes(facts)[0].name
+        )
     is_queried = any(node.ceph and node.ceph.status for node in facts.responding_nodes)
     if not is_queried and (hosts := sorted(set(ceph_health.osd_hosts(facts).values()))):
         message = f"could not read ceph status: {hosts[0]} has OSDs, but no responding node has a Ceph monitor"

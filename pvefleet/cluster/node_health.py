@@ -21,6 +21,7 @@ from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
 
+_RESTART_PMXCFS = (native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),)
 _WORKSTATION_FIX = (native_step("Check the time synchronization on this workstation", "date -u; timedatectl", node=""),)
 
 
@@ -46,7 +47,11 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
     if state.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, state):
         evidence, fix = describe_stall(node, "pmxcfs")
         message = f"pmxcfs on {node.name} is unresponsive"
-        yield PMXCFS_HANGS.finding(node.name, message, ["reading /etc/pve timed out", *evidence], fix=fix)
+        lines = ["reading /etc/pve timed out", *evidence]
+        if evidence:
+            yield PMXCFS_HANGS.finding(node.name, message, lines, fix=fix or _RESTART_PMXCFS)
+        else:
+            yield PMXCFS_HANGS.finding(node.name, message, lines, timed_out=[state.source])
     elif state.value and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
@@ -157,7 +162,9 @@ def unread_source_findings(
             message = "the saved file does not contain all the data that this report needs"
             yield SOURCE_NOT_RECORDED.finding("file", message, [seen.source])
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
-            yield SOURCE_UNREAD.finding(node.name, f"could not read {seen.source} on {node.name}: {problem.message}")
+            message = f"could not read {seen.source} on {node.name}: {problem.message}"
+            timed_out = [seen.source] if problem.kind is ProblemKind.TIMED_OUT else []
+            yield SOURCE_UNREAD.finding(node.name, message, timed_out=timed_out)
     if starved:
         yield from overload_findings(node)
 

@@ -74,7 +74,8 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     evidence = [_describe_load(node.load), *(f"timed out: {source}" for source in unread)]
     if is_unread_due_to_load(node, node.pmxcfs):
         evidence.insert(1, "skipped: all commands and files that need /etc/pve")
-    yield NODE_OVERLOADED.finding(node.name, f"{node.name} is overloaded and could not be read completely", evidence)
+    message = f"{node.name} is overloaded and could not be read completely"
+    yield NODE_OVERLOADED.finding(node.name, message, evidence, timed_out=list(unread))
 
 
 def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:

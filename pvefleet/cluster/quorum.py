@@ -20,6 +20,7 @@ from pvefleet.cluster.overload import describe_stall, is_unread_due_to_load, ove
 from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.reinstalled import no_cluster_finding, with_rejoin_as_fix
 from pvefleet.cluster.report import QuorumRow
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -80,11 +81,22 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
         elif is_quorum_tool_slow(facts, node):
             yield from unread_source_findings(node, (node.quorum,))
         elif problem.kind is ProblemKind.TIMED_OUT:
-            evidence, fix = describe_stall(node, "corosync")
-            message = f"corosync on {node.name} is unresponsive"
-            yield COROSYNC_UNRESPONSIVE.finding(node.name, message, [problem.message, *evidence], fix=fix)
+            yield _unresponsive_finding(facts, node, problem.message)
         elif problem.kind in (ProblemKind.FAILED, ProblemKind.ABSENT):
             yield COROSYNC_NOT_RUNNING.finding(node.name, f"corosync is not running on {node.name}", [problem.message])
+
+
+def _unresponsive_finding(facts: ClusterFacts, node: NodeFacts, timeout: str) -> Finding:
+    """Advise a restart only if corosync is known to be stalled, or if the other nodes have lost contact with it."""
+    evidence, fix = describe_stall(node, "corosync")
+    message, members = f"corosync on {node.name} is unresponsive", membership(facts)
+    if evidence or (members.partitions and not members.seen_by(node.name)):
+        return COROSYNC_UNRESPONSIVE.finding(node.name, message, [timeout, *evidence], fix=fix)
+    check, restart = COROSYNC_UNRESPONSIVE.fix
+    explain = pvefleet_step("show the repair", f"pvefleet explain {COROSYNC_UNRESPONSIVE}", condition=restart.condition)
+    return COROSYNC_UNRESPONSIVE.finding(
+        node.name, message, [timeout], fix=(check, explain), timed_out=[node.quorum.source]
+    )
 
 
 def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:

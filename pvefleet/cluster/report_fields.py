@@ -14,7 +14,7 @@ from pvefleet.cluster.node_health import invalid_conf_files
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.repair_order import in_repair_order
 from pvefleet.cluster.unit_failures import explain_stopped_services
-from pvefleet.cluster.unread_sources import timeout_findings
+from pvefleet.cluster.unread_sources import merge_timeouts, timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -55,7 +55,7 @@ def common_fields(
     findings = tuple(findings)
     findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
     complete = with_advice_facts(facts)
-    explained = adjust_for_overload(facts, explain_stopped_services(complete, findings))
+    explained = adjust_for_overload(facts, explain_stopped_services(complete, tuple(merge_timeouts(findings))))
     adjusted = [with_caution(complete, with_prerequisite(complete, finding)) for finding in explained]
     ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *in_repair_order(adjusted))))
     nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read

@@ -10,31 +10,63 @@ from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.overload import FROM_COROSYNC
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import SourceUnread
-from pvefleet.core.finding import Finding
+from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
 from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
-from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
+from pvefleet.findings.failover import TARGET_NOT_VERIFIED
+from pvefleet.findings.guests import GUEST_CONFS_UNREAD
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD, SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.findings.quorum import COROSYNC_UNRESPONSIVE
+from pvefleet.findings.restore_points import BACKUPS_UNLISTED
 
 _SHARED = ("guests.files", "ha.files", "replication.jobs", "replication.storages")
 """Files in /etc/pve, for which one node's copy is enough. Every procedure that reads them depends on them."""
+_MISSING_DATA = (SOURCE_UNREAD, GUEST_CONFS_UNREAD, BACKUPS_UNLISTED, TARGET_NOT_VERIFIED)
+"""On a node with several timeouts, these warnings are listed as consequences."""
 _GUEST_LIST = "guests_owned"
 
 
 def timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Yield one finding for each node with timeouts that *findings* do not cover."""
+    return merge_timeouts(list(source_timeout_findings(facts, findings)))
+
+
+def source_timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield a finding for each source that timed out, unless *findings* already report it or its cause."""
-    reported, causes = set(findings), {(finding.code, finding.subject) for finding in findings}
+    causes = {(finding.code, finding.subject) for finding in findings}
+    reported = set(findings)
+    listed = {(finding.subject, source) for finding in findings for source in finding.timed_out}
     ceph_queries = _unanswered_ceph_queries(facts) if any(code == CEPH_STATUS_UNKNOWN for code, _ in causes) else ()
     for node in facts.responding_nodes:
         explained = list(observations_at(node, FROM_COROSYNC)) if (COROSYNC_UNRESPONSIVE, node.name) in causes else []
         explained += [node.pmxcfs] if (PMXCFS_HANGS, node.name) in causes else []
         explained += observations_at(node, ceph_queries)
         timed_out = (seen for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
-        unexplained = unread_source_findings(node, (seen for seen in timed_out if seen not in explained))
-        yield from (finding for finding in unexplained if finding not in reported)
+        unexplained = (seen for seen in timed_out if seen not in explained and (node.name, seen.source) not in listed)
+        yield from (finding for finding in unread_source_findings(node, unexplained) if finding not in reported)
+
+
+def merge_timeouts(findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Yield *findings* with one finding per node in place of those that rest only on timeouts. Its severity is kept."""
+    for node in {finding.subject for finding in findings if finding.timed_out}:
+        group = [finding for finding in findings if finding.subject == node and finding.timed_out]
+        sources = tuple(dict.fromkeys(source for finding in group for source in finding.timed_out))
+        main = min(
+            group, key=lambda finding: (finding.severity is not Severity.CRITICAL, finding.code != SOURCE_UNREAD)
+        )
+        if len(sources) > 1:
+            group += [finding for finding in findings if finding.subject == node and finding.code in _MISSING_DATA]
+            effects = (finding.message for finding in group if not finding.timed_out)
+            evidence = dict.fromkeys((*main.evidence, *(f"timed out: {source}" for source in sources), *effects))
+            summary = f"reading {len(sources)} commands or files on {node} timed out"
+            message = summary if main.code == SOURCE_UNREAD else main.message
+            main = replace(main, message=message, evidence=tuple(evidence), timed_out=sources)
+        first = min(map(findings.index, group))
+        findings = [*findings[:first], main, *(finding for finding in findings[first:] if finding not in group)]
+    yield from findings
 
 
 def _unanswered_ceph_queries(facts: ClusterFacts) -> tuple[str, ...]:
@@ -69,8 +101,8 @@ def plan_timeout_findings(
             kind = SAFETY_SOURCE_UNREAD if path in for_safety else REQUIRED_SOURCE_UNREAD
             yield kind.finding(path, f"the plan depends on {_describe_timeouts(unread)}")
             blocking.update(finding for node, seen in unread for finding in unread_source_findings(node, (seen,)))
-    others = dict.fromkeys(timeout_findings(facts, findings))
-    yield from (replace(finding, acceptable=False) for finding in others if finding not in blocking)
+    others = dict.fromkeys(source_timeout_findings(facts, findings))
+    yield from merge_timeouts([replace(finding, acceptable=False) for finding in others if finding not in blocking])
 
 
 def _timed_out_at(facts: ClusterFacts, path: str) -> list[tuple[NodeFacts, Seen[Any]]]:

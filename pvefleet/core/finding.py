@@ -48,6 +48,8 @@ class Finding:
     advice: tuple[NextStep, ...] = ()
     placeholders: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The values with which the advice was filled, so that its translation can be filled too."""
+    timed_out: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
+    """The sources on the node *subject* that timed out, if the finding has no other evidence."""
 
     def with_advice(self, steps: Iterable[NextStep]) -> Finding:
         """Return the finding with *steps* as its advice, and with the fields that are rendered from them."""

@@ -19,6 +19,8 @@ from pvefleet.facts.network import NETWORK
 from pvefleet.facts.sources import Answer, Source
 
 Readings = Sequence[Outcome[NodeReading]]
+Ask = Callable[[Sequence[str], FactsScript], Readings]
+"""Runs a script on the nodes with these names."""
 
 _ALL, _REPLACED_SOURCE = guest_configs.ALL_NODES_SOURCE.name, guest_configs.SOURCES[0].name
 
@@ -41,10 +43,8 @@ def with_missing_configs(
     )
 
 
-def with_advice_sections(
-    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
-) -> RawFacts:
-    """Return *raw_facts* with the sections that the advice for its faults needs. *ask* takes node names."""
+def with_advice_sections(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
+    """Return *raw_facts* with the sections that the advice for its faults needs."""
     if raw_facts.advice_sections is None:
         return raw_facts
     needed = {section for need in NEEDS if need.occurs and need.occurs(facts) for section in need.sections}
@@ -58,10 +58,8 @@ def with_advice_sections(
     )
 
 
-def with_black_boxes(
-    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
-) -> RawFacts:
-    """Return *raw_facts* with the agents' records of nodes that cannot report their guests. *ask* takes node names."""
+def with_black_boxes(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
+    """Return *raw_facts* with the agents' records of nodes that cannot report their guests."""
     readings = {outcome.node: outcome.value for outcome in raw_facts.outcomes if outcome.value}
     agent_nodes = [name for name, reading in readings.items() if black_box.parse_agent(reading.answers)]
     unresponsive = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
@@ -76,20 +74,16 @@ def with_black_boxes(
     return raw_facts
 
 
-def with_isolated_networks(
-    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
-) -> RawFacts:
-    """Return *raw_facts* with the evidence for why nodes are cut off or split. *ask* takes node names."""
+def with_isolated_networks(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
+    """Return *raw_facts* with the evidence for why nodes are cut off or split."""
     if isolation.ISOLATION not in raw_facts.sections:
         return raw_facts
     nodes, sources = isolation.follow_up_request(facts, has_network=NETWORK in raw_facts.sections)
     return _with_sources(raw_facts, nodes, sources, ask)
 
 
-def with_pools_of_paused_vms(
-    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
-) -> RawFacts:
-    """Return *raw_facts* with the thin pools of nodes on which an I/O error has paused a VM. *ask* takes node names."""
+def with_pools_of_paused_vms(raw_facts: RawFacts, facts: ClusterFacts, ask: Ask) -> RawFacts:
+    """Return *raw_facts* with the thin pools of nodes on which an I/O error has paused a VM."""
     if device_mapper.POOLS_OF_PAUSED_VMS not in raw_facts.sections:
         return raw_facts
     nodes = [
@@ -101,12 +95,7 @@ def with_pools_of_paused_vms(
     return _with_sources(raw_facts, nodes, device_mapper.PAUSED_VM_SOURCES, ask)
 
 
-def _with_sources(
-    raw_facts: RawFacts,
-    nodes: Sequence[str],
-    sources: Sequence[Source],
-    ask: Callable[[Sequence[str], FactsScript], Readings],
-) -> RawFacts:
+def _with_sources(raw_facts: RawFacts, nodes: Sequence[str], sources: Sequence[Source], ask: Ask) -> RawFacts:
     for outcome in ask(nodes, facts_script(sources)) if nodes else ():
         if outcome.value is not None:
             answers = outcome.value.answers.by_name

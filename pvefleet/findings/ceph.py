@@ -56,7 +56,12 @@ NO_MONITOR_QUORUM = Kind(
     "Ceph monitors do not respond",
     "Ceph responds only while more than half of its monitors run and reach each other. Without monitor quorum, guests "
     "with disks on Ceph cannot start, and running guests hang sooner or later.",
-    pvefleet_step("Follow the runbook for Ceph without monitor quorum", "pvefleet runbook.show ceph-no-quorum"),
+    native_step("Check the load, and wait longer for Ceph on {node}", "uptime; timeout 60 ceph status", node="{node}"),
+    pvefleet_step(
+        "follow the runbook for Ceph without monitor quorum",
+        "pvefleet runbook.show ceph-no-quorum",
+        condition="If Ceph still does not respond",
+    ),
 )
 
 MONITOR_DOWN = Kind(

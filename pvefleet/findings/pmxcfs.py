@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.core.advice import manual_step, native_step
+from pvefleet.core.advice import manual_step, native_step, pvefleet_step
 from pvefleet.findings.kind import Kind
 
 PMXCFS_NOT_RUNNING = Kind(
@@ -19,8 +19,18 @@ PMXCFS_NOT_RUNNING = Kind(
 PMXCFS_HANGS = Kind(
     "PMX-E-0002",
     "pmxcfs is unresponsive",
-    "Every process that reads /etc/pve on the node hangs, including new SSH key logins.",
-    native_step("Restart pmxcfs on {subject}", "systemctl restart pve-cluster", node="{subject}"),
+    "Reading /etc/pve timed out, so pmxcfs hangs or the node is slow. If pmxcfs hangs, so does every process that "
+    "reads /etc/pve on the node, including new SSH key logins.",
+    native_step(
+        "Check the load and the state of the pmxcfs process on {subject}",
+        "uptime; ps -o stat,pid,comm -C pmxcfs",
+        node="{subject}",
+    ),
+    pvefleet_step(
+        "follow the runbook",
+        "pvefleet runbook.show pmxcfs-hangs --set node={subject}",
+        condition="If the load is normal and pmxcfs still hangs",
+    ),
 )
 
 PMXCFS_DISCONNECTED = Kind(

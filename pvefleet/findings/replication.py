@@ -236,7 +236,7 @@ JOBS_UNKNOWN = Kind(
     "replication jobs are unknown",
     "replication.cfg could not be read on any node, so the list of jobs is unknown. The replicas are shown as "
     "recorded in the replication state file of each source node.",
-    native_step("Start pmxcfs on {node}", "systemctl start pve-cluster", node="{node}"),
+    native_step("Check the load and pmxcfs on {node}", "uptime; systemctl status pve-cluster", node="{node}"),
 )
 
 JOB_FROM_UNLISTED_NODE = Kind(

@@ -11,7 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.releases import release_findings
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
-from pvefleet.cluster.unread_sources import timeout_findings
+from pvefleet.cluster.unread_sources import source_timeout_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -117,7 +117,7 @@ def check_report(
     found = [finding for check in checks for finding in check.run(declared)]
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
-    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
+    found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *source_timeout_findings(facts, found)])))
     explained = ceph_faults.explained_timeouts(facts)
     found = [finding for finding in found if finding not in explained]
     asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))

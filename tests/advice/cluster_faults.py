@@ -141,8 +141,10 @@ def pmxcfs_crashed(cluster: Cluster) -> None:
 
 
 @fault("pmxcfs-pve03")
-def pmxcfs_hangs(cluster: Cluster) -> None:
+def pmxcfs_hangs(cluster: Cluster) -> Operator:
     cluster.model["pve03"].pmxcfs = "hung"
+    restart = partial(cluster.native, "pve03", f"systemctl restart {PMXCFS}")
+    return Operator({"runbook pmxcfs-hangs": restart}, conditions=["load is normal"])
 
 
 @fault("pmxcfs-pve02")

@@ -8,6 +8,7 @@ Each round reads the status and follows the advice of the first problem that has
 - A step with a condition is taken only if the scenario says that the condition holds.
 - A change is planned first, in place of the prompt, and then run with ``--yes`` or the plan's confirmation text.
   In the menu of ``ha.recover``, the follower chooses the method whose description matches a condition.
+- A runbook that is only shown is carried out by hand, if the scenario has the action ``runbook NAME``.
 - A refused change leads on through its blocking findings, a run through its ``next_command``, an error through its
   hint, and a report through its findings.
 
@@ -235,6 +236,8 @@ class _Follower:
             return False
         if not self._count("", shlex.join(["pvefleet", *arguments])):
             return False
+        if arguments[0] == "runbook.show" and self._act_by_hand(f"runbook {arguments[1]}"):
+            return True
         reply = self._run_with_consent(arguments)
         if reply.exit_code in _REJECTED:
             self._follow_refusal(arguments, reply)

@@ -186,7 +186,7 @@ def test_reboot_plan_reports_lost_ceph_monitor_quorum_instead_of_each_timeout(tm
     planned = plan(Stage(tmp_path, world), Reboot(("pve02",)))
 
     (finding,) = (finding for finding in planned.findings if finding.code.startswith(("OUT", "DRN-W-0004")))
-    assert "probably have no quorum" in finding.evidence[0]
+    assert "the state of Ceph is unknown: ceph status timed out" in finding.evidence[0]
     assert planned.refusals == ("DRN-W-0004:pve02",)
 
 

@@ -406,7 +406,7 @@ def test_create_prechecks_fail_when_unreadable_nodes_may_already_form_the_cluste
     assert scenario.finding_keys(NEW) == [
         ("PFL-E-0037", "pve01"),
         ("PFL-E-0037", "pve02"),
-        *[("OUT-W-0002", "pve02")] * 2,
+        ("OUT-W-0002", "pve02"),
     ]
     assert scenario.report(NEW).exit_code is ExitCode.CRITICAL
     findings = preflight.create_findings(scenario.world.facts(PREFLIGHT), founder=scenario.candidate(NEW))

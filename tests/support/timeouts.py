@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -92,7 +93,13 @@ class Timeouts:
 
 def names_an_unread_source(findings: Iterable[Finding]) -> bool:
     """Check that one of *findings* reports a source that did not answer."""
-    return any(finding.code in _UNREAD_SOURCE_CODES for finding in findings)
+    return any(finding.code in _UNREAD_SOURCE_CODES or finding.timed_out for finding in findings)
+
+
+def service_starts(findings: Iterable[Finding]) -> set[str]:
+    """Return the advised commands that start or restart a service, even under a condition."""
+    starts = re.compile(r"systemctl \S*(start|reload)|restart-corosync|refresh-node|node\.reboot")
+    return {command for finding in findings for command in finding.commands if starts.search(command)}
 
 
 def _timed_out(reading: NodeReading, script: FactsScript, name: str) -> NodeReading:

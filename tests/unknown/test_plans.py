@@ -19,7 +19,7 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.run_context import RunContext
 from tests.commands.record import Change
 from tests.released.changes import CHANGES
-from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
+from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source, service_starts
 
 
 @dataclass(frozen=True)
@@ -58,6 +58,8 @@ def differs_only_for_unread_guests(result: Result, complete: Result) -> bool:
 
 
 def is_honest(result: Result, complete: Result) -> bool:
+    if service_starts(result.findings) - service_starts(complete.findings):
+        return False
     if result.content == complete.content or differs_only_for_unread_guests(result, complete):
         return True
     reports_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)

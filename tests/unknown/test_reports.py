@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from pathlib import Path
@@ -13,7 +14,8 @@ import pytest
 
 from fabfile import ns
 from pvefleet.core.errors import ExitCode, PvefleetError
-from pvefleet.core.finding import Finding
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import list_show_print_command as runbook_command
@@ -22,7 +24,7 @@ from pvefleet.views.json_output import document
 from tests.support.drain_stage import make_ceph_world
 from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.in_memory.node import NOW
-from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
+from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source, service_starts
 
 OTHER_SOURCES = {"cluster.logs"}
 """Reports that do not read facts."""
@@ -58,11 +60,13 @@ def fixed_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Environment, "timestamp", lambda _self: "2026-11-21T03:21:04Z")
 
 
-def cluster(state: Path, *, dead_node: bool) -> Fleet:
+def cluster(state: Path, *, dead_node: bool = False, slow_nodes: Sequence[str] = (), late: Iterable[str] = ()) -> Fleet:
     """Return a cluster with Ceph, HA, replication and a snapshot, in which pve02 may be dead."""
     world = make_ceph_world()
     world.guest(120, {"pve03": 60}, "memory: 128\nonboot: 1\n", node="pve02")
     world.vm(130, "pve01", "memory: 128\nparent: before\n\n[before]\nmemory: 64\nsnaptime: 1700000000\n")
+    for name in slow_nodes:
+        world[name].delays = dict.fromkeys(late, 999)
     if dead_node:
         world.kill("pve02")
     return replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(state)}, False))
@@ -84,6 +88,8 @@ def comparable(result: Result, timeout: Timeout) -> Result:
 
 
 def is_honest(result: Result, complete: Result) -> bool:
+    if service_starts(result.findings) - service_starts(complete.findings):
+        return False
     if (result.exit_code, result.content) == (complete.exit_code, complete.content):
         return True
     known = {finding.code for finding in complete.findings}
@@ -109,6 +115,42 @@ def test_query_timeout_leaves_a_report_unchanged_or_the_report_warns_of_what_cou
     results = {str(timeout): run() for timeout in timeouts.each()}
 
     assert {name: result.summary for name, result in results.items() if not is_honest(result, complete)} == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("slow_nodes", [["pve02"], ["pve01", "pve02", "pve03"]], ids=["one node", "all nodes"])
+@pytest.mark.parametrize("late", ["everything", "commands"])
+def test_a_slow_node_with_a_normal_load_is_one_finding_without_advice_to_start_a_service(
+    slow_nodes: list[str], late: str, tmp_path: Path
+) -> None:
+    sources = [source for section in all_sections().values() for source in section.sources]
+    names = {source.name for source in sources if late == "everything" or not source.quick}
+    names = names | {"pmxcfs"} if late == "everything" else names
+    fleet = replace(cluster(tmp_path, slow_nodes=slow_nodes, late=names), is_for_report=True)
+
+    wrong = []
+    # runbook.list has the findings of cluster.check.
+    for task in sorted(set(REPORTS) - {"runbook.list"}):
+        findings = reported(task, fleet, **OPTIONS.get(task, {})).findings
+        if starts := service_starts(findings):
+            complete = reported(task, cluster(tmp_path), **OPTIONS.get(task, {}))
+            wrong += [f"{task}: {command}" for command in starts - service_starts(complete.findings)]
+        problems = [finding for finding in findings if finding.severity is not Severity.INFO]
+        for name in slow_nodes:
+            codes = [found.code for found in problems if found.subject == name and UNREAD.search(found.message)]
+            wrong += [f"{task} on {name}: {codes}"] if len(codes) > 1 else []
+
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize("source", ["pmxcfs", "replication-cfg", "certificate-served", "ceph-status"])
+def test_cluster_check_advises_a_diagnosis_if_a_service_times_out_on_every_node(source: str, tmp_path: Path) -> None:
+    fleet = cluster(tmp_path, slow_nodes=["pve01", "pve02", "pve03"], late=[source])
+
+    findings = reported("cluster.check", fleet).findings
+
+    assert not service_starts(findings)
+    assert any(command.startswith("uptime") for finding in findings for command in finding.commands)
 
 
 @pytest.mark.sweep
