@@ -127,10 +127,12 @@ def _key_findings(main: Partition, sources: Sequence[NodeFacts], targets: Sequen
 
 
 def _can_refresh(main: Partition, sources: Sequence[NodeFacts]) -> bool:
-    """Check that cluster.refresh-node has a quorate node to compare with, and that no run holds the lease.
+    """Check that cluster.refresh-node has quorate nodes that run one version, and that no run holds the lease.
 
     An open run may itself be waiting for the absent node.
     """
+    if len({running_config_version(node) for node in sources}) > 1:
+        return False
     return main.quorate and not any(node.held_run and node.held_run.value for node in sources)
 
 

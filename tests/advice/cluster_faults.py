@@ -64,6 +64,13 @@ def node_missed_a_change_of_corosync_conf(cluster: Cluster) -> None:
     _miss_a_conf_change(cluster, "pve02")
 
 
+@fault("corosync-pve02 corosync-pve03 conf", pairs=False, slow=True)
+def node_missed_a_change_that_another_node_has_not_loaded(cluster: Cluster) -> None:
+    host = cluster.model["pve03"]
+    host.missed_reloads = {host.reloads + 1}
+    _miss_a_conf_change(cluster, "pve02")
+
+
 @fault("corosync-pve02")
 def corosync_is_stopped(cluster: Cluster) -> None:
     _stop(cluster, "pve02", COROSYNC)
