@@ -194,7 +194,7 @@ def _proxy_findings(node: NodeFacts, certificates: CertificateFacts, ca_fix: Fix
         fault = "timed out when asked for its certificate" if timed_out else "does not serve a certificate"
         fix = ca_fix or (key_fix(broken_key) if broken_key else _CHECK_PROXY if timed_out else ())
         message = f"pveproxy on {node.name} {fault}"
-        yield NO_CERTIFICATE_SERVED.finding(node.name, message, [reason], fix=fix, timed_out=timed_out)
+        yield NO_CERTIFICATE_SERVED.finding(node.name, message, [reason], fix=fix).from_timeouts(timed_out)
     elif served.fingerprint != expected.fingerprint and not broken_key:
         both = {"served": served, "file": expected}
         message = f"pveproxy on {node.name} serves a different certificate than {expected.path}"

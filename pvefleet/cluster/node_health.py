@@ -51,7 +51,7 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
         if evidence:
             yield PMXCFS_HANGS.finding(node.name, message, lines, fix=fix or _RESTART_PMXCFS)
         else:
-            yield PMXCFS_HANGS.finding(node.name, message, lines, timed_out=[state.source])
+            yield PMXCFS_HANGS.finding(node.name, message, lines).from_timeouts([state.source])
     elif state.value and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
@@ -164,7 +164,7 @@ def unread_source_findings(
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
             message = f"could not read {seen.source} on {node.name}: {problem.message}"
             timed_out = [seen.source] if problem.kind is ProblemKind.TIMED_OUT else []
-            yield SOURCE_UNREAD.finding(node.name, message, timed_out=timed_out)
+            yield SOURCE_UNREAD.finding(node.name, message).from_timeouts(timed_out)
     if starved:
         yield from overload_findings(node)
 

@@ -75,7 +75,7 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     if is_unread_due_to_load(node, node.pmxcfs):
         evidence.insert(1, "skipped: all commands and files that need /etc/pve")
     message = f"{node.name} is overloaded and could not be read completely"
-    yield NODE_OVERLOADED.finding(node.name, message, evidence, timed_out=list(unread))
+    yield NODE_OVERLOADED.finding(node.name, message, evidence).from_timeouts(unread)
 
 
 def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:

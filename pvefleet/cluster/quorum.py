@@ -94,9 +94,8 @@ def _unresponsive_finding(facts: ClusterFacts, node: NodeFacts, timeout: str) ->
         return COROSYNC_UNRESPONSIVE.finding(node.name, message, [timeout, *evidence], fix=fix)
     check, restart = COROSYNC_UNRESPONSIVE.fix
     explain = pvefleet_step("show the repair", f"pvefleet explain {COROSYNC_UNRESPONSIVE}", condition=restart.condition)
-    return COROSYNC_UNRESPONSIVE.finding(
-        node.name, message, [timeout], fix=(check, explain), timed_out=[node.quorum.source]
-    )
+    finding = COROSYNC_UNRESPONSIVE.finding(node.name, message, [timeout], fix=(check, explain))
+    return finding.from_timeouts([node.quorum.source])
 
 
 def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:

@@ -51,6 +51,10 @@ class Finding:
     timed_out: tuple[str, ...] = field(default=(), compare=False, repr=False, metadata=NOT_STORED)
     """The sources on the node *subject* that timed out, if the finding has no other evidence."""
 
+    def from_timeouts(self, sources: Iterable[str]) -> Finding:
+        """Mark the finding as resting only on the timeouts of *sources*. A report has one such finding per node."""
+        return replace(self, timed_out=tuple(sources))
+
     def with_advice(self, steps: Iterable[NextStep]) -> Finding:
         """Return the finding with *steps* as its advice, and with the fields that are rendered from them."""
         advice = tuple(steps)

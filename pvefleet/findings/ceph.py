@@ -56,7 +56,9 @@ NO_MONITOR_QUORUM = Kind(
     "Ceph monitors do not respond",
     "Ceph responds only while more than half of its monitors run and reach each other. Without monitor quorum, guests "
     "with disks on Ceph cannot start, and running guests hang sooner or later.",
-    native_step("Check the load, and wait longer for Ceph on {node}", "uptime; timeout 60 ceph status", node="{node}"),
+    native_step(
+        "Check the load, and wait longer for Ceph on {node}", "uptime; ceph status --connect-timeout 60", node="{node}"
+    ),
     pvefleet_step(
         "follow the runbook for Ceph without monitor quorum",
         "pvefleet runbook.show ceph-no-quorum",

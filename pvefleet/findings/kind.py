@@ -88,7 +88,6 @@ class Kind(str):
         *,
         fix: Fix = (),
         affected: Iterable[object] = (),
-        timed_out: Sequence[str] = (),
         **names: PlaceholderValue,
     ) -> Finding:
         """Return a finding of this kind.
@@ -99,7 +98,6 @@ class Kind(str):
             evidence: what was observed, and where.
             fix: steps that replace the kind's fix, if the evidence calls for a different action.
             affected: the VMIDs or systemd units that the finding covers.
-            timed_out: the sources that timed out, if there is no other evidence. A node gets one such finding.
             names: the values for the placeholders of the fix, other than ``{subject}``.
         """
         values = {name: _shell_quoted(value) for name, value in {"subject": subject, **names}.items()}
@@ -111,7 +109,6 @@ class Kind(str):
             tuple(evidence),
             acceptable=self.acceptable,
             affected=tuple(map(str, affected)),
-            timed_out=tuple(timed_out),
             placeholders=tuple(values.items()),
         )
         return finding.with_advice(_filled(step, values) for step in fix or self.fix)

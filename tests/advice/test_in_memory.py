@@ -7,17 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.advice import cluster_faults, guest_faults
+from tests.advice.all_faults import FAULTS
 from tests.advice.clusters import Cluster, Layout
 from tests.advice.follower import follow_advice
 from tests.advice.injection import Fault, inject, repair
 from tests.support.in_memory.call import UnknownCommand
 from tests.support.sweep_sampling import sample_kill_points
 
-# The faults of guests come first, because they are injected with commands that need a healthy cluster.
-FAULTS = [
-    value for module in (guest_faults, cluster_faults) for value in vars(module).values() if isinstance(value, Fault)
-]
 PAIRS = [
     (first, second)
     for first, second in combinations(FAULTS, 2)

@@ -21,9 +21,9 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.membership import qdevice_command
 from pvefleet.runbooks import list_show_print_command
 from tests.advice import cluster_faults
+from tests.advice.all_faults import FAULTS
 from tests.advice.clusters import Cluster, Layout
 from tests.advice.injection import Fault, inject
-from tests.advice.test_in_memory import FAULTS
 
 WITHOUT_FINDINGS = {"cluster.logs", "runbook.show", "runbook.print"}
 REPORTS = sorted(name for name in ns.task_names if ns[name].records and name not in WITHOUT_FINDINGS)
