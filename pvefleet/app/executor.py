@@ -149,7 +149,7 @@ class FleetExecutor(Executor):
 
             inventory = load_inventory(require_hosts_toml(environment))
         elif arguments.alone.value:
-            return replace(local_node_fleet(environment, task, nodes or hosts or ""), is_for_report=task.records)
+            return local_node_fleet(environment, task, nodes or hosts or "")
         else:
             from pvefleet.app.node_inventory import node_inventory
 

@@ -86,9 +86,10 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
     node = LocalNode(name)
     if task.single_node:
         # A guest selector refers only to the local node's guests.
-        return single_node_fleet(environment, node, named=bool(named) or "guests" in task.positional_names)
+        fleet = single_node_fleet(environment, node, named=bool(named) or "guests" in task.positional_names)
+        return replace(fleet, is_for_report=task.records)
     entry = NodeEntry(name=name, pve_name=name, cluster="", endpoint=Endpoint("localhost", 0))
-    return Fleet(environment, "", (entry,), (entry,), (node,), Policy(), here=name)
+    return Fleet(environment, "", (entry,), (entry,), (node,), Policy(), here=name, is_for_report=task.records)
 
 
 def recorded_fleet(environment: Environment, options: Mapping[str, Any]) -> Fleet | None:

@@ -69,8 +69,13 @@ _HINTS: dict[Reason, Hint] = {
         _PREPARE,
     ),
     Reason.AUTH_TIMEOUT: (
-        remark("pmxcfs (/etc/pve), which holds authorized_keys, probably hangs"),
-        native_step("On the console of {node}, run", "systemctl restart pve-cluster", node="{node}"),
+        remark("{node} is overloaded, or pmxcfs (/etc/pve), which holds authorized_keys, hangs"),
+        native_step(
+            "run there",
+            "systemctl restart pve-cluster",
+            node="{node}",
+            condition="If top on the console of {node} shows idle CPUs",
+        ),
         pvefleet_step("store a key outside pmxcfs", _PREPARE, condition="To avoid this in the future"),
     ),
     Reason.GATEWAY: "check the gateway in hosts.toml, and try to log in to it with ssh",
