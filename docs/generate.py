@@ -30,17 +30,8 @@ from pvefleet.agent.report import AgentReport, AlertTestReport
 from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.app.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
-from pvefleet.cluster.ha_report import HaGroupsReport, HaReport, HaRulesReport
-from pvefleet.cluster.preflight_report import PreflightReport
-from pvefleet.cluster.replication_report import (
-    ReplicationListReport,
-    ReplicationLogReport,
-    ReplicationReport,
-    ScheduleReport,
-)
 from pvefleet.cluster.run import PlanReport, RunNoteReport, RunReport, ShownRun
 from pvefleet.cluster.run_list import RunListReport
-from pvefleet.cluster.status_report import LinksReport, NodesReport, StatusReport
 from pvefleet.cluster.timeline import TimelineReport
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.evidence import EvidenceReport
@@ -58,17 +49,21 @@ from pvefleet.facts.recording import load
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
+from pvefleet.ha.report import HaGroupsReport, HaReport, HaRulesReport
 from pvefleet.ha.what_if_report import WhatIfReport
+from pvefleet.membership.preflight_records import PreflightReport
 from pvefleet.membership.qdevice_status import QdeviceReport
 from pvefleet.recovery.backup.report import BackupReport
 from pvefleet.recovery.database.report import DatabaseReport
 from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
+from pvefleet.replication.report import ReplicationListReport, ReplicationLogReport, ReplicationReport, ScheduleReport
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
 from pvefleet.status.check_report import CheckReport
 from pvefleet.status.clusters_report import ClustersReport
 from pvefleet.status.compare import CompareReport
+from pvefleet.status.report import LinksReport, NodesReport, StatusReport
 from pvefleet.status.reports import status_report
 from pvefleet.views.json_output import VERSION
 from pvefleet.views.translation import LOCALE

@@ -34,12 +34,12 @@ from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.paths import require_hosts_toml
 
 if TYPE_CHECKING:
-    from pvefleet.cluster.ha_report import HaReport
-    from pvefleet.cluster.replication_report import ReplicationReport
-    from pvefleet.cluster.status_report import StatusReport
     from pvefleet.guests.report import GuestListReport
+    from pvefleet.ha.report import HaReport
+    from pvefleet.replication.report import ReplicationReport
     from pvefleet.snapshots.report import SnapshotListReport
     from pvefleet.status.check_report import CheckReport
+    from pvefleet.status.report import StatusReport
 
 __all__ = [
     "Cluster",

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 
 
 @dataclass(frozen=True, slots=True)

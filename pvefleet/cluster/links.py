@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from pvefleet.cluster.membership import Membership, Peer
-from pvefleet.cluster.status_report import LinkRow, LinkState
+from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.health import LinkDrop, LinkTrouble

@@ -161,3 +161,8 @@ def in_no_cluster(node: NodeFacts) -> bool:
 def is_standalone_host(facts: ClusterFacts) -> bool:
     """Return whether hosts.toml lists a single node, and that node is known to be in no cluster."""
     return len(facts.nodes) == 1 and in_no_cluster(facts.nodes[0])
+
+
+def is_in_nodelist(facts: ClusterFacts, name: str) -> bool:
+    """Return whether the nodelist contains the node that is called *name* in hosts.toml."""
+    return membership(facts).by_name(name) is not None

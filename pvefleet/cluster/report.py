@@ -3,9 +3,76 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
+
+
+class SuiteOutcome(StrEnum):
+    """The result of a test in the acceptance suite."""
+
+    PASSED = "passed"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+@dataclass(frozen=True, slots=True)
+class SuiteTest:
+    """One test of the acceptance suite on one node.
+
+    Attributes:
+        node: the name in hosts.toml; empty for a test that covers all nodes.
+        name: a description of the test.
+        outcome: see :class:`SuiteOutcome`.
+        why: the first line of the test's message if it did not pass.
+    """
+
+    node: str
+    name: str
+    outcome: SuiteOutcome
+    why: str
+
+
+class LinkState(StrEnum):
+    """The state of a link in one direction, as its source node reports it."""
+
+    CONNECTED = "connected"
+    DOWN = "down"
+    UNKNOWN = "unknown"
+    """The source node was not read or does not list the link."""
+
+
+class GuestState(StrEnum):
+    """The state of a guest, as its node reports it."""
+
+    RUNNING = "running"
+    STOPPED = "stopped"
+    OTHER = "other"
+    """Another state that Proxmox VE reports; see ``detail``."""
+    UNKNOWN = "unknown"
+    """The owner or its guest lists were not read."""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkAddress:
+    """A node's address on one corosync link."""
+
+    link: int
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
+class LinkRow:
+    """A link from one node to another, as the source node reports it."""
+
+    link: int
+    source: str
+    target: str
+    state: LinkState
+    source_address: str
+    target_address: str
+    mtu: int | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.corosync_firewall import LinkFilter, link_filters
 from pvefleet.cluster.links import link_state
 from pvefleet.cluster.node_network import NodeNetwork
-from pvefleet.cluster.status_report import LinkState
+from pvefleet.cluster.report import LinkState
 from pvefleet.core.advice import Fix, manual_step, native_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed

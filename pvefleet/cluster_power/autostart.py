@@ -13,8 +13,8 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.cluster_power.startup_order import ClusterGuest
 from pvefleet.core.formatting import listed

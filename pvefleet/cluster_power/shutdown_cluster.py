@@ -15,8 +15,8 @@ from typing import ClassVar
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.run import Details, GuestMove
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
 from pvefleet.core.advice import NextStep, manual_step, pvefleet_step, remark

@@ -14,8 +14,8 @@ from typing import ClassVar
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.last_shutdown import marked_shutdown
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.run import Details, GuestMove
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
 from pvefleet.core.advice import pvefleet_step, suggest

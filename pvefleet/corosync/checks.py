@@ -12,8 +12,8 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings
+from pvefleet.cluster.report import LinkAddress
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.status_report import LinkAddress
 from pvefleet.cluster.timers import TOTEM_DEFAULTS, cluster_timers, configured_timers, slowest_timers
 from pvefleet.cluster.timers import running_timers as running
 from pvefleet.cluster.totem import TotemTimers

@@ -10,7 +10,7 @@ from itertools import combinations
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status_report import LinkRow, LinkState
+from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding

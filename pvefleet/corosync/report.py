@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status_report import LinkAddress
+from pvefleet.cluster.report import ClusterReport, LinkAddress
 from pvefleet.cluster.totem import Timers
 
 

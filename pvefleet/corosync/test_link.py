@@ -15,7 +15,7 @@ from typing import ClassVar
 from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.status_report import LinkState
+from pvefleet.cluster.report import LinkState
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet

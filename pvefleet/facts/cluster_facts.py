@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from parsers.corosync_cmapctl import CmapDump
     from parsers.corosync_qdevice_tool import QdeviceStatus
     from parsers.corosync_quorumtool import QuorumStatus
-    from parsers.guest_conf import GuestConf
     from parsers.pmxcfs_members import Members
     from parsers.pmxcfs_vmlist import VmList
     from parsers.pveversion import PveVersion
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.guest_configs import GuestFacts
     from pvefleet.facts.guest_marks import GuestMarks
     from pvefleet.facts.guest_tasks import GuestTasks
+    from pvefleet.facts.guests import GuestProcesses, LocalGuests
     from pvefleet.facts.ha import HaFacts
     from pvefleet.facts.health import HealthFacts
     from pvefleet.facts.held_run import HeldRun
@@ -57,45 +57,6 @@ if TYPE_CHECKING:
     from pvefleet.facts.zfs import ZfsFacts
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class LocalGuest:
-    """A guest that a node owns. *status* is ``running`` or ``stopped``; *name* may be empty."""
-
-    vmid: int
-    name: str
-    status: str
-
-
-@dataclass(frozen=True, slots=True)
-class LockedGuest:
-    """A locked guest. *conf* has only the lock, ``onboot``, ``template`` and the snapshots' states and times."""
-
-    vmid: int
-    type: str
-    conf: GuestConf
-
-
-@dataclass(frozen=True, slots=True)
-class LocalGuests:
-    """The guests that one node owns, sorted by VMID. *locked* repeats the locked guests."""
-
-    vms: tuple[LocalGuest, ...]
-    containers: tuple[LocalGuest, ...]
-    locked: tuple[LockedGuest, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class GuestProcesses:
-    """The VMIDs of the guests that run on one node, whichever node owns their configuration."""
-
-    vms: frozenset[int]
-    containers: frozenset[int]
-
-    def of_type(self, kind: str) -> frozenset[int]:
-        """Return the VMIDs of type *kind*, which is ``qemu`` or ``lxc``."""
-        return self.vms if kind == "qemu" else self.containers
 
 
 class _Shorthand(Generic[T]):

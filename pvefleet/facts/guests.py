@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
 from parsers import guest_conf
 from parsers.errors import ParseError
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.facts import guest_configs, pending_imports
-from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests, LockedGuest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import CAN_LIST, Answers, Source
@@ -59,6 +59,45 @@ SOURCES = (
 _PID_FILE = re.compile(r"/run/qemu-server/([1-9][0-9]*)\.pid:([1-9][0-9]*)")
 _COMMAND_LINE = re.compile(r"/proc/([1-9][0-9]*)/cmdline[:-](.*)")
 _SOCKET = re.compile(r"(?:/proc/net/unix:)?@/var/lib/lxc/([1-9][0-9]*)/command")
+
+
+@dataclass(frozen=True, slots=True)
+class LocalGuest:
+    """A guest that a node owns. *status* is ``running`` or ``stopped``; *name* may be empty."""
+
+    vmid: int
+    name: str
+    status: str
+
+
+@dataclass(frozen=True, slots=True)
+class LockedGuest:
+    """A locked guest. *conf* has only the lock, ``onboot``, ``template`` and the snapshots' states and times."""
+
+    vmid: int
+    type: str
+    conf: GuestConf
+
+
+@dataclass(frozen=True, slots=True)
+class LocalGuests:
+    """The guests that one node owns, sorted by VMID. *locked* repeats the locked guests."""
+
+    vms: tuple[LocalGuest, ...]
+    containers: tuple[LocalGuest, ...]
+    locked: tuple[LockedGuest, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class GuestProcesses:
+    """The VMIDs of the guests that run on one node, whichever node owns their configuration."""
+
+    vms: frozenset[int]
+    containers: frozenset[int]
+
+    def of_type(self, kind: str) -> frozenset[int]:
+        """Return the VMIDs of type *kind*, which is ``qemu`` or ``lxc``."""
+        return self.vms if kind == "qemu" else self.containers
 
 
 def processes(answers: Answers) -> Seen[GuestProcesses]:

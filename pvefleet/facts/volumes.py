@@ -1,7 +1,7 @@
 """The volumes on non-ZFS storages, as each storage lists them. Used only to find orphaned snapshots.
 
-:mod:`pvefleet.guests.volume_snapshots` knows how each storage type names its snapshots. A storage that does not respond
-or has an unknown type is still included, and is marked as incompletely read.
+:mod:`pvefleet.snapshots.volume_snapshots` knows how each storage type names its snapshots. A storage that does not
+respond or has an unknown type is still included, and is marked as incompletely read.
 """
 
 from __future__ import annotations

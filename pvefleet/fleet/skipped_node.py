@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.removal import is_in_nodelist
+from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.core.errors import NodeError, NodeUnfit, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts.cluster_facts import ClusterFacts

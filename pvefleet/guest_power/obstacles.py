@@ -11,7 +11,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.quorum import quorum_row
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, selector_for

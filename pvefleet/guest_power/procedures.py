@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding

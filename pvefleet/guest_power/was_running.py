@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from parsers.task_index import Task
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM

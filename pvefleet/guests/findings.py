@@ -10,7 +10,7 @@ from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import node_findings, unread_source_findings
 from pvefleet.cluster.node_standing import Standing
 from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, selector_for

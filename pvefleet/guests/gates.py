@@ -15,7 +15,8 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.formatting import listed
-from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests import GuestProcesses
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guests.guest_marks import marked_guest
 

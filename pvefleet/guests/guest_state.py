@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import count, listed
 from pvefleet.engine.procedure import Step

@@ -18,7 +18,7 @@ from pvefleet.cluster.guest_inventory import Dispute, Guest, GuestInventory
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_standing import Standing
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import ConfigFile
 from pvefleet.facts.machine_states import MACHINE_STATES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts

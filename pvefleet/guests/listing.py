@@ -11,8 +11,8 @@ from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -18,7 +18,7 @@ from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.guest_identity import guest_uid
 from pvefleet.cluster.releases import GUEST_IDENTITIES_SINCE, dotted, release_of
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
 

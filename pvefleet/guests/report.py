@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import ClusterReport, GuestState
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts

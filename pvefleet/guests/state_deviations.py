@@ -9,7 +9,7 @@ from enum import IntEnum
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask

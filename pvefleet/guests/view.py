@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.formatting import count
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.views.console import shows_all_columns

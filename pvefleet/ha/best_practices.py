@@ -15,7 +15,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.quorum import quorum_row
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, size

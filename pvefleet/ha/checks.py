@@ -6,15 +6,6 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_report import (
-    FailoverRow,
-    HaGroupsReport,
-    HaReport,
-    HaRulesReport,
-    HaServiceRow,
-    HaSummary,
-    RuleKind,
-)
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings, quorum_row
@@ -22,6 +13,7 @@ from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.ha.report import FailoverRow, HaGroupsReport, HaReport, HaRulesReport, HaServiceRow, HaSummary, RuleKind
 from pvefleet.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
 from pvefleet.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings

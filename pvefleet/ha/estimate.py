@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel
 from pvefleet.cluster.releases import CRM_COUNTS_ALL_GUESTS_SINCE, pve_release
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import RULE_MOVES_GUEST_TO_UNFIT_NODE

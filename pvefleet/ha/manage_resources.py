@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
@@ -24,11 +24,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Section
-from pvefleet.findings.ha import (
-    GUEST_BOUND_TO_ITS_NODE,
-    HA_GUEST_IN_ERROR,
-    RULE_LOSES_GUEST,
-)
+from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests

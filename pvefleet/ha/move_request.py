@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.advice import manual_step, pvefleet_step
@@ -28,6 +27,7 @@ from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import evaluate_rules
 from pvefleet.ha.rule_conflicts import Constraint, merge_positive_rules
 

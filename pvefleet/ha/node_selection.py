@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import hypot, sqrt
 
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.cluster.ha_report import RuleKind
+from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import resolve_rules
 from pvefleet.ha.rule_conflicts import merge_positive_rules
 

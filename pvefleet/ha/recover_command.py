@@ -7,9 +7,9 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.run import PlanReport, RunReport
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.errors import ExitCode, Refused, UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -8,7 +8,6 @@ from enum import StrEnum
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts.base import QUORUM
@@ -25,6 +24,7 @@ from pvefleet.guests.node_fit import can_recover, needs_of
 from pvefleet.guests.selector import parse
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.forecast import OutcomeKind
+from pvefleet.ha.report import RuleKind
 from pvefleet.ha.resource_steps import HaSettings, settings_of
 from pvefleet.ha.rule_compliance import resolve_rules
 from pvefleet.ha.rule_conflicts import Constraint

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
-from pvefleet.cluster.ha_report import (
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.ha.report import (
     Compliance,
     HaGroupRow,
     HaManagerRow,
@@ -23,7 +24,6 @@ from pvefleet.cluster.ha_report import (
     RuleKind,
     StateCount,
 )
-from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.ha.rule_compliance import RuleEvaluation, worst_compliance
 
 _INACTIVE_STATES = frozenset({"stopped", "freeze", "error", "request_start"})

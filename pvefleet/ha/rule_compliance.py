@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.cluster.ha_report import Compliance, NodePriority, Placement, RuleKind
 from pvefleet.core.program import NAME
+from pvefleet.ha.report import Compliance, NodePriority, Placement, RuleKind
 from pvefleet.ha.rule_conflicts import Constraint, RuleKey, abbreviate_names, companions_of_rules, find_rule_conflicts
 
 _OCCUPYING_STATES = frozenset({"started", "request_stop", "freeze", "error", "migrate", "relocate"})

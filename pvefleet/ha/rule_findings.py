@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.cluster.ha_report import Compliance, RuleKind
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.core.finding import Finding
@@ -28,6 +27,7 @@ from pvefleet.findings.ha import (
     RULE_WITHOUT_NODE,
     RULES_WITH_PVE8_NODE,
 )
+from pvefleet.ha.report import Compliance, RuleKind
 from pvefleet.ha.rule_compliance import RuleEvaluation
 from pvefleet.ha.rule_conflicts import Constraint
 

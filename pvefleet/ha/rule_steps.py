@@ -8,7 +8,6 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
@@ -20,6 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.guests.guest_state import GuestPromise, verification_step
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.ha.report import RuleKind
 from pvefleet.ha.rule_compliance import resolve_rules
 from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, configured_groups, configured_rules, with_rules
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.ha_report import HaReport
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -23,6 +22,7 @@ from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
+from pvefleet.ha.report import HaReport
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.status_selection import limit_to_guests
 

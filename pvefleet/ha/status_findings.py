@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
-from pvefleet.cluster.ha_report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -34,6 +33,7 @@ from pvefleet.findings.ha import (
     NO_CRM_MASTER,
     WATCHDOG_WITHOUT_QUORUM,
 )
+from pvefleet.ha.report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
 from pvefleet.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.ha.rule_compliance import RuleEvaluation
 from pvefleet.ha.rule_conflicts import Constraint

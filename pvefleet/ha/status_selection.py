@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.cluster.ha_report import HaReport
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -12,6 +11,7 @@ from pvefleet.guests.findings import uncertain_match_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.selector import Selector, select
+from pvefleet.ha.report import HaReport
 
 
 def limit_to_guests(report: HaReport, facts: ClusterFacts, selector: Selector) -> HaReport:

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
-from pvefleet.cluster.ha_report import (
+from pvefleet.core.formatting import span
+from pvefleet.ha.report import (
     Compliance,
     HaGroupRow,
     HaNodeRow,
@@ -16,7 +17,6 @@ from pvefleet.cluster.ha_report import (
     NodePriority,
     RuleKind,
 )
-from pvefleet.core.formatting import span
 from pvefleet.views.rows import Cell, Column, print_rows
 
 COMPLIANCE_STYLE = {

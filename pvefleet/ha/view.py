@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.ha_report import (
+from pvefleet.core.formatting import count
+from pvefleet.core.program import PROGRAM
+from pvefleet.ha.report import (
     Compliance,
     HaGroupRow,
     HaGroupsReport,
@@ -19,8 +21,6 @@ from pvefleet.cluster.ha_report import (
     HaSummary,
     ManagerState,
 )
-from pvefleet.core.formatting import count
-from pvefleet.core.program import PROGRAM
 from pvefleet.ha.tables_view import (
     COMPLIANCE_STYLE,
     STATE_STYLE,

@@ -10,8 +10,8 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.cluster.vote_advice import missing_votes_fix

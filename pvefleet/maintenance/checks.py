@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from parsers.manager_status import ServiceStatus
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
-from pvefleet.cluster.ha_report import Maintenance
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import COMMANDS_WAKE_CRM_SINCE, pve_release
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
@@ -14,6 +13,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests import gates
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.ha.report import Maintenance
 from pvefleet.ha.report_rows import active_resources_on, node_rows
 from pvefleet.migration.destination import MigrationMode, destination
 

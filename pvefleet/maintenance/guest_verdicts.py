@@ -16,8 +16,8 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.membership.preflight_records import Candidate
 
 NO_LINK = "none"
 """The ``--address`` value that removes a link from a node."""

@@ -11,13 +11,13 @@ from pvefleet.cluster.addresses import find_own_address, own_addresses
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import cluster_conf, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, LinkEnd, Pair, Pairs, Participant, Path
+from pvefleet.cluster.report import LinkState
 from pvefleet.cluster.ssh_trust import may_log_in
-from pvefleet.cluster.status_report import LinkState
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.corosync.link_edit import link_port
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.membership.preflight_records import Candidate, LinkEnd, Pair, Pairs, Participant, Path
 from pvefleet.node_runtime.programs import python_program
 
 LISTEN_SECONDS = 8.0

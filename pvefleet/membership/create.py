@@ -8,7 +8,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.detached_tasks import is_not_running
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.core.advice import NextStep, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -22,6 +21,7 @@ from pvefleet.facts.section import Section
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight
 from pvefleet.membership.join_scripts import member_options
+from pvefleet.membership.preflight_records import Candidate
 
 _TASK = "create"
 _TIMEOUT = 90.0

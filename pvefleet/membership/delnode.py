@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import count
 from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
@@ -16,6 +15,7 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.membership import join_checks as joining
+from pvefleet.membership import removal
 from pvefleet.node_runtime.scripts import shell_script
 
 _TIMEOUT = 240.0

@@ -17,7 +17,6 @@ from parsers.corosync_conf import ConfQdevice
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import algorithm_suits_node_count
 from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
@@ -44,6 +43,7 @@ from pvefleet.membership.former_guests import DISK_SECTIONS, inherited_guests, s
 from pvefleet.membership.join_checks import JOIN_TASK
 from pvefleet.membership.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.membership.join_scripts import key_without_comment, member_options
+from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
 from pvefleet.membership.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 
 _POLL_TIMEOUT = 5.0

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
-from pvefleet.cluster import cluster_health, removal
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.joining import JOIN_WILL_RESUME, LOGIN_PUBLIC_KEY_UNKNOWN, ONLY_MEMBER_MAY_SELF_FENCE
-from pvefleet.membership import preflight, preflight_network, preflight_node
+from pvefleet.membership import preflight, preflight_network, preflight_node, removal
+from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
 
 JOIN_TASK = "join"
 """Name of the detached task on the joining node."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.totem import Timers
 from pvefleet.core.stored_names import stored_as
+from pvefleet.membership.preflight_records import Candidate
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,6 @@ from pvefleet.cluster.authkeys import authkey_findings
 from pvefleet.cluster.links import link_findings, link_rows
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.core.finding import Finding
@@ -41,6 +40,7 @@ from pvefleet.findings.preflight import (
 )
 from pvefleet.membership import preflight_network, preflight_node
 from pvefleet.membership.former_guests import former_guest_findings
+from pvefleet.membership.preflight_records import Candidate, Pairs, Standing
 
 
 def preflight_findings(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, Pairs, PreflightReport, Standing, SuiteTest
+from pvefleet.cluster.report import SuiteTest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import node_key
 from pvefleet.core.node import Node, Outcome
@@ -17,6 +17,7 @@ from pvefleet.membership import connectivity
 from pvefleet.membership.candidates import select_candidates, with_default_link
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.former_guests import DISK_SECTIONS
+from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport, Standing
 from pvefleet.membership.preflight_report import preflight_report
 
 

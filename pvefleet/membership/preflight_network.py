@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.preflight_report import SLOW_LINK_MS, Pair, Pairs, Path
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
@@ -23,6 +22,7 @@ from pvefleet.findings.preflight import (
     SSH_KEYS_NOT_EXCHANGED,
     SSH_PORT_CLOSED,
 )
+from pvefleet.membership.preflight_records import SLOW_LINK_MS, Pair, Pairs, Path
 
 NodePair = tuple[str, str]
 """A source node and a target node."""

@@ -8,7 +8,6 @@ from typing import Any
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.addresses import find_own_address, own_addresses, parse_address
 from pvefleet.cluster.node_standing import node_standing
-from pvefleet.cluster.preflight_report import Candidate, Standing
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.versions import node_with_oldest_version
@@ -34,6 +33,7 @@ from pvefleet.findings.preflight import (
     TASKS_RUNNING,
 )
 from pvefleet.membership.former_guests import former_guest_findings, overwritten_data_findings
+from pvefleet.membership.preflight_records import Candidate, Standing
 
 Links = Mapping[int, Mapping[str, str]]
 """Link addresses, by link number and then by node."""

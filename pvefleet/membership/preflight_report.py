@@ -7,24 +7,16 @@ from dataclasses import replace
 
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import (
-    Candidate,
-    Pairs,
-    PreflightReport,
-    PreflightRow,
-    Standing,
-    SuiteOutcome,
-    SuiteTest,
-)
+from pvefleet.cluster.report import LinkAddress, SuiteOutcome, SuiteTest
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.ssh_trust import host_key_findings
-from pvefleet.cluster.status_report import LinkAddress
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.corosync import ConfFile
 from pvefleet.findings.preflight import ACCEPTANCE_TEST_FAILS
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight, preflight_network
+from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport, PreflightRow, Standing
 
 
 def preflight_report(

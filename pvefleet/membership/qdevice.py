@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster import removal
 from pvefleet.cluster.detached_tasks import is_not_running, not_failed
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import Check
@@ -29,7 +28,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.qnetd import KEY_TRANSFER_FILE, QNETD
 from pvefleet.facts.section import Section
-from pvefleet.membership import qnetd_checks
+from pvefleet.membership import qnetd_checks, removal
 from pvefleet.membership.qdevice_steps import (
     QDEVICE_TASK,
     REMOVE_TIMEOUT,

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from pvefleet.cluster import cluster_health, removal
+from pvefleet.cluster import cluster_health
 from pvefleet.cluster.detached_tasks import is_not_running, not_failed
 from pvefleet.cluster.node_standing import check_cluster_nodes
 from pvefleet.cluster.qdevice import is_qdevice_voting
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.detached import TASKS
+from pvefleet.membership import removal
 
 QDEVICE_TASK = "qdevice"
 """Name of the detached task that sets up the QDevice."""

@@ -8,9 +8,7 @@ from collections.abc import Iterator, Sequence
 from pvefleet.cluster.detached_tasks import is_not_running, task_on
 from pvefleet.cluster.membership import newest_corosync_conf
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Standing
 from pvefleet.cluster.qdevice import is_qdevice_voting
-from pvefleet.cluster.removal import is_qdevice_removed
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -31,6 +29,8 @@ from pvefleet.findings.qdevice import (
     QNETD_UNREACHABLE,
     QNETD_USED_BY_OTHERS,
 )
+from pvefleet.membership.preflight_records import Standing
+from pvefleet.membership.removal import is_qdevice_removed
 
 _NO_FACTS = QnetdFacts("", ())
 _SERVICE = "corosync-qnetd"

@@ -13,7 +13,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster import removal, votes
+from pvefleet.cluster import votes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.run import Details
@@ -42,7 +42,7 @@ from pvefleet.maintenance.checks import ha_guests_have_left
 from pvefleet.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
 from pvefleet.maintenance.guest_verdicts import guest_verdicts
 from pvefleet.maintenance.node_outage import power_off
-from pvefleet.membership import remove_findings
+from pvefleet.membership import removal, remove_findings
 from pvefleet.membership.delnode import LeavingNode, delnode_step
 from pvefleet.membership.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 from pvefleet.membership.remove_drain import (

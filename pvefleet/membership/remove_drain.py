@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.targets import guests_of_jobs
@@ -18,6 +17,7 @@ from pvefleet.maintenance.node_outage import is_offline
 from pvefleet.maintenance.node_steps import drain_steps, wait_for_ha_step
 from pvefleet.maintenance.node_steps import end_maintenance_step as service_step
 from pvefleet.maintenance.options import DrainOptions
+from pvefleet.membership import removal
 from pvefleet.membership.delnode import LeavingNode
 from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster import cluster_health, node_references, removal
+from pvefleet.cluster import cluster_health, node_references
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.ha_model import build_ha_model
-from pvefleet.cluster.membership import membership
+from pvefleet.cluster.membership import is_in_nodelist, membership
 from pvefleet.cluster.node_standing import node_standing
-from pvefleet.cluster.preflight_report import Standing
 from pvefleet.core.advice import manual_step, pvefleet_step, remark
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -38,6 +37,8 @@ from pvefleet.findings.removal import (
 from pvefleet.guests import last_copy
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import replication_view
+from pvefleet.membership import removal
+from pvefleet.membership.preflight_records import Standing
 
 _MIGRATE_COMMANDS = {
     ("qemu", True): "qm migrate $id {target} --online 1 --with-local-disks 1",
@@ -95,7 +96,7 @@ def _dead_node_findings(
         numbers = ", ".join(str(vmid) for vmid, _ in guests)
         message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
         # A failover is possible only while the node is in the nodelist.
-        fix = () if removal.is_in_nodelist(facts, node.name) else GUESTS_OF_FORMER_NODE.fix
+        fix = () if is_in_nodelist(facts, node.name) else GUESTS_OF_FORMER_NODE.fix
         evidence, vmids = tuple(_recovery_lines(facts, guests)), ",".join(str(vmid) for vmid, _ in guests)
         yield GUESTS_REMAIN_ON_REMOVED_NODE.finding(node.name, message, evidence, fix=fix, guests=vmids)
 
@@ -219,7 +220,7 @@ def _reference_findings(
         message = f"after its removal, {node.name} must never boot on this network with its current installation"
         yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
     if (
-        not removal.is_in_nodelist(facts, node.name)
+        not is_in_nodelist(facts, node.name)
         and not removal.guests_owned_by(facts, node.pve_name)
         and removal.is_node_cleaned_up(facts, pve_name=node.pve_name, staying=staying).met
     ):

@@ -8,7 +8,8 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.access.prepare.local_key import KEYS_DIR
-from pvefleet.cluster import detached_tasks, removal
+from pvefleet.cluster import detached_tasks
+from pvefleet.cluster.membership import is_in_nodelist
 from pvefleet.core.advice import NextStep, pvefleet_step, remark, suggest
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -136,7 +137,7 @@ class ResetNode(Procedure[ResetPremise]):
     def premise(self, facts: ClusterFacts) -> ResetPremise:
         """Return the storages to disable on the node, and how to remove the node from the nodelist."""
         removal_premise = None
-        in_nodelist = removal.is_in_nodelist(facts, self.node) and not reset_checks.is_last_node(facts, self.node)
+        in_nodelist = is_in_nodelist(facts, self.node) and not reset_checks.is_last_node(facts, self.node)
         cut_off = reset_checks.is_isolated_local_node(facts, self.node)
         if in_nodelist and not cut_off:
             # No shutdown is needed: once it is standalone, the node can no longer act as a member.

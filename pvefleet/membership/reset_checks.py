@@ -9,8 +9,6 @@ from parsers.pmxcfs_vmlist import VmListEntry
 from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.node_standing import cluster_conf, node_standing
-from pvefleet.cluster.preflight_report import Standing
-from pvefleet.cluster.removal import is_node_quorate
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import native_step
 from pvefleet.core.finding import Finding
@@ -33,6 +31,8 @@ from pvefleet.findings.separation import (
 from pvefleet.guests.outside_nodes import same_guest
 from pvefleet.guests.replication_coverage import is_shared
 from pvefleet.membership.join_checks import login_works
+from pvefleet.membership.preflight_records import Standing
+from pvefleet.membership.removal import is_node_quorate
 
 RESET_TASK = "reset"
 """Name of the detached task on the node that is reset."""

@@ -13,7 +13,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import CONNTRACK_SINCE, release_of
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM

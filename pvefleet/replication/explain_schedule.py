@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, tzinfo
 
-from pvefleet.cluster.replication_report import ClockChangeRow, ScheduledRun, ScheduleReport
 from pvefleet.core.errors import ExitCode
+from pvefleet.replication.report import ClockChangeRow, ScheduledRun, ScheduleReport
 from pvefleet.replication.rows import format_timestamp
 from pvefleet.replication.schedule import Schedule
 from pvefleet.replication.schedule_description import ClockChange, clock_changes, describe_schedule, schedule_pitfalls

@@ -5,17 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replication_report import (
-    LogEnd,
-    LogRow,
-    ReplicationLogReport,
-)
 from pvefleet.cluster.report_fields import cluster_name
 from pvefleet.cluster.unread_sources import require_read, timeout_findings
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replication_view import ReplicationView, replication_view
 from pvefleet.replication.log_lines import ended_with_error
+from pvefleet.replication.report import LogEnd, LogRow, ReplicationLogReport
 
 _SHOWN_LINES = 6
 """The number of lines shown per log when the logs of all jobs are printed."""

@@ -7,7 +7,6 @@ from datetime import UTC, tzinfo
 from pathlib import Path
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from pvefleet.cluster.replication_report import ReplicationLogReport, ReplicationReport, ScheduleReport
 from pvefleet.core.errors import UsageError
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts import recording
@@ -23,6 +22,7 @@ from pvefleet.guests.selector import parse
 from pvefleet.replication.explain_schedule import schedule_report
 from pvefleet.replication.job_log import log_owner, replication_log
 from pvefleet.replication.job_schedule import read_schedule
+from pvefleet.replication.report import ReplicationLogReport, ReplicationReport, ScheduleReport
 from pvefleet.replication.status import replication_report
 
 _LOG_DIR = "/var/log/pve/replicate"

@@ -6,11 +6,11 @@ from datetime import UTC, datetime, tzinfo
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
-from pvefleet.cluster.replication_report import JobRow, JobState, NextRun
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas import is_of_earlier_guest, latest_common_snapshot
 from pvefleet.guests.replication_view import Owner, ReplicationView, schedule_of
 from pvefleet.replication.log_lines import diagnostic_lines, failure_reason
+from pvefleet.replication.report import JobRow, JobState, NextRun
 from pvefleet.replication.schedule import MAX_TIMESTAMP, Schedule
 from pvefleet.replication.schedule_description import describe_schedule
 from pvefleet.replication.schedule_parser import ScheduleError, parse

@@ -13,13 +13,6 @@ from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings
 from pvefleet.cluster.reinstalled import reinstalled_nodes
-from pvefleet.cluster.replication_report import (
-    JobRow,
-    JobState,
-    JobStateCount,
-    ReplicationReport,
-    ReplicationSummary,
-)
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unreplicated import power_on_findings
@@ -38,6 +31,7 @@ from pvefleet.guests.replication_coverage import coverage_findings
 from pvefleet.guests.replication_view import ReplicationView, replication_view
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
+from pvefleet.replication.report import JobRow, JobState, JobStateCount, ReplicationReport, ReplicationSummary
 from pvefleet.replication.rows import job_rows
 
 if TYPE_CHECKING:

@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.replication_report import (
+from pvefleet.core.errors import ExitCode
+from pvefleet.core.formatting import count, span
+from pvefleet.replication.report import (
     ClockChangeRow,
     ConfiguredJob,
     JobRow,
@@ -21,8 +23,6 @@ from pvefleet.cluster.replication_report import (
     ReplicationSummary,
     ScheduleReport,
 )
-from pvefleet.core.errors import ExitCode
-from pvefleet.core.formatting import count, span
 from pvefleet.views.console import indented, print_labeled
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading, print_lines, print_report_findings

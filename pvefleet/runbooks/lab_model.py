@@ -14,7 +14,7 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import count

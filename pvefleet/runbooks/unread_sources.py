@@ -12,7 +12,7 @@ from dataclasses import fields, is_dataclass
 from typing import Any
 
 from pvefleet.cluster.membership import membership, newest_corosync_conf
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.held_guests import HELD_GUESTS

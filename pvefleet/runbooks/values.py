@@ -13,8 +13,8 @@ from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.releases import pve_release
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import cluster_name
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreplicated import displaced_guests, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.archive_configs import excluded_disks

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, is_blocked, unmet
 from pvefleet.core.advice import NextStep, pvefleet_step, suggest
 from pvefleet.core.errors import Refused

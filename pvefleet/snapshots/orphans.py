@@ -28,11 +28,11 @@ from pvefleet.guests.snapshot_disks import (
     zfs_datasets,
 )
 from pvefleet.guests.storages import ram_state_volumes
-from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
 from pvefleet.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
 from pvefleet.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
+from pvefleet.snapshots.volume_snapshots import RAM_STATE_NAME
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _JOB = re.compile(rf"{REPLICATION_PREFIX}([0-9]+-[0-9]+)_[0-9]+__")

@@ -17,7 +17,7 @@ from parsers.guest_conf import GuestSnapshot
 from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import Fix, NextStep, manual_step, native_step, pvefleet_step, remark, suggest
 from pvefleet.core.errors import UsageError

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.snapshots import SAVED_RAM_BREAKS_REPLICATION

@@ -19,8 +19,8 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replication_coverage import REPLICABLE
 from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
 from pvefleet.guests.storages import volumes_of
-from pvefleet.guests.volume_snapshots import disk_name
 from pvefleet.snapshots.volume_orphans import storage_listings
+from pvefleet.snapshots.volume_snapshots import disk_name
 
 _WITHOUT_SNAPSHOTS = frozenset({"iscsi", "iscsidirect", "pbs", "esxi"})
 _LISTABLE = frozenset({"dir", "nfs", "cifs", "cephfs", "glusterfs", "btrfs", "lvm", "lvmthin", "rbd"})

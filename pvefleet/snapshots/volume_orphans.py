@@ -13,8 +13,8 @@ from pvefleet.guests.inventory import Guest
 from pvefleet.guests.replication_coverage import is_shared
 from pvefleet.guests.snapshot_disks import RESERVED_NAMES, cached_replication_view
 from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of
-from pvefleet.guests.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
+from pvefleet.snapshots.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk
 
 
 def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from xml.etree import ElementTree
 
-from pvefleet.cluster.preflight_report import SuiteOutcome, SuiteTest
+from pvefleet.cluster.report import SuiteOutcome, SuiteTest
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.paths import project_root, require_hosts_toml

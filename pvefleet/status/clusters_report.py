@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pvefleet.cluster.report_fields import sort_by_severity
-from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.status.report import StatusReport
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,8 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.sections import STATUS_SECTIONS
 
 if TYPE_CHECKING:
-    from pvefleet.cluster.status_report import StatusReport
     from pvefleet.status.clusters_report import ClustersReport
+    from pvefleet.status.report import StatusReport
 
 
 def cluster_status(fleet: Fleet) -> StatusReport:

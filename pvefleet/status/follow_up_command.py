@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.diagnosis.host_health.services import is_status_daemon_running
@@ -22,6 +21,7 @@ from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
 from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings
+from pvefleet.status.report import StatusReport
 from pvefleet.status.reports import status_report, urgent_storage_findings
 from pvefleet.status.sections import STATUS_SECTIONS
 from pvefleet.status.stale_locks import suspected_locks, without_new_locks

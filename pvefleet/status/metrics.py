@@ -16,7 +16,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.quorum import quorum_row
-from pvefleet.cluster.status_report import LinkState
+from pvefleet.cluster.report import LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.backups import backup_times

@@ -19,21 +19,8 @@ from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.cluster.qdevice import qdevice_row
 from pvefleet.cluster.quorum import is_quorum_tool_slow, quorum_row
+from pvefleet.cluster.report import GuestState, LinkAddress
 from pvefleet.cluster.report_fields import common_fields
-from pvefleet.cluster.run_findings import run_findings, stopped_runs_by_guest
-from pvefleet.cluster.status_report import (
-    GuestState,
-    LinkAddress,
-    LinksReport,
-    NodeRow,
-    NodesReport,
-    NodeState,
-    Override,
-    OverrideKind,
-    StatusReport,
-    StorageUsage,
-    UsageRow,
-)
 from pvefleet.core.finding import Finding
 from pvefleet.diagnosis.host_health.disk_space import disk_space_findings, storage_usage
 from pvefleet.diagnosis.host_health.hung_mounts import (
@@ -63,9 +50,21 @@ from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import missed_onboot_findings, real_state_findings, stopped_ha_guest_findings
 from pvefleet.guests.restore_tests import leftover_test_findings
-from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status import replication_findings, replication_summary
+from pvefleet.status.guest_rows import guest_rows
+from pvefleet.status.report import (
+    LinksReport,
+    NodeRow,
+    NodesReport,
+    NodeState,
+    Override,
+    OverrideKind,
+    StatusReport,
+    StorageUsage,
+    UsageRow,
+)
+from pvefleet.status.run_findings import run_findings, stopped_runs_by_guest
 from pvefleet.status.sections import USAGE_SECTIONS
 from pvefleet.status.stale_locks import stale_lock_findings
 

@@ -12,10 +12,10 @@ from dataclasses import replace
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, LockedGuest, NodeFacts
-from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests import GUESTS, LockedGuest
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST
 from pvefleet.guests.inventory import CLONE_LOCKS, Guest, RunningTasks, running_tasks

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pvefleet.cluster.status_report import UsageRow
 from pvefleet.core.formatting import compact_size
 from pvefleet.diagnosis.host_health.disk_space import FULL_SHARE
+from pvefleet.status.report import UsageRow
 from pvefleet.views.rows import Cell, Column
 
 USAGE_COLUMNS = (

@@ -8,14 +8,14 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.report import ClusterReport, QdeviceRow
-from pvefleet.cluster.status_report import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
+from pvefleet.cluster.report import ClusterReport, LinkState, QdeviceRow
 from pvefleet.core.advice import suggest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
 from pvefleet.ha.view import ha_summary_text
 from pvefleet.replication.view import summary_line
+from pvefleet.status.report import LinksReport, NodeRow, NodesReport, NodeState, StatusReport
 from pvefleet.status.usage_view import USAGE_COLUMNS, usage_cells
 from pvefleet.views.console import print_advice, shows_all_columns
 from pvefleet.views.heading import Line, print_heading, print_report_findings, qdevice_state, qdevice_text, quorum_lines

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.status_report import LinkRow, LinkState
+from pvefleet.cluster.report import LinkRow, LinkState
 from pvefleet.core.formatting import count
 from pvefleet.views.console import max_table_width, print_table, table
 from pvefleet.views.rows import Cell, Column, print_rows

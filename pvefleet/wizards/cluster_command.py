@@ -9,7 +9,6 @@ from functools import partial
 from pvefleet.app.change import ChangeOptions, ProcedureWithFacts, run_change
 from pvefleet.app.consent import parse_accepts
 from pvefleet.app.polling import query_qnetd
-from pvefleet.cluster.preflight_report import PreflightReport
 from pvefleet.cluster.report_fields import sort_by_severity
 from pvefleet.cluster.run import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode
@@ -19,6 +18,7 @@ from pvefleet.membership import membership_command as membership
 from pvefleet.membership import qdevice_command as qdevice
 from pvefleet.membership import qnetd_checks
 from pvefleet.membership.preflight_command import preflight
+from pvefleet.membership.preflight_records import PreflightReport
 from pvefleet.membership.qdevice import SetUpQdevice
 from pvefleet.status.design_checks import single_link_findings
 from pvefleet.wizards import cluster_plan as rules

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.preflight_report import PreflightReport
 from pvefleet.membership.candidates import NO_LINK
+from pvefleet.membership.preflight_records import PreflightReport
 from pvefleet.views.console import console
 from pvefleet.views.translation import _
 from pvefleet.wizards.cluster_plan import MAX_LINKS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.status_report import LinkAddress
+from pvefleet.cluster.report import LinkAddress
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.wizards.report import Result

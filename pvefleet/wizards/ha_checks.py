@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.report import GuestState
 from pvefleet.cluster.report_fields import sort_by_severity
-from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts

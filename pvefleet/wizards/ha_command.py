@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pvefleet.app.change import ChangeOptions, run_change
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pvefleet.cluster.ha_model import HaModel
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Procedure

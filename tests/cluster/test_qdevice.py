@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.cluster.expected_votes import configured_votes
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
-from pvefleet.cluster.status_report import StatusReport
+from pvefleet.status.report import StatusReport
 from pvefleet.status.reports import status_report
 from tests.support.in_memory.state.qdevice import QDeviceModel
 from tests.support.in_memory.world import World

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.advice import fix_text
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import planning
@@ -21,6 +20,7 @@ from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
+from pvefleet.status.report import StatusReport
 from pvefleet.views.headline import next_step
 from tests.support.drain_stage import make_empty_world
 from tests.support.fixes import fix_problem

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
 from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
@@ -17,6 +16,7 @@ from pvefleet.corosync.test_link import TestLink
 from pvefleet.facts.acme import STAGING
 from pvefleet.membership.create import CreateCluster
 from pvefleet.membership.join import JoinCluster
+from pvefleet.membership.preflight_records import Candidate
 from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
 from pvefleet.membership.remove import RemoveNode
 from pvefleet.membership.reset import ResetNode

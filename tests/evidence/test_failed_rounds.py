@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.polling import observe
-from pvefleet.cluster.removal import are_down_or_unconfigured
 from pvefleet.core.errors import TimedOut
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.node import CommandResult
@@ -17,6 +16,7 @@ from pvefleet.evidence import liveness_monitor
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.membership.removal import are_down_or_unconfigured
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

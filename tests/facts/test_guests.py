@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.facts import guests
-from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
+from pvefleet.facts.guests import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.sources import Answer, Answers
 from tests.support.waiting import HANG_TIMEOUT_SECONDS

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts import cluster, guest_configs
 from pvefleet.facts.guest_configs import GUEST_CONFIGS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
 from tests.support.guest_listing import codes_and_subjects, guest_row, list_guests
 from tests.support.in_memory.state.guests import Copy

@@ -12,16 +12,16 @@ import pytest
 
 from pvefleet.cluster.node_standing import Standing
 from pvefleet.cluster.outside_hosts import without_outside_disks
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Severity
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests import selection
 from pvefleet.guests.selector import SelectorError, parse
-from pvefleet.guests.status_rows import guest_rows
 from pvefleet.snapshots import snapshot_guests
 from pvefleet.snapshots.orphans import find_orphans
+from pvefleet.status.guest_rows import guest_rows
 from tests.support.guest_listing import codes_and_subjects, list_guests
 from tests.support.in_memory.state.guests import Copy
 from tests.support.in_memory.world import World, make_storage_world

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.guests.listing import guest_list

@@ -10,6 +10,7 @@ import pytest
 
 from pvefleet.access.shell import ssh_command
 from pvefleet.access.shell import ssh_command as console_command
+from pvefleet.access.shell.console import Console, console_of
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, Unreachable
 from pvefleet.engine import planning, runs
@@ -17,7 +18,6 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.ssh.openssh import Hop
-from pvefleet.guests.console import Console, console_of
 from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.unlock import RemoveLock

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_report import NodePriority, RuleKind
+from pvefleet.ha.report import NodePriority, RuleKind
 from pvefleet.ha.rule_conflicts import Constraint, find_rule_conflicts
 
 NODES = ("n1", "n2", "n3")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_report import Compliance, HaReport
 from pvefleet.ha.checks import ha_report
+from pvefleet.ha.report import Compliance, HaReport
 from tests.support.in_memory.world import World
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.membership.candidates import select_candidates
+from pvefleet.membership.preflight_records import Candidate
 
 PVE04 = NodeEntry("pve04", "pve04", "lab", Endpoint("192.0.2.4", 22), links=((0, "10.77.0.4"), (1, "10.78.0.4")))
 PVE05 = NodeEntry("pve05", "pve05", "lab", Endpoint("192.0.2.5", 22))

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster
+from pvefleet.membership.preflight_records import Candidate
 from tests.support import kill_sweep
 from tests.support.in_memory.stage import Stage
 from tests.support.interrupted_runs import resume_open_run

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
-from pvefleet.cluster.preflight_report import Candidate, Pairs, PreflightReport, Standing, SuiteOutcome, SuiteTest
+from pvefleet.cluster.report import SuiteOutcome, SuiteTest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import CommandResult
@@ -17,6 +17,7 @@ from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.membership import preflight
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
+from pvefleet.membership.preflight_records import Candidate, Pairs, PreflightReport, Standing
 from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.wizards import cluster_plan
 from tests.support.in_memory.state.qdevice import QDeviceModel

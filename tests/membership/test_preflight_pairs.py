@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from pvefleet.cluster.preflight_report import Candidate, Pairs
 from pvefleet.core.node import CommandResult
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
 from pvefleet.membership.preflight_network import network_findings
+from pvefleet.membership.preflight_records import Candidate, Pairs
 from tests.support.in_memory.world import World
 from tests.support.network import Network
 

@@ -6,9 +6,9 @@ import io
 
 import pytest
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.membership.connectivity import select_participants, supplement_from_facts
+from pvefleet.membership.preflight_records import Candidate
 from pvefleet.membership.preflight_report import preflight_report
 from tests.support.in_memory.world import World
 from tests.support.network import Network

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.preflight_report import Candidate, Pairs
 from pvefleet.cluster.run import RunEvent, RunState
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -16,6 +15,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.join import JoinCluster
 from pvefleet.membership.join_premise import InheritedGuests
+from pvefleet.membership.preflight_records import Candidate, Pairs
 from pvefleet.membership.preflight_report import preflight_report
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report, checked_sections

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.replication_report import JobRow, JobState
+from pvefleet.replication.report import JobRow, JobState
 from pvefleet.replication.status import replication_report
 from tests.support.in_memory.state.replication import HOUR, MINUTE
 from tests.support.in_memory.world import World, make_storage_world

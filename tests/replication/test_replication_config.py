@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
+from pvefleet.replication.report import JobState, NextRun
 from pvefleet.replication.status import replication_report
 from tests.support.in_memory.node import NOW
 from tests.support.in_memory.state.replication import HOUR

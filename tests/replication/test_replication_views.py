@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replication_report import JobState, LogEnd, NextRun
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
 from pvefleet.guests.selector import SelectorError, parse
 from pvefleet.replication.job_list import replication_list
 from pvefleet.replication.job_log import log_owner, replication_log
+from pvefleet.replication.report import JobState, LogEnd, NextRun
 from pvefleet.replication.status import replication_findings, replication_report, replication_summary
 from tests.support.in_memory.state.replication import ABSENT, HOUR
 from tests.support.in_memory.world import World, make_storage_world

@@ -15,11 +15,11 @@ import jsonschema
 import pytest
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replication_report import ScheduleReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.replication.explain_schedule import schedule_report
 from pvefleet.replication.job_list import replication_list
 from pvefleet.replication.job_log import replication_log
+from pvefleet.replication.report import ScheduleReport
 from pvefleet.replication.schedule_parser import parse
 from pvefleet.replication.status import replication_report, replication_summary
 from pvefleet.replication.view import summary_line

@@ -9,11 +9,11 @@ import pytest
 
 from pvefleet.agent.alerts.causes import explains
 from pvefleet.agent.alerts.snapshot import take_snapshot
-from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.html_view import status_page
+from pvefleet.status.report import StatusReport
 from pvefleet.status.reports import status_report
 from pvefleet.status.sections import STATUS_SECTIONS
 from tests.support.host_storage import mount_share, with_share

@@ -11,7 +11,6 @@ import pytest
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status_report import NodeState
 from pvefleet.core.errors import ExitCode, TimedOut
 from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
@@ -27,6 +26,7 @@ from pvefleet.facts.section import all_sections
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.waiting import WaitSnapshot
 from pvefleet.status.check import check_report
+from pvefleet.status.report import NodeState
 from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.fleets import NetworkedNode, fleet_of
 from tests.support.in_memory.world import World

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.ha_report import HaNodeRow, HaReport
 from pvefleet.core.finding import Finding
+from pvefleet.ha.report import HaNodeRow, HaReport
 from tests.support.in_memory.world import World
 
 

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from pvefleet.cluster.preflight_report import Pairs, Participant
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Outcome
 from pvefleet.membership import connectivity
+from pvefleet.membership.preflight_records import Pairs, Participant
 
 T = TypeVar("T")
 NOW = 1_795_000_000.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.replication_report import JobRow, ReplicationReport
+from pvefleet.replication.report import JobRow, ReplicationReport
 from pvefleet.replication.status import replication_report
 from tests.support.in_memory.world import World
 

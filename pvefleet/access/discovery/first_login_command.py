@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from pvefleet.access.discovery import inventory_plan as rules
 from pvefleet.access.discovery import transport_choice as choice
+from pvefleet.access.discovery.neighbours import SCRIPT, Neighbours, parse_neighbours
 from pvefleet.access.trust.command import verify_and_pin
 from pvefleet.access.trust.report import TrustState
 from pvefleet.core.advice import hint_steps
@@ -36,7 +37,6 @@ from pvefleet.core.inventory import (
 )
 from pvefleet.core.node import Node
 from pvefleet.facts.cluster import read_node
-from pvefleet.facts.neighbours import SCRIPT, Neighbours, parse_neighbours
 from pvefleet.fleet.addresses import SSH_PORT
 from pvefleet.fleet.fleet import Fleet
 

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from pvefleet.access.discovery.neighbours import Neighbour, Neighbours
 from pvefleet.access.discovery.report import DiscoveredNode, Listed
 from pvefleet.core.advice import native_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry, SshDestination
-from pvefleet.facts.neighbours import Neighbour, Neighbours
 from pvefleet.fleet.hosts_editing import HostsChange
 
 _SSH_PORT = 22

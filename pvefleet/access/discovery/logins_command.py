@@ -10,19 +10,13 @@ from pvefleet.access.discovery import inventory_plan as rules
 from pvefleet.access.discovery import transport_choice as choice
 from pvefleet.access.discovery.first_login_command import FirstLogin
 from pvefleet.access.discovery.inventory_plan import Member
+from pvefleet.access.discovery.neighbours import SCRIPT, Neighbour, Neighbours
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NodeError, Refused, Unreachable, UnreachableReason
-from pvefleet.core.inventory import (
-    SLOW_NODE_SECONDS,
-    ClusterEntry,
-    Inventory,
-    NodeEntry,
-    SshDestination,
-)
+from pvefleet.core.inventory import SLOW_NODE_SECONDS, ClusterEntry, Inventory, NodeEntry, SshDestination
 from pvefleet.core.node import Node, close_all
 from pvefleet.core.node_name import same_host
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.neighbours import SCRIPT, Neighbour, Neighbours
 from pvefleet.fleet.fleet import Fleet
 
 if TYPE_CHECKING:

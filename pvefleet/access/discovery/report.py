@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.errors import ExitCode
+from pvefleet.status.report import StatusReport
 
 
 class DiscoveryState(StrEnum):

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, NoReturn
 
+from pvefleet.access.shell.console import console_of
 from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.core.advice import native_step
 from pvefleet.core.errors import NodeError, NotUnderstood, Refused, UsageError
@@ -18,7 +19,6 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.console import console_of
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.selector import parse
 from pvefleet.views.live_line import release_terminal

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.evidence.last_write import LastWriteBounds

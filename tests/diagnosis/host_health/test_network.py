@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.status_report import NodeState, StatusReport
 from pvefleet.core.advice import fix_text
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import UnreachableReason
@@ -23,6 +22,7 @@ from pvefleet.replication.report_command import replication_status
 from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.status.check import check_report
 from pvefleet.status.command import cluster_status
+from pvefleet.status.report import NodeState, StatusReport
 from pvefleet.views.headline import next_step
 from tests.support.fixes import fix_problem
 from tests.support.fleets import fleet_of

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.membership.create import CreateCluster
+from pvefleet.membership.preflight_records import Candidate
 from tests.support.in_memory.process import Process
 from tests.support.in_memory.stage import Stage
 from tests.support.in_memory.world import World

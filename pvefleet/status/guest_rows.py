@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
-from pvefleet.cluster.status_report import GuestRow, GuestState
-from pvefleet.facts.cluster_facts import ClusterFacts, LocalGuests
+from pvefleet.cluster.report import GuestState
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import LocalGuests
 from pvefleet.guests.real_state import displayed_state
+from pvefleet.status.report import GuestRow
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.ha_report import HaSummary
 from pvefleet.cluster.node_standing import Standing
-from pvefleet.cluster.replication_report import ReplicationSummary
-from pvefleet.cluster.report import ClusterReport, QdeviceRow, QuorumRow
+from pvefleet.cluster.report import ClusterReport, GuestState, LinkAddress, LinkRow, QdeviceRow, QuorumRow
+from pvefleet.ha.report import HaSummary
+from pvefleet.replication.report import ReplicationSummary
 
 
 class NodeState(StrEnum):
@@ -29,34 +29,6 @@ class NodeState(StrEnum):
     """Unreachable, and no responding node sees it as a member."""
     NOT_SEEN = "not-seen"
     """Not polled from here. What its peers report is shown, if available."""
-
-
-class LinkState(StrEnum):
-    """The state of a link in one direction, as its source node reports it."""
-
-    CONNECTED = "connected"
-    DOWN = "down"
-    UNKNOWN = "unknown"
-    """The source node was not read or does not list the link."""
-
-
-class GuestState(StrEnum):
-    """The state of a guest, as its node reports it."""
-
-    RUNNING = "running"
-    STOPPED = "stopped"
-    OTHER = "other"
-    """Another state that Proxmox VE reports; see ``detail``."""
-    UNKNOWN = "unknown"
-    """The owner or its guest lists were not read."""
-
-
-@dataclass(frozen=True, slots=True)
-class LinkAddress:
-    """A node's address on one corosync link."""
-
-    link: int
-    address: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,19 +102,6 @@ class UsageRow:
     root_total_bytes: int | None
     root_used_bytes: int | None
     storages: tuple[StorageUsage, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class LinkRow:
-    """A link from one node to another, as the source node reports it."""
-
-    link: int
-    source: str
-    target: str
-    state: LinkState
-    source_address: str
-    target_address: str
-    mtu: int | None
 
 
 @dataclass(frozen=True, slots=True)

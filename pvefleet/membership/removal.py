@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.membership import in_no_cluster, membership, newest_corosync_conf
+from pvefleet.cluster.membership import in_no_cluster, is_in_nodelist, membership, newest_corosync_conf
 from pvefleet.cluster.node_references import find_node_references, is_ssh_key_of
 from pvefleet.cluster.node_standing import Standing, node_standing
 from pvefleet.cluster.qdevice import algorithm_suits_node_count, configured_qdevice_votes
@@ -18,11 +18,6 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
     """Return *facts* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
     return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
-
-
-def is_in_nodelist(facts: ClusterFacts, name: str) -> bool:
-    """Return whether the nodelist contains the node that is called *name* in hosts.toml."""
-    return membership(facts).by_name(name) is not None
 
 
 def guests_owned_by(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 
 from pvefleet.cluster.node_standing import Standing as Standing
-from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status_report import LinkAddress
+from pvefleet.cluster.report import ClusterReport, LinkAddress, SuiteTest
 
 SLOW_LINK_MS = 5.0
 """The round-trip time in milliseconds from which a link is too slow for corosync."""
@@ -136,31 +134,6 @@ class PreflightRow:
     clock_offset_seconds: float | None
     addresses: tuple[LinkAddress, ...]
     guests: int | None
-
-
-class SuiteOutcome(StrEnum):
-    """The result of a test in the acceptance suite."""
-
-    PASSED = "passed"
-    FAILED = "failed"
-    SKIPPED = "skipped"
-
-
-@dataclass(frozen=True, slots=True)
-class SuiteTest:
-    """One test of the acceptance suite on one node.
-
-    Attributes:
-        node: the name in hosts.toml; empty for a test that covers all nodes.
-        name: a description of the test.
-        outcome: see :class:`SuiteOutcome`.
-        why: the first line of the test's message if it did not pass.
-    """
-
-    node: str
-    name: str
-    outcome: SuiteOutcome
-    why: str
 
 
 @dataclass(frozen=True, slots=True)

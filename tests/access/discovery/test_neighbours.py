@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.access.discovery.neighbours import SOURCES, parse_neighbours
 from pvefleet.core.errors import TimedOut
-from pvefleet.facts.neighbours import SOURCES, parse_neighbours
 from tests.support.in_memory.world import World
 from tests.support.local_sources import run_sources
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.report import GuestState
 from pvefleet.core.advice import pvefleet_step, suggest
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
